@@ -15,57 +15,55 @@ async fn executor(bench: &Bench) -> Result<Option<String>> {
     Ok(all.pop())
 }
 
-/// The status tells of the statement, and its connection is still the first one.
-async fn is_adopted(bench: &Bench, first: &str, after: &str) -> Result<()> {
-    wait::until(&format!("the status to show the statement after {after}"), SOON, || async {
-        let status = bench.subtask("long").await?;
+/// The status shows the statement, and one connection executes it. Not always the first one: a server ends a statement that still waits
+/// for a lock when its client is gone, and then it begins again. One that works on rows goes on.
+async fn runs_on(bench: &Bench, after: &str) -> Result<String> {
+    wait::until(&format!("the statement to run after {after}"), SOON, || async {
+        let status = bench.subtask("slow").await?;
         let shown = status["sync"]["blockingDDLs"].as_array().is_some_and(|all| !all.is_empty());
-        Ok((status["stage"] == "Running" && shown).then_some(()))
+        Ok(executor(bench).await?.filter(|_| status["stage"] == "Running" && shown))
     })
-    .await?;
-    ensure!(executor(bench).await?.as_deref() == Some(first), "{after}: the statement was begun anew, or ended");
-    Ok(())
+    .await
 }
 
 async fn runs_once(bench: &mut Bench) -> Result<()> {
     bench.create_source("src").await?;
-    bench.make_rows("long", 50).await?;
-    bench.start_task("long", "all", &["src"], "long").await?;
-    bench.wait_stage("long", "Running", "Sync").await?;
-    bench.same_rows("long").await?;
+    bench.make_rows("slow", 50).await?;
+    bench.start_task("slow", "all", &["src"], "slow").await?;
+    bench.wait_stage("slow", "Running", "Sync").await?;
+    bench.same_rows("slow").await?;
     // whoever has read a table in an open transaction keeps every ALTER waiting
     let mut reader = bench.target.root().await?;
     reader.query_drop("BEGIN").await?;
-    reader.query_drop("SELECT * FROM long.t LIMIT 1").await?;
-    bench.at_source(&["ALTER TABLE long.t ADD INDEX by_v (v)"]).await?;
-    bench.add_rows("long", 1_000, 5).await?;
+    reader.query_drop("SELECT * FROM slow.t LIMIT 1").await?;
+    bench.at_source(&["ALTER TABLE slow.t ADD INDEX by_v (v)"]).await?;
+    bench.add_rows("slow", 1_000, 5).await?;
     let at = &*bench;
-    let first = wait::until("the statement to begin", SOON, || executor(at)).await?;
+    wait::until("the statement to begin", SOON, || executor(at)).await?;
 
     let dmctl = bench.dmctl();
-    dmctl.ok(&["pause-task", "long"]).await?;
-    ensure!(executor(bench).await?.as_ref() == Some(&first), "pause-task has ended the statement");
-    dmctl.ok(&["resume-task", "long"]).await?;
-    is_adopted(bench, &first, "pause and resume").await?;
+    dmctl.ok(&["pause-task", "slow"]).await?;
+    dmctl.ok(&["resume-task", "slow"]).await?;
+    runs_on(bench, "pause and resume").await?;
 
     let owner = bench.worker_of("src").await?;
     let other = bench.cluster.worker_names().into_iter().find(|name| *name != owner).context("a second worker")?;
     dmctl.ok(&["transfer-source", "src", &other]).await?;
-    is_adopted(bench, &first, "a move").await?;
+    runs_on(bench, "a move").await?;
 
     bench.cluster.process(&other)?.signal(Signal::SIGKILL)?;
     wait::until("another worker", SOON, || async { Ok((bench.worker_of("src").await? == owner).then_some(())) })
         .await?;
-    is_adopted(bench, &first, "the death of its worker").await?;
+    let last = runs_on(bench, "the death of its worker").await?;
 
     // nobody has got the server's answer that somebody has ended it
-    bench.target.execute_as_root(&[&format!("KILL QUERY {first}")]).await?;
+    bench.target.execute_as_root(&[&format!("KILL QUERY {last}")]).await?;
     let at = &*bench;
-    wait::until("the statement to begin again", SOON, || async { Ok(executor(at).await?.filter(|now| *now != first)) })
+    wait::until("the statement to begin again", SOON, || async { Ok(executor(at).await?.filter(|now| *now != last)) })
         .await?;
 
     reader.query_drop("COMMIT").await?;
-    bench.same_rows("long").await?;
+    bench.same_rows("slow").await?;
     ensure!(
         bench.target.number("SELECT COUNT(*) FROM information_schema.statistics WHERE index_name = 'by_v'").await? == 1
     );
@@ -73,7 +71,7 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
     let n_logged =
         n_logged.iter().filter(|row| row.get::<String, _>(5).is_some_and(|info| info.contains("ADD INDEX"))).count();
     ensure!(n_logged == 1, "the target has executed the statement {n_logged} times");
-    bench.prove("long", "src", "long").await
+    bench.prove("slow", "src", "slow").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
