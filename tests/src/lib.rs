@@ -3,6 +3,7 @@
 //! | To have | Take |
 //! |---|---|
 //! | a database server of some version | [`Server::start`] |
+//! | TiDB as the target | [`require_tidb!`], then [`Version::TIDB`] |
 //! | a task between two servers, without masters | [`Pair`], [`subtask`] |
 //! | masters, workers and dmctl | [`cluster`] |
 //! | what the target says about a task's progress | [`progress_rows`] |

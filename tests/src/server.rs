@@ -7,6 +7,7 @@
 pub mod lossy_proxy;
 pub mod options;
 pub mod process;
+pub mod tidb;
 pub mod version;
 
 use std::{net::Ipv4Addr, path::Path};

@@ -16,10 +16,10 @@ use nix::{
 };
 use tempfile::TempDir;
 
-use super::{ServerOptions, Version};
+use super::{ServerOptions, Version, tidb};
 
 /// How long a server may take to answer, on a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
 
@@ -41,11 +41,17 @@ pub(super) struct Instance {
     arguments: Vec<String>,
     time_zone: Option<String>,
     child: Option<Child>,
+    /// Set if somebody else runs the server.
+    external: Option<tidb::External>,
 }
 
 impl Instance {
     /// `data`: the data folder of a stopped server to copy; `None` makes an empty one.
     pub(super) async fn create(version: Version, options: ServerOptions, data: Option<&Path>) -> Result<Self> {
+        if version == Version::TIDB {
+            ensure!(data.is_none(), "TiDB cannot start on a copy of a data folder");
+            return Self::create_tidb(options).await;
+        }
         let programs = tokio::task::spawn_blocking(move || version.get()).await??;
         let template = data.map_or_else(|| programs.data(), Path::to_owned);
         let dir = tempfile::Builder::new().prefix("dm-server-").tempdir()?;
@@ -67,7 +73,7 @@ impl Instance {
             arguments.push("--user=root".to_owned());
         }
         arguments.extend(options.arguments(version.kind));
-        let mut instance = Self {
+        let instance = Self {
             version,
             dir,
             port: 0,
@@ -76,17 +82,53 @@ impl Instance {
             arguments,
             time_zone: options.time_zone,
             child: None,
+            external: None,
         };
-        // A port that was free may be taken by the time the server binds it.
-        for n_tries in 1.. {
-            instance.port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
-            match instance.start().await {
-                Ok(()) => break,
-                Err(error) if n_tries == 3 => return Err(error),
-                Err(_) => instance.kill(),
+        instance.start_on_free_port().await
+    }
+
+    /// Of the options, only the time zone and the further arguments apply to TiDB.
+    async fn create_tidb(options: ServerOptions) -> Result<Self> {
+        let origin = tidb::origin()
+            .context("no TiDB: set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to host:port of an empty TiDB")?;
+        let dir = tempfile::Builder::new().prefix("dm-server-").tempdir()?;
+        fs::create_dir(dir.path().join("tmp"))?;
+        let mut instance = Self {
+            version: Version::TIDB,
+            arguments: [tidb::arguments(dir.path())?, options.extra].concat(),
+            dir,
+            port: 0,
+            program: PathBuf::new(),
+            binlog_tool: PathBuf::new(),
+            time_zone: options.time_zone,
+            child: None,
+            external: None,
+        };
+        match origin {
+            tidb::Origin::Program(program) => {
+                instance.program = program;
+                instance.start_on_free_port().await
+            }
+            tidb::Origin::Address(address) => {
+                let external = tidb::External::acquire(address).await?;
+                instance.port = external.port;
+                instance.external = Some(external);
+                Ok(instance)
             }
         }
-        Ok(instance)
+    }
+
+    async fn start_on_free_port(mut self) -> Result<Self> {
+        // A port that was free may be taken by the time the server binds it.
+        for n_tries in 1.. {
+            self.port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
+            match self.start().await {
+                Ok(()) => break,
+                Err(error) if n_tries == 3 => return Err(error),
+                Err(_) => self.kill(),
+            }
+        }
+        Ok(self)
     }
 
     pub(super) fn port(&self) -> u16 {
@@ -106,11 +148,11 @@ impl Instance {
     }
 
     pub(super) async fn start(&mut self) -> Result<()> {
-        ensure!(self.child.is_none(), "the server runs already");
+        ensure!(self.child.is_none() && self.external.is_none(), "the server runs already");
         let output = File::create(self.dir().join("output"))?;
         let child = Command::new(&self.program)
             .args(&self.arguments)
-            .arg(format!("--port={}", self.port))
+            .arg(format!("{}={}", if self.version == Version::TIDB { "-P" } else { "--port" }, self.port))
             .envs(self.time_zone.iter().map(|name| ("TZ", name)))
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)

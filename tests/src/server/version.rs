@@ -40,6 +40,8 @@ impl Version {
     pub const MYSQL_8_0: Self = Self { kind: ServerKind::MySql, number: "8.0" };
     pub const MYSQL_8_4: Self = Self { kind: ServerKind::MySql, number: "8.4" };
     pub const MYSQL_9_7: Self = Self { kind: ServerKind::MySql, number: "9.7" };
+    /// The TiDB that the environment names ([`super::tidb`]). It speaks MySQL's SQL, and is only a target.
+    pub const TIDB: Self = Self { kind: ServerKind::MySql, number: "tidb" };
 
     pub const ALL: [Self; 6] =
         [Self::MARIADB_10_11, Self::MARIADB_11_8, Self::MYSQL_5_7, Self::MYSQL_8_0, Self::MYSQL_8_4, Self::MYSQL_9_7];
@@ -65,6 +67,9 @@ impl Version {
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::TIDB {
+            return f.write_str(self.number);
+        }
         write!(f, "{}-{}", self.kind.as_str(), self.number)
     }
 }

@@ -1,0 +1,144 @@
+//! TiDB as a test server. The kit cannot download one, so the environment says where it is.
+//!
+//! - `TIDB_SERVER` names a `tidb-server` program. Each test starts its own, with embedded storage.
+//! - `TIDB_ADDR` (`host:port`) names a running TiDB whose `root` has no password. Tests use it one after another, and
+//!   each begins by dropping all databases. So the kit refuses a server that has databases when it first sees it.
+//! - Without both, tests that need TiDB print their name and pass: [`require_tidb!`](crate::require_tidb).
+
+use std::{
+    env,
+    fs::{self, File},
+    io::Write as _,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::JoinHandle,
+};
+
+const SEED: [&str; 2] =
+    ["CREATE USER IF NOT EXISTS 'dm'@'%' IDENTIFIED BY 'dm'", "GRANT ALL PRIVILEGES ON *.* TO 'dm'@'%'"];
+
+/// An empty database that says: tests may drop everything on this server.
+const MARKER: &str = "dm_test_server";
+
+/// Where TiDB comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    Program(PathBuf),
+    Address(String),
+}
+
+/// What the environment names. `TIDB_SERVER` wins.
+pub fn origin() -> Option<Origin> {
+    let read = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
+    read("TIDB_SERVER").map(|path| Origin::Program(path.into())).or_else(|| read("TIDB_ADDR").map(Origin::Address))
+}
+
+/// Prints that the running test is skipped. It writes to stderr itself, because the test harness hides `eprintln!`.
+pub fn report_skipped(needs: &str) {
+    let thread = std::thread::current();
+    let _unwritable = writeln!(std::io::stderr(), "skipped {}: needs {needs}", thread.name().unwrap_or("a test"));
+}
+
+/// Returns `Ok(())` from a test if there is no TiDB. `require_tidb!(process)` is for tests that kill or configure it.
+#[macro_export]
+macro_rules! require_tidb {
+    () => {
+        if $crate::server::tidb::origin().is_none() {
+            $crate::server::tidb::report_skipped("TIDB_SERVER or TIDB_ADDR");
+            return Ok(());
+        }
+    };
+    (process) => {
+        if !matches!($crate::server::tidb::origin(), Some($crate::server::tidb::Origin::Program(_))) {
+            $crate::server::tidb::report_skipped("TIDB_SERVER");
+            return Ok(());
+        }
+    };
+}
+
+/// The arguments of a `tidb-server` that keeps its files in `dir`. Writes the files that they name.
+pub(super) fn arguments(dir: &Path) -> Result<Vec<String>> {
+    let at = |name: &str| dir.join(name).display().to_string();
+    fs::write(at("seed.sql"), SEED.join(";\n") + ";\n")?;
+    fs::write(at("tidb.toml"), format!("tmp-storage-path = '{}'\n", at("tmp")))?;
+    Ok(vec![
+        "--host=127.0.0.1".to_owned(),
+        "--report-status=false".to_owned(),
+        "--store=unistore".to_owned(),
+        "-L=warn".to_owned(),
+        format!("--config={}", at("tidb.toml")),
+        format!("--path={}", at("data")),
+        format!("--socket={}", at("s")),
+        format!("--temp-dir={}", at("tmp")),
+        format!("--log-file={}", at("error.log")),
+        format!("--log-slow-query={}", at("slow.log")),
+        format!("--initialize-sql-file={}", at("seed.sql")),
+    ])
+}
+
+/// The exclusive use of the server at `TIDB_ADDR`. A port on 127.0.0.1 leads to it, as to every test server.
+#[derive(Debug)]
+pub(super) struct External {
+    pub(super) port: u16,
+    forwarding: JoinHandle<()>,
+    _lock: File,
+}
+
+impl External {
+    /// Waits until no other test of this machine uses the server, and empties it.
+    pub(super) async fn acquire(address: String) -> Result<Self> {
+        let lock = File::create(env::temp_dir().join(format!("dm-tidb-{address}.lock")))?;
+        let lock = tokio::task::spawn_blocking(move || lock.lock().map(|()| lock)).await??;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let port = listener.local_addr()?.port();
+        let context = format!("prepare the TiDB at {address}");
+        let forwarding = tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(forward(client, address.clone()));
+            }
+        });
+        let external = Self { port, forwarding, _lock: lock };
+        empty(port).await.context(context)?;
+        Ok(external)
+    }
+}
+
+impl Drop for External {
+    fn drop(&mut self) {
+        self.forwarding.abort();
+    }
+}
+
+async fn forward(mut client: TcpStream, address: String) -> Result<()> {
+    let mut server = TcpStream::connect(address).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut server).await?;
+    Ok(())
+}
+
+async fn empty(port: u16) -> Result<()> {
+    let opts = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(port).user(Some("root"));
+    let mut conn = Conn::new(opts.prefer_socket(false)).await?;
+    let built_in = ["information_schema", "metrics_schema", "performance_schema", "mysql", "sys", "test"];
+    let mut schemas: Vec<String> = conn.query("SHOW DATABASES").await?;
+    schemas.retain(|schema| !built_in.contains(&schema.to_lowercase().as_str()));
+    ensure!(
+        schemas.is_empty() || schemas.iter().any(|schema| schema == MARKER),
+        "it has the databases {schemas:?}, and tests drop all databases: name an empty TiDB in TIDB_ADDR"
+    );
+    conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {MARKER}")).await?;
+    for schema in schemas.iter().filter(|schema| *schema != MARKER) {
+        conn.query_drop(format!("DROP DATABASE `{}`", schema.replace('`', "``"))).await?;
+    }
+    for sql in SEED {
+        conn.query_drop(sql).await?;
+    }
+    Ok(conn.disconnect().await?)
+}
