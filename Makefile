@@ -62,7 +62,7 @@ matrix: build
 	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) cargo test --locked -p dm-faulty --test matrix -- --nocapture nothing_is_lost
 
 # The differential run for TIME seconds: random histories of DDL and rows on every pair of servers in turn, source and target compared.
-# `make test` plays 30 seconds of it on one pair. HISTORY_SEED begins with another seed. docs/proofs.md.
+# `make test` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/proofs.md.
 HISTORY_SEED ?= 1
 soak: setup
 	cargo test --locked -p dm-tests --test differential --no-run

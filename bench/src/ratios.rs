@@ -4,6 +4,7 @@
 //! wrong results are errors, since the figures depend on the machine. It fails when data cannot be created, or when a
 //! contender fails or ends with other rows than the source.
 
+pub mod cascades;
 pub mod data;
 pub mod decode;
 pub mod decode_file;
@@ -36,6 +37,8 @@ pub enum Part {
     Hot1,
     /// The same at 2.
     Hot2,
+    /// Catching up on tables with `ON DELETE CASCADE`.
+    Cascades,
     /// The full copy.
     Snapshot,
     /// Decoding a binlog of 300 MB, and recorded events beside the library's decoder.
@@ -45,8 +48,16 @@ pub enum Part {
 }
 
 impl Part {
-    pub const ALL: [Self; 7] =
-        [Self::Sync1, Self::Sync2, Self::Hot1, Self::Hot2, Self::Snapshot, Self::Decode, Self::Statements];
+    pub const ALL: [Self; 8] = [
+        Self::Sync1,
+        Self::Sync2,
+        Self::Hot1,
+        Self::Hot2,
+        Self::Cascades,
+        Self::Snapshot,
+        Self::Decode,
+        Self::Statements,
+    ];
 }
 
 /// What can be chosen.
@@ -117,6 +128,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Sync2 => sync::run(options, &data, sync::Load::Four, 2, out, &mut verdicts).await?,
             Part::Hot1 => sync::run(options, &data, sync::Load::Hot, 1, out, &mut verdicts).await?,
             Part::Hot2 => sync::run(options, &data, sync::Load::Hot, 2, out, &mut verdicts).await?,
+            Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
             Part::Decode => {
                 decode_file::run(options, &data, out, &mut verdicts)?;

@@ -3,6 +3,7 @@
 //! First [`look`] asks the servers, all sources at the same time. Then the checks judge the answers; they are pure
 //! functions. If a server could not be asked, the task fails the precheck.
 
+mod cascades;
 pub mod items;
 pub mod look;
 pub mod tables;

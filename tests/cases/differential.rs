@@ -8,6 +8,8 @@
 mod column;
 #[path = "differential/ddl.rs"]
 mod ddl;
+#[path = "differential/family.rs"]
+mod family;
 #[path = "differential/found.rs"]
 mod found;
 #[path = "differential/history.rs"]

@@ -195,7 +195,8 @@ impl Parser<'_> {
         } else if self.take(&["REFERENCES"]) {
             let mut key = self.references(TableRole::ForeignKeyParent)?;
             key.columns = vec![def.column.name.clone()];
-            def.references = Some(key);
+            // MySQL before 9.0 accepts the clause and ignores it.
+            def.references = self.source.context.version.is_none_or(|version| version >= 90_000).then_some(key);
         } else if self.take(&["COLUMN_FORMAT"]) || self.take(&["STORAGE"]) || self.take(&["SRID"]) {
             self.skip_one()?;
         } else if self.is_word(0, "CONSTRAINT") || self.is_word(0, "CHECK") {

@@ -8,10 +8,11 @@ use crate::alter::{Change, PartitionChange};
 use crate::create_table::Element;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds};
+use crate::index::Constraint;
 use crate::lexer::{ParseContext, Span};
 use crate::split::split;
 use crate::statement::{Body, Statement, StatementKind, TableRole, parse};
-use crate::table::Table;
+use crate::table::{ForeignKey, Table};
 
 /// A normalised statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +110,38 @@ impl Piece {
             Change::ConvertCharset { .. } | Change::NotModelled => true,
             _ => false,
         })
+    }
+
+    /// The columns that an ALTER renames: the old name and the new one.
+    pub fn renamed_columns(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.alter_changes().filter_map(|change| match change {
+            Change::RenameColumn { from, to } => Some((from.as_str(), to.as_str())),
+            Change::ChangeColumn { old, def, .. } => Some((old.as_str(), def.column.name.as_str())),
+            _ => None,
+        })
+    }
+
+    /// The foreign keys that an ALTER adds.
+    pub fn added_foreign_keys(&self) -> Vec<&ForeignKey> {
+        let mut keys = Vec::new();
+        for change in self.alter_changes() {
+            match change {
+                Change::AddConstraint(Constraint::ForeignKey(key)) => keys.push(key),
+                Change::AddColumn { def, .. } => keys.extend(&def.references),
+                Change::AddList { elements, .. } => keys.extend(elements.iter().filter_map(|it| match &it.element {
+                    Element::Column(def) => def.references.as_ref(),
+                    Element::Constraint(Constraint::ForeignKey(key)) => Some(key),
+                    Element::Constraint(_) => None,
+                })),
+                _ => {}
+            }
+        }
+        keys
+    }
+
+    fn alter_changes(&self) -> impl Iterator<Item = &Change> {
+        let clauses = if let Body::AlterTable(alter) = &self.statement.body { alter.clauses.as_slice() } else { &[] };
+        clauses.iter().map(|clause| &clause.change)
     }
 
     /// Whether it adds a foreign key.

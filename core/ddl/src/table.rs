@@ -1,6 +1,7 @@
 //! A table's structure as a value: what SHOW CREATE TABLE says, parsed. Names keep their spelling; lookups ignore
 //! ASCII case, as servers do for columns and indexes.
 
+use dm_model::TableName;
 use serde::{Deserialize, Serialize};
 
 mod altered;
@@ -187,6 +188,17 @@ pub enum ReferentialAction {
 }
 
 impl ForeignKey {
+    /// The table that this key of `child` refers to.
+    pub fn parent(&self, child: &TableName) -> TableName {
+        TableName::new(self.parent_schema.as_deref().unwrap_or(&child.schema), self.parent_table.as_str())
+    }
+
+    /// Makes this key of `child` refer to `parent`.
+    pub fn set_parent(&mut self, child: &TableName, parent: &TableName) {
+        self.parent_schema = (parent.schema != child.schema).then(|| parent.schema.clone());
+        self.parent_table.clone_from(&parent.table);
+    }
+
     /// Whether a change of the parent changes the child's rows. A server logs no such change.
     pub fn changes_rows(&self) -> bool {
         [self.on_delete, self.on_update].iter().any(|action| *action != ReferentialAction::Restrict)
@@ -196,6 +208,12 @@ impl ForeignKey {
 impl Table {
     pub fn column(&self, name: &str) -> Option<(usize, &Column)> {
         self.columns.iter().enumerate().find(|(_, c)| c.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether foreign keys change its rows. Other engines than InnoDB accept foreign keys and ignore them.
+    pub fn has_cascades(&self) -> bool {
+        self.foreign_keys.iter().any(ForeignKey::changes_rows)
+            && self.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
     }
 
     pub fn primary_key(&self) -> Option<&Index> {

@@ -115,6 +115,41 @@ impl Tracker {
     /// structures can be stored. Empty when nothing changed, and for tables that are not known. Applying a piece twice
     /// makes tables stale, but never wrong.
     pub fn apply(&mut self, piece: &Piece) -> Vec<TableName> {
+        let mut changed = self.apply_to_named(piece);
+        for child in self.apply_to_children(piece) {
+            if !changed.contains(&child) {
+                changed.push(child);
+            }
+        }
+        changed
+    }
+
+    /// Foreign keys follow their parent when it or its columns are renamed.
+    fn apply_to_children(&mut self, piece: &Piece) -> Vec<TableName> {
+        let new_name = piece.renamed_to();
+        let renames = new_name.is_some() || piece.renamed_columns().next().is_some();
+        let Some(parent) = piece.target().filter(|_| renames).map(|name| self.key(&name)) else { return Vec::new() };
+        let (mut tables, mut changed) = (std::mem::take(&mut self.tables), Vec::new());
+        for Entry { name: child, table } in tables.values_mut() {
+            let keys = table.iter_mut().flat_map(|table| &mut table.foreign_keys);
+            for key in keys.filter(|key| self.key(&key.parent(child)) == parent) {
+                let before = key.clone();
+                for column in &mut key.parent_columns {
+                    if let Some((_, new)) = piece.renamed_columns().find(|(old, _)| old.eq_ignore_ascii_case(column)) {
+                        *column = new.to_owned();
+                    }
+                }
+                if let Some(new_name) = &new_name {
+                    key.set_parent(child, new_name);
+                }
+                changed.extend((*key != before).then(|| child.clone()));
+            }
+        }
+        self.tables = tables;
+        changed
+    }
+
+    fn apply_to_named(&mut self, piece: &Piece) -> Vec<TableName> {
         let statement = piece.statement();
         let names: Vec<TableName> = piece.tables().map(|(_, name)| name).collect();
         let (first, second) = (names.first(), names.get(1));
@@ -221,6 +256,8 @@ impl Tracker {
             Some(mut entry) => {
                 if let Some(table) = &mut entry.table {
                     table.rename_foreign_keys(&from.table, &to.table);
+                    // Its parents stay in their schemas.
+                    table.foreign_keys.iter_mut().for_each(|key| key.set_parent(to, &key.parent(from)));
                 }
                 self.tables.insert(self.key(to), Entry { name: to.clone(), table: entry.table });
                 vec![from.clone(), to.clone()]

@@ -16,6 +16,7 @@ pub mod privileges;
 pub mod redact;
 pub mod replica;
 pub mod schema;
+pub mod script;
 pub mod session_setup;
 pub mod text;
 pub mod time_zone;

@@ -115,14 +115,7 @@ impl Router {
 
     /// The one target of a table. `source` is the source id, for `extract-source`.
     pub fn route_table(&self, table: &TableName, source: &str) -> Result<Target, Error> {
-        let by_table: Vec<&Compiled> = self
-            .table_rules
-            .iter()
-            .filter(|(pattern, rule)| rule.schema.matches(&table.schema) && pattern.matches(&table.table))
-            .map(|(_, rule)| rule)
-            .collect();
-        let matched = if by_table.is_empty() { self.schema_matches(&table.schema) } else { by_table };
-        match matched.as_slice() {
+        match self.table_matches(table).as_slice() {
             [] => Ok(Target { table: table.clone(), extracted: Vec::new() }),
             [rule] => Ok(rule.target(table, source)),
             several => Err(Error::AmbiguousRoute { table: table.clone(), rules: labels(several) }),
@@ -136,6 +129,22 @@ impl Router {
             [rule] => Ok(rule.target_schema.clone()),
             several => Err(Error::AmbiguousSchemaRoute { schema: schema.to_owned(), rules: labels(several) }),
         }
+    }
+
+    /// Whether the table's rows get a column that names their source.
+    pub fn extracts_source(&self, table: &TableName) -> bool {
+        let mut extractors = self.table_matches(table).into_iter().flat_map(|rule| &rule.extractors);
+        extractors.any(|extractor| matches!(extractor.from, From::Source))
+    }
+
+    fn table_matches(&self, table: &TableName) -> Vec<&Compiled> {
+        let by_table: Vec<&Compiled> = self
+            .table_rules
+            .iter()
+            .filter(|(pattern, rule)| rule.schema.matches(&table.schema) && pattern.matches(&table.table))
+            .map(|(_, rule)| rule)
+            .collect();
+        if by_table.is_empty() { self.schema_matches(&table.schema) } else { by_table }
     }
 
     fn schema_matches(&self, schema: &str) -> Vec<&Compiled> {

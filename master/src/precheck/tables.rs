@@ -1,6 +1,6 @@
 //! Checks of tables: can rows be told apart, can the target roll back, does every route lead to one table.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use dm_config::{SubtaskConfig, TaskConfig};
 use dm_ddl::table::{ForeignKey, Table};
@@ -8,6 +8,7 @@ use dm_model::TableName;
 use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
 
 use super::{
+    cascades,
     look::{Both, SourceTable, Target},
     verdict::{Check, Finding, State},
 };
@@ -28,14 +29,17 @@ pub fn of_task(
     if is_ignored("table_schema") {
         return checks;
     }
-    let merged = merged(seen);
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         let parents = Parents::of(subtask, &source.facts);
         let mut problems = Problems::default();
         for table in &source.tables {
-            let is_merged = table.target.as_ref().is_ok_and(|target| merged.contains(target));
-            structure(&mut problems, table, target, if is_merged { parents.of_merged() } else { parents });
+            structure(&mut problems, table, target, parents);
+        }
+        if parents == Parents::Replicated && subtask.mode.has_sync() {
+            for (table, problem) in cascades::problems(task, subtask, both, seen) {
+                problems.add(State::Warn, table, problem);
+            }
         }
         let mut findings = problems.findings();
         findings.extend(triggers(target));
@@ -47,19 +51,6 @@ pub fn of_task(
         checks.push(Check::new(STRUCTURE, STRUCTURE_DESC, findings, "Please see the findings.", extra));
     }
     checks
-}
-
-/// Target tables that get rows of several source tables.
-fn merged(seen: &[Both]) -> BTreeSet<TableName> {
-    let sources = seen.iter().filter_map(|both| both.source.as_ref().ok());
-    let targets = sources.flat_map(|source| &source.tables).filter_map(|table| table.target.as_ref().ok());
-    let (mut once, mut again) = (BTreeSet::new(), BTreeSet::new());
-    for target in targets {
-        if !once.insert(target) {
-            again.insert(target.clone());
-        }
-    }
-    again
 }
 
 /// Problems of tables. Tables with the same problem are named together.
@@ -106,8 +97,6 @@ enum Parents {
     LoggedAndChecked,
     /// The source does not log it, and the target checks no foreign keys, which is the default: replication does it.
     Replicated,
-    /// The same where a child's parent may be a row of another source table.
-    Unknown,
     /// The target makes them, in the order of the source.
     InOrder,
 }
@@ -123,28 +112,16 @@ impl Parents {
     }
 }
 
-impl Parents {
-    fn of_merged(self) -> Self {
-        if self == Self::Replicated { Self::Unknown } else { self }
-    }
-}
-
 fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
     const ACTS: &str = "it has foreign keys with ON DELETE or ON UPDATE CASCADE or SET NULL";
     let acts = table.foreign_keys.iter().any(ForeignKey::changes_rows);
     Some(match parents {
         _ if table.foreign_keys.is_empty() => return None,
-        Parents::Unknown if acts => format!(
-            "{ACTS}, and its target gets rows of several tables: what they change is not in the source's binlog, and nobody can tell whose \
-             children they are, so such changes are LOST. Change the children in the application, or give each table a target of its own"
-        ),
         Parents::LoggedAndChecked if acts => format!(
             "{ACTS}: the source's binlog has what they change, before the change of the parent, which a target that checks \
              foreign keys refuses; take `foreign_key_checks` out of the `session` of `target-database`"
         ),
-        Parents::Replicated | Parents::Unknown | Parents::Logged => {
-            "it has foreign keys, which are not checked at the target".to_owned()
-        }
+        Parents::Replicated | Parents::Logged => "it has foreign keys, which are not checked at the target".to_owned(),
         Parents::InOrder | Parents::LoggedAndChecked => return None,
     })
 }
@@ -267,7 +244,6 @@ mod tests {
             foreign_keys(&table, parents)
         };
         for acts in ["ON DELETE CASCADE", "ON UPDATE SET NULL"] {
-            assert!(told(acts, Parents::Replicated.of_merged()).unwrap().contains("LOST"));
             assert!(!told(acts, Parents::Replicated).unwrap().contains("LOST"));
             assert_eq!(told(acts, Parents::InOrder), None);
             assert!(told(acts, Parents::LoggedAndChecked).unwrap().contains("take `foreign_key_checks` out"));

@@ -3,21 +3,13 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{
     history::History,
     play::{Outcome, play},
     random::start,
 };
-
-/// Scripts whose fault is not mended yet: the name, part of what they end with today, and what is wrong. One that is mended passes, and
-/// its line can go.
-const OPEN: &[(&str, &str, &str)] = &[(
-    "dumped_before_an_alter",
-    "",
-    "rows are decoded with the structure of today: values come into other columns and members",
-)];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_that_were_found_end_equal() -> Result<()> {
@@ -40,27 +32,11 @@ async fn histories_that_were_found_end_equal() -> Result<()> {
         let mut servers = start(servers).await?;
         for (name, history) in histories {
             let outcome = play(&mut servers, &history).await.with_context(|| name.clone())?;
-            if let Err(error) = judge(&name, &outcome) {
-                failures.push(format!("{name}, {pair}: {error:#}"));
+            if outcome != Outcome::Same {
+                failures.push(format!("{name}, {pair}: {outcome:#?}"));
             }
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
-}
-
-fn judge(name: &str, outcome: &Outcome) -> Result<()> {
-    let open = OPEN.iter().find(|(script, ..)| *script == name);
-    match (outcome, open) {
-        (Outcome::Same, None) => Ok(()),
-        (Outcome::Same, Some(_)) => {
-            println!("{name} is mended: its line in {} can go", file!());
-            Ok(())
-        }
-        (_, Some((_, today, why))) if format!("{outcome:?}").contains(today) => {
-            println!("{name} is still open: {why}");
-            Ok(())
-        }
-        (outcome, _) => bail!("{outcome:#?}"),
-    }
 }

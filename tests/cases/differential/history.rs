@@ -5,12 +5,13 @@ use std::fmt;
 
 use anyhow::{Context as _, Result, bail};
 use dm_tests::Version;
-use rand::Rng as _;
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::{
     column::pick,
     ddl,
-    switches::Switches,
+    family::Family,
+    switches::{FOREIGN_KEYS, Switches},
     world::{Servers, World},
 };
 
@@ -77,8 +78,11 @@ const SESSIONS: &[&str] = &[
 ];
 
 impl History {
-    /// Creates the history for a seed.
+    /// Creates the history for a seed. Every third one is about foreign keys.
     pub(crate) fn new(seed: u64, servers: Servers, switches: &Switches) -> Self {
+        if switches.is_only(FOREIGN_KEYS) || seed.is_multiple_of(3) && switches.is_on(FOREIGN_KEYS) {
+            return Self { servers, steps: of_family(&mut StdRng::seed_from_u64(seed)) };
+        }
         let mut world = World::new(seed, servers);
         let mut steps = vec![Step::Sql("SET sql_mode = 'ALLOW_INVALID_DATES'".to_owned())];
         let charset = world.table_charset();
@@ -131,7 +135,7 @@ impl History {
             lines.next().and_then(|line| line.strip_prefix("-- ")).context("begin with `-- SOURCE to TARGET`")?;
         let (source, target) = first.split_once(" to ").context("begin with `-- SOURCE to TARGET`")?;
         let version = |name: &str| {
-            let found = Version::ALL.into_iter().find(|version| version.to_string() == name);
+            let found = Version::ALL.into_iter().chain([Version::TIDB]).find(|version| version.to_string() == name);
             found.with_context(|| format!("find a server called {name}"))
         };
         let servers = Servers { source: version(source)?, target: version(target)? };
@@ -143,6 +147,34 @@ impl History {
         });
         Ok(Self { servers, steps: steps.collect::<Result<_>>()? })
     }
+}
+
+fn of_family(dice: &mut StdRng) -> Vec<Step> {
+    const N_STEPS: usize = 60;
+    let sql = |text: &str| Step::Sql(text.to_owned());
+    let (mut family, statements) = Family::new(dice);
+    let mut steps = vec![sql("CREATE DATABASE app"), sql("USE app")];
+    steps.extend(statements.into_iter().map(Step::Sql));
+    let start = if dice.random_bool(0.5) { Step::Copy } else { Step::Follow };
+    if start == Step::Follow && dice.random_bool(0.7) {
+        steps.push(Step::Dump);
+    }
+    let starts_at = dice.random_range(0..N_STEPS / 3);
+    for n in 0..N_STEPS {
+        match dice.random_range(0..100) {
+            _ if n == starts_at => steps.push(start.clone()),
+            0..3 if n > starts_at => steps.push(Step::Kill),
+            3..5 if n > starts_at => steps.push(Step::Move),
+            5..10 if n > starts_at => steps.push(Step::Compare),
+            10..18 => steps.extend(family.ddl(dice).into_iter().map(Step::Sql)),
+            _ => {
+                steps.push(sql("BEGIN"));
+                steps.extend((0..dice.random_range(1..4)).flat_map(|_| family.rows(dice)).map(Step::Sql));
+                steps.push(sql("COMMIT"));
+            }
+        }
+    }
+    steps
 }
 
 fn row(world: &mut World) -> Option<Step> {

@@ -1,6 +1,6 @@
 //! Executes random histories until the time is over. A history that fails is made as small as possible.
 
-use std::time::{Duration, Instant};
+use std::{ops::Range, time::Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_tests::{Pair, ServerOptions, Version};
@@ -12,61 +12,60 @@ use super::{
     world::Servers,
 };
 
-/// How long a failing history is made smaller.
-const SHRINK_LIMIT: Duration = Duration::from_secs(60);
+/// How many histories each pair of servers plays in `make test`. It is no time, so that every machine plays the same.
+const N_HISTORIES: u64 = 6;
+/// How many histories a pair plays in `make soak` before the next pair has its turn.
+const N_SOAK_HISTORIES: u64 = 21;
+/// For how many seconds a failing history is made smaller.
+const SHRINK_SECONDS: u64 = 60;
 
 /// These variables change the run:
 ///
-/// - `DM_HISTORIES=SECONDS`: how long it takes (30).
-/// - `DM_HISTORY_SEED=N`: the first seed (1).
-/// - `DM_PAIR='mysql-8.0 to mysql-9.7'`: the servers.
+/// - `DM_HISTORIES=N`: how many histories each pair plays.
+/// - `DM_HISTORY_SEED=N`: the first seed (1). It also chooses the pairs.
+/// - `DM_PAIR='mysql-8.0 to mysql-9.7'`: the servers; the target may be `tidb`.
 /// - `DM_SOAK=SECONDS`: uses all pairs of servers in turn.
+/// - `DM_SHRINK=SECONDS`: how long a failing history is made smaller.
 /// - `DM_HISTORY=FILE`: executes a script.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> {
     if let Ok(file) = std::env::var("DM_HISTORY") {
         return replay(&std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?).await;
     }
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let first = number("DM_HISTORY_SEED").unwrap_or(1);
+    let (first, soak_s) = (number("DM_HISTORY_SEED").unwrap_or(1), number("DM_SOAK"));
+    let n_histories = number("DM_HISTORIES").unwrap_or(if soak_s.is_some() { N_SOAK_HISTORIES } else { N_HISTORIES });
     let switches = Switches::from_env()?;
-    let Some(soak_s) = number("DM_SOAK") else {
-        let pairs = usual()?;
-        let of_each = Duration::from_secs(number("DM_HISTORIES").unwrap_or(30)) / u32::try_from(pairs.len())?;
-        for servers in pairs {
-            let failures = campaign(servers, first, of_each, &switches).await?;
-            ensure!(failures.is_empty(), "seeds that end otherwise: {failures:?}");
-        }
-        return Ok(());
+    let pairs = match std::env::var("DM_PAIR") {
+        Ok(pair) => vec![History::parse(&format!("-- {pair}"))?.servers],
+        Err(_) => pairs(first),
     };
-    let pairs = pairs();
-    let of_each = Duration::from_secs((soak_s / pairs.len().max(1) as u64).max(60));
     let (begun, mut failures) = (Instant::now(), Vec::new());
     for (n, servers) in (0..).zip(pairs.iter().cycle()) {
-        if begun.elapsed().as_secs() >= soak_s {
+        if soak_s.map_or(n == pairs.len().isqrt() as u64, |limit| begun.elapsed().as_secs() >= limit) {
             break;
         }
-        let found = campaign(*servers, first + n * 1_000_000, of_each, &switches).await?;
+        let found = campaign(*servers, first + n * n_histories..first + (n + 1) * n_histories, &switches).await?;
         failures.extend(found.into_iter().map(|seed| format!("{} to {}, {seed}", servers.source, servers.target)));
     }
     ensure!(failures.is_empty(), "pairs and seeds that end otherwise: {failures:#?}");
     Ok(())
 }
 
-/// Executes the histories of consecutive seeds. Returns the seeds that failed.
-async fn campaign(servers: Servers, first: u64, limit: Duration, switches: &Switches) -> Result<Vec<u64>> {
-    println!("histories from seed {first} on, {} to {}", servers.source, servers.target);
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
+
+/// Executes the histories of these seeds. Returns the seeds that failed.
+async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> Result<Vec<u64>> {
+    println!("seeds {seeds:?}, {} to {}", servers.source, servers.target);
     let mut pair = start(servers).await?;
     let begun = Instant::now();
     let (mut failures, mut seen): (Vec<u64>, Vec<Outcome>) = (Vec::new(), Vec::new());
-    let mut n_played = 0;
-    for seed in first.. {
-        if begun.elapsed() > limit {
-            break;
-        }
+    let mut n_equal = 0;
+    for seed in seeds {
         let history = History::new(seed, servers, switches);
         let outcome = play(&mut pair, &history).await.with_context(|| format!("seed {seed}"))?;
-        n_played += 1;
+        n_equal += u32::from(outcome == Outcome::Same);
         if is_fine(&outcome, servers) {
             continue;
         }
@@ -78,7 +77,7 @@ async fn campaign(servers: Servers, first: u64, limit: Duration, switches: &Swit
             seen.push(outcome);
         }
     }
-    println!("{n_played} histories in {:.0} s", begun.elapsed().as_secs_f64());
+    println!("{n_equal} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
     Ok(failures)
 }
 
@@ -108,18 +107,9 @@ pub(super) async fn start(servers: Servers) -> Result<Pair> {
     Pair::start_both((servers.source, options.clone()), (servers.target, options)).await
 }
 
-/// The pair that `DM_PAIR` names, or the pairs that every machine with the tests has. `make soak` uses all.
-fn usual() -> Result<Vec<Servers>> {
-    match std::env::var("DM_PAIR") {
-        Ok(pair) => Ok(vec![History::parse(&format!("-- {pair}"))?.servers]),
-        Err(_) => Ok([Version::MARIADB_10_11, Version::MYSQL_9_7]
-            .map(|version| Servers { source: version, target: version })
-            .to_vec()),
-    }
-}
-
-/// All pairs of versions that this machine can have. Prints the versions that are missing.
-fn pairs() -> Vec<Servers> {
+/// All pairs of the n versions that this machine can have. In the first n pairs each version is a source once and a
+/// target once; the seed chooses their partners. Prints the versions that are missing.
+fn pairs(seed: u64) -> Vec<Servers> {
     let mut there = Vec::new();
     for version in Version::ALL {
         match version.get() {
@@ -127,8 +117,9 @@ fn pairs() -> Vec<Servers> {
             Err(error) => println!("left out: {error:#}"),
         }
     }
-    let with = |source: Version| there.iter().map(move |target| Servers { source, target: *target });
-    there.iter().copied().flat_map(with).collect()
+    let n = there.len();
+    let pair = |at: usize| Servers { source: there[at % n], target: there[(at + at / n + seed as usize % n) % n] };
+    (0..n * n).map(pair).collect()
 }
 
 /// Removes steps as long as the result stays the same.
@@ -137,7 +128,7 @@ async fn shrink(pair: &mut Pair, mut history: History, outcome: &Outcome) -> Res
     let mut n_steps = history.steps.len() / 2;
     while n_steps > 0 {
         let mut at = 0;
-        while at < history.steps.len() && begun.elapsed() < SHRINK_LIMIT {
+        while at < history.steps.len() && begun.elapsed().as_secs() < number("DM_SHRINK").unwrap_or(SHRINK_SECONDS) {
             let mut smaller = history.clone();
             let end = (at + n_steps).min(smaller.steps.len());
             smaller.steps.drain(at..end);

@@ -5,8 +5,8 @@ use dm_tests::Version;
 
 use super::{ddl, world::Servers};
 
-/// What is off because of a fault that is known and not mended: a kind of DDL in [`ddl::KINDS`], and what goes wrong.
-const OFF: &[(&str, &str)] = &[];
+/// The name of histories about foreign keys, beside those of [`ddl::KINDS`].
+pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
 
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
 const REFUSED: &[(&str, fn(Servers) -> bool, &str)] = &[
@@ -42,7 +42,7 @@ impl Switches {
             let text = std::env::var(variable).unwrap_or_default();
             let names: Vec<String> = text.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
             for name in &names {
-                let all: Vec<&str> = ddl::KINDS.iter().map(|(name, _)| *name).collect();
+                let all: Vec<&str> = ddl::KINDS.iter().map(|(name, _)| *name).chain([FOREIGN_KEYS]).collect();
                 ensure!(all.contains(&name.as_str()), "{variable} names {name}; there are {all:?}");
             }
             Ok(names)
@@ -50,17 +50,17 @@ impl Switches {
         Ok(Self { without: names("DM_WITHOUT")?, only: names("DM_ONLY")? })
     }
 
+    pub(crate) fn is_only(&self, name: &str) -> bool {
+        self.only == [name]
+    }
+
     pub(crate) fn is_on(&self, name: &str) -> bool {
         if self.only.is_empty() {
-            !is_off(name) && !self.without.iter().any(|off| off == name)
+            !self.without.iter().any(|off| off == name)
         } else {
             self.only.iter().any(|on| on == name)
         }
     }
-}
-
-fn is_off(name: &str) -> bool {
-    OFF.iter().any(|(off, _)| *off == name)
 }
 
 /// Why a task between these servers may end with this error.

@@ -20,7 +20,7 @@ const TABLES: [&str; 7] = [
      FOREIGN KEY (customer) REFERENCES app.customer (id) ON DELETE CASCADE ON UPDATE CASCADE)",
     "CREATE TABLE app.line (id INT PRIMARY KEY, tenant INT, order_id INT, n INT, \
      FOREIGN KEY (tenant, order_id) REFERENCES app.orders (tenant, id) ON DELETE CASCADE ON UPDATE CASCADE)",
-    "CREATE TABLE app.note (id INT PRIMARY KEY, line INT, \
+    "CREATE TABLE app.note (id INT PRIMARY KEY, line INT, at DATETIME(6) ON UPDATE CURRENT_TIMESTAMP(6), \
      FOREIGN KEY (line) REFERENCES app.line (id) ON DELETE SET NULL ON UPDATE SET NULL)",
     "CREATE TABLE app.badge (id INT PRIMARY KEY, code VARCHAR(20), \
      FOREIGN KEY (code) REFERENCES app.customer (code) ON DELETE SET NULL ON UPDATE CASCADE)",
@@ -38,7 +38,7 @@ fn statement(dice: &mut StdRng) -> String {
         format!("INSERT INTO app.orders VALUES ({tenant}, {a}, {b})"),
         format!("INSERT INTO app.line VALUES ({c}, {tenant}, {a}, {b})"),
         format!("INSERT INTO app.line SELECT {c} + id, tenant, id, 0 FROM app.orders"),
-        format!("INSERT INTO app.note SELECT {c} + id, id FROM app.line ORDER BY id LIMIT 3"),
+        format!("INSERT INTO app.note SELECT {c} + id, id, NULL FROM app.line ORDER BY id LIMIT 3"),
         format!("INSERT INTO app.badge VALUES ({c}, 'C{b}')"),
         format!("INSERT INTO app.tree VALUES ({a}, NULL)"),
         format!("INSERT INTO app.tree VALUES ({a}, {b})"),
@@ -85,6 +85,8 @@ async fn children_follow_their_parents(mut bench: Bench) -> Result<()> {
     let mut conn = bench.source.connect().await?;
     write(&mut conn, &mut dice, 100).await?;
     for round in 0..4 {
+        // Safe mode writes parents by REPLACE, which must not take their children along.
+        bench.syncer = format!("worker-count: 4, safe-mode: {}", round == 2);
         let run = bench.begin().await?;
         write(&mut conn, &mut dice, 400).await?;
         bench.settle_same(&run, &["app"]).await.with_context(|| format!("seed {seed}, round {round}"))?;
@@ -152,42 +154,97 @@ on_pairs!(the_target_needs_no_keys_of_its_own:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// An owner dies in the middle of the copy. Then parents are deleted, and the next owner copies the remaining rows at a
-/// later position.
+/// An owner dies in the middle of the copy. Then parents are deleted and come again with new children, and the next
+/// owner copies the remaining rows at a later position.
 async fn parents_go_while_a_copy_is_interrupted(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
-    let children = "INSERT INTO app.line (id, tenant, order_id, n) SELECT seq, 1, 1 + seq % 500, 0 FROM seq_1_to_40000";
-    bench.on_source(&[&[SCHEMA, "USE app"][..], &TABLES].concat()).await?;
     bench
         .on_source(&[
+            SCHEMA,
             "USE app",
-            "INSERT INTO app.customer SELECT seq, CONCAT('c', seq) FROM seq_1_to_100",
-            "INSERT INTO app.orders SELECT 1, seq, 1 + seq % 100 FROM seq_1_to_500",
-            children,
-            "ANALYZE TABLE app.line",
+            "CREATE TABLE parent (id INT PRIMARY KEY)",
+            "CREATE TABLE child (id INT PRIMARY KEY, p INT REFERENCES parent (id) ON DELETE CASCADE)",
+            "CREATE TABLE grandchild (id INT PRIMARY KEY, c INT REFERENCES child (id) ON DELETE CASCADE)",
+            "INSERT INTO parent SELECT seq FROM seq_1_to_100",
+            "INSERT INTO child SELECT seq, 1 + seq % 100 FROM seq_1_to_40000",
+            "INSERT INTO grandchild SELECT seq, seq * 199 FROM seq_1_to_200",
+            "ANALYZE TABLE child",
         ])
         .await?;
-    let gate = Gate::close(&bench.target, "t", 20_000).await?;
+    let gate = Gate::close(&bench.target, "t", 25_000).await?;
     let first = bench.spawn().await?;
-    wait::until("half of the children", LIMIT, || async {
-        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.line").await? > 5_000).then_some(()))
+    wait::until("a part of the children", LIMIT, || async {
+        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.child").await? > 5_000).then_some(()))
     })
     .await?;
     first.abort().await;
     bench
         .on_source(&[
-            "DELETE FROM app.customer WHERE id % 3 = 0",
-            "UPDATE app.orders SET id = id + 10000 WHERE id % 7 = 0",
-            "DELETE FROM app.orders WHERE id < 20",
+            "USE app",
+            "DELETE FROM parent WHERE id % 3 = 0",
+            "INSERT INTO parent VALUES (3)",
+            "INSERT INTO child VALUES (2, 3), (39902, 3)",
         ])
         .await?;
     gate.open().await?;
     let run = bench.begin().await?;
-    bench.on_source(&["DELETE FROM app.customer WHERE id % 5 = 0"]).await?;
+    bench.on_source(&["DELETE FROM app.parent WHERE id % 5 = 0"]).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
 
 on_pairs!(parents_go_while_a_copy_is_interrupted:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// Two shards whose parents have the same keys. Their children are in other schemas.
+async fn only_the_own_shard_of_a_merged_table_changes(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    bench.sections = "routes: {r: {schema-pattern: 'app_*', table-pattern: '*', target-schema: app, \
+                      extract-schema: {schema-regexp: 'app_.(.)', target-column: shard}}}"
+        .to_owned();
+    bench.instance = "route-rules: [r]".to_owned();
+    let merged = "CREATE TABLE app.parent (id INT, p INT, shard CHAR(1), PRIMARY KEY (shard, id))";
+    bench.on_target(&[SCHEMA, merged, "CREATE TABLE app.child LIKE app.parent"]).await?;
+    for n in 1..=2 {
+        let script = format!(
+            "CREATE DATABASE app_p{n}; CREATE DATABASE app_c{n}; CREATE TABLE app_p{n}.parent (id INT PRIMARY KEY); \
+             CREATE TABLE app_c{n}.child (id INT PRIMARY KEY, p INT REFERENCES app_p{n}.parent (id) ON DELETE CASCADE); \
+             INSERT INTO app_p{n}.parent VALUES (1); INSERT INTO app_c{n}.child VALUES (1, 1)"
+        );
+        bench.on_source(&script.split("; ").collect::<Vec<_>>()).await?;
+    }
+    let run = bench.begin().await?;
+    bench.on_source(&["DELETE FROM app_p1.parent"]).await?;
+    bench.settle(&run).await?;
+    ensure!(bench.target.text("SELECT GROUP_CONCAT(shard) FROM app.child").await? == "2");
+    run.drain().await
+}
+
+on_pairs!(only_the_own_shard_of_a_merged_table_changes:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// A task begins before a foreign key was dropped. Only the target can show what the key did.
+async fn a_key_that_was_dropped_later_is_asked_for(bench: Bench) -> Result<()> {
+    let tables = [
+        SCHEMA,
+        "CREATE TABLE app.parent (id INT PRIMARY KEY) SELECT 1 AS id",
+        "CREATE TABLE app.child (id INT PRIMARY KEY, p INT) SELECT 1 AS id, 1 AS p",
+    ];
+    let key = "ALTER TABLE app.child ADD CONSTRAINT f FOREIGN KEY (p) REFERENCES app.parent (id) ON DELETE CASCADE";
+    bench.on_source(&[&tables[..], &[key]].concat()).await?;
+    bench.on_target(&tables).await?;
+    bench.begin().await?.drain().await?;
+    bench.on_source(&["DELETE FROM app.parent", "ALTER TABLE app.child DROP FOREIGN KEY f"]).await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60036, "{failure:?}");
+    bench.on_target(&[key]).await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_key_that_was_dropped_later_is_asked_for:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );

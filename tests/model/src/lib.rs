@@ -8,6 +8,7 @@
 //! checked where.
 
 pub mod applier;
+pub mod cascades;
 pub mod explore;
 mod invariants;
 mod leader;

@@ -21,7 +21,7 @@ use tracing::info;
 
 use super::{
     Context,
-    config::{Resolved, n_appliers},
+    config::{Resolved, checks_foreign_keys, n_appliers},
     end::{Failure, Leave},
     source::Source,
     target::{missing_applier, writer::Writer},
@@ -86,6 +86,12 @@ impl Ownership {
         let Resolved { config, rules, online_ddl, others } = resolved.clone();
         let context = context.clone();
         Ok(Self { context, config, rules, online_ddl, others, source, target, takeover, copy: None })
+    }
+
+    /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and
+    /// the target does not check foreign keys.
+    pub fn applies_cascades(&self) -> bool {
+        self.config.mode.has_sync() && !self.source.facts.logs_cascades && !checks_foreign_keys(&self.config)
     }
 
     /// Writes through an applier of this ownership; `row` is its progress row as it is in the target.

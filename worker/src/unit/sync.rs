@@ -5,10 +5,10 @@
 //! rows, tables, DDL or positions is decided here.
 
 mod applier;
+mod cascade;
 mod config;
 mod divergence;
 mod driver;
-mod foreign_keys;
 mod log_ahead;
 mod meter;
 mod running_ddls;

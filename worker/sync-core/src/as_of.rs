@@ -21,6 +21,7 @@ use crate::{
     fits::{fits, misfit},
 };
 
+pub(crate) mod foreign_keys;
 #[cfg(test)]
 mod tests;
 mod undone;

@@ -15,7 +15,7 @@ use dm_model::{BinlogPosition, TableName, UnixMillis};
 pub use self::pick::{Limit, MAX_GROWTH};
 use crate::{
     change::RowChange,
-    sqlgen::{self, Affected, Dml, Mode},
+    sqlgen::{self, Dml, Mode},
     xa::StoredEvents,
 };
 
@@ -78,8 +78,7 @@ impl Run {
             if !children.is_some_and(|children| children.only) {
                 statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
             }
-            let children = children.into_iter().flat_map(|children| &children.statements);
-            statements.extend(children.map(|sql| Dml { sql: sql.clone(), n_rows: 0, affected: Affected::ANY }));
+            statements.extend(children.into_iter().flat_map(|children| sqlgen::of_walk(&children.walk)));
         }
         statements
     }

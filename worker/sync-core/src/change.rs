@@ -6,7 +6,10 @@ use dm_binlog::Value;
 use dm_model::TableName;
 
 pub use crate::literal_row::{Edit, Identity, LiteralRow, RowKey};
-use crate::mapping::{Error, Mapping};
+use crate::{
+    cascade::Walk,
+    mapping::{Error, Mapping},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ChangeKind {
@@ -27,9 +30,9 @@ pub struct RowChange {
 /// What a parent's change does to other rows by foreign keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children {
-    /// To be executed in order, right behind the parent's change.
-    pub statements: Vec<Vec<u8>>,
-    /// The parent itself is in the target as it shall be.
+    /// Runs right after the parent's change.
+    pub walk: Walk,
+    /// The full copy already holds the parent's change: only the children change.
     pub only: bool,
 }
 
@@ -48,8 +51,8 @@ impl Mapping {
 
 impl RowChange {
     /// The same change, and what it does to other rows.
-    pub fn with_children(self, children: Children) -> Self {
-        Self { children: Some(Box::new(children)), ..self }
+    pub fn with_children(self, children: Option<Box<Children>>) -> Self {
+        Self { children, ..self }
     }
 
     pub fn children(&self) -> Option<&Children> {
@@ -94,7 +97,7 @@ impl RowChange {
             Edit::Update { before, after, .. } => row(&before.literals) + row(after),
             Edit::Delete { before } => row(&before.literals),
         };
-        let children = self.children().map_or(0, |children| children.statements.iter().map(Vec::len).sum());
+        let children = self.children().map_or(0, |children| children.walk.n_bytes());
         size_of::<Self>() + self.keys.capacity() * 8 + edit + children
     }
 }

@@ -11,6 +11,7 @@
 mod answer;
 pub mod bound;
 pub mod copy;
+pub mod family;
 pub mod ledger;
 pub mod probe;
 pub mod ranges;

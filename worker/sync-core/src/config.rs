@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_ddl::{Timestamps, table::ForeignKey, tracker::SchemaDefaults};
+use dm_ddl::{Timestamps, tracker::SchemaDefaults};
 use dm_fence::{ProgressRow, Resume, Slicing};
 use dm_model::{Flavor, SourceId, TableName};
 use dm_rules::{OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
@@ -121,8 +121,8 @@ pub struct Start {
     /// All of `dm_table_structure`, in any order.
     pub structures: Vec<StoredStructure>,
     pub copied: Copied,
-    /// Foreign keys of the source that change rows, by child, as they are now: for tables whose structure is not known yet.
-    pub foreign_keys: Vec<(TableName, ForeignKey)>,
+    /// The source's tables that have foreign keys now.
+    pub children: Vec<TableName>,
     /// XA transactions that were prepared and are not decided yet, with their events.
     pub prepared: Vec<(Xid, Vec<u8>)>,
 }

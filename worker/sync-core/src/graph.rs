@@ -85,7 +85,8 @@ impl Graph {
                     holders.shared.insert(transaction);
                 }
                 Access::Exclusive => {
-                    before.extend(holders.shared.iter().copied());
+                    // Later transactions wait for this one, and so for all of these.
+                    before.extend(std::mem::take(&mut holders.shared));
                     holders.exclusive = Some(transaction);
                 }
             }

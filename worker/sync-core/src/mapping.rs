@@ -233,27 +233,6 @@ impl Mapping {
         Ok((edit, keys))
     }
 
-    /// The values of source columns as SQL; `None` when one is NULL or has no column of its own in the target.
-    pub fn literals(&self, row: &[Value<'_>], names: &[String]) -> Result<Option<Vec<Vec<u8>>>, Error> {
-        let mut literals = Vec::with_capacity(names.len());
-        for name in names {
-            let Some(source) = self.source_columns.iter().position(|column| column.eq_ignore_ascii_case(name)) else {
-                return Ok(None);
-            };
-            let written = self.columns.iter().find_map(|column| match &column.from {
-                From::Row { column, plan } if *column == source => Some(plan),
-                From::Row { .. } | From::Constant { .. } => None,
-            });
-            let (Some(plan), Some(value)) = (written, row.get(source).filter(|value| **value != Value::Null)) else {
-                return Ok(None);
-            };
-            let mut literal = Vec::new();
-            plan.write(value, &mut literal).map_err(|error| self.value_error(source, error))?;
-            literals.push(literal);
-        }
-        Ok(Some(literals))
-    }
-
     fn moves_key(&self, before: &[Value<'_>], after: &[Value<'_>]) -> bool {
         match &self.key_columns {
             Some(columns) => columns.iter().any(|column| before.get(*column) != after.get(*column)),

@@ -138,6 +138,11 @@ impl OverlapFilter {
         oldest(test).is_some_and(|oldest| change <= oldest)
     }
 
+    /// True when some rows of `table` were read after this change.
+    pub fn holds_some(&self, table: &TableName, change: Rank) -> bool {
+        self.tests.get(table).and_then(TableFilter::newest).is_some_and(|newest| change <= *newest)
+    }
+
     /// True when the copy, and the structure with which it was read, include a DDL on `table` at `change`: everything
     /// was read after it. A DDL between snapshot positions is replicated with the rows that are replayed, by the rules
     /// for merged tables.

@@ -7,7 +7,7 @@ use dm_ddl::table::Table;
 
 use crate::{
     catalog::Routed,
-    change::RowChange,
+    change::{Children, RowChange},
     mapping::{self, Mapping},
 };
 
@@ -24,6 +24,7 @@ pub struct PostponedRow {
     /// Which images the overlap filter keeps.
     pub takes_old: bool,
     pub takes_new: bool,
+    pub children: Option<Box<Children>>,
 }
 
 /// Why a change cannot be computed.
@@ -49,6 +50,7 @@ impl PostponedRow {
         // MariaDB's hashes of long keys come after the columns.
         before.truncate(mapping.n_source_columns());
         after.truncate(mapping.n_source_columns());
-        mapping.change(self.takes_old.then_some(&before), self.takes_new.then_some(&after)).map_err(Error::Map)
+        let change = mapping.change(self.takes_old.then_some(&before), self.takes_new.then_some(&after));
+        Ok(change.map_err(Error::Map)?.with_children(self.children.clone()))
     }
 }

@@ -8,8 +8,8 @@ mod compact;
 mod group;
 mod text;
 
-pub use self::children::spare_children;
-use crate::change::RowChange;
+pub use self::children::{of_walk, spare_children};
+use crate::{cascade::Walk, change::RowChange};
 
 /// How changes become statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +61,8 @@ pub struct Dml {
     /// The number of row changes in it, including those that were combined.
     pub n_rows: usize,
     pub affected: Affected,
+    /// Statements that depend on what is read run in its place. Then `sql` only stands for them in messages.
+    pub walk: Option<Box<Walk>>,
 }
 
 /// Converts changes, in the order in which they must take effect, to statements for one transaction. The effect equals

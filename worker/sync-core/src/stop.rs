@@ -53,9 +53,11 @@ pub enum Error {
     XaUnknown { xid: Xid },
     #[error("prepared XA transactions have {n_bytes} bytes, more than {max_bytes}")]
     XaTooLarge { n_bytes: usize, max_bytes: usize },
-    #[error("foreign keys refer to {table} over so many ways that what they change cannot be followed")]
-    TooManyLevels { table: TableName },
-    #[error("foreign keys change rows of {table}, which was copied before its parents were read")]
+    #[error("the source changed the foreign keys of {table} later, and nothing shows what they were at this position")]
+    ForeignKeysUnknown { table: TableName },
+    #[error(
+        "a foreign key changes rows of {table}, but they cannot be found: the copy read them and their parents at different times"
+    )]
     FamilyApart { table: TableName },
     #[error("the statement does not name its XA transaction as servers do")]
     XidUnreadable,
@@ -157,19 +159,19 @@ impl Coded for Error {
                 "commit or roll back prepared transactions that nobody needs (`XA RECOVER` lists them), make the others smaller, or filter \
                  their tables; then copy the tables again (`start-task --remove-meta`)",
             ),
-            Self::TooManyLevels { .. } => Code::new(
+            Self::ForeignKeysUnknown { .. } => Code::new(
                 60036,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "set `foreign_key_checks: 1` in the `session` of `target-database`: then the target's own foreign keys do it",
+                "give the target table the foreign keys that the source table had at this position, then resume the task",
             ),
             Self::FamilyApart { .. } => Code::new(
                 60036,
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "copy the tables again (`start-task --remove-meta`): the copy was interrupted, and parents changed in between",
+                "empty the target tables and copy them again (`start-task --remove-meta`): the copy was interrupted, and parents changed in between",
             ),
             Self::XidUnreadable => Code::new(60025, SyncUnit, Upstream, Level::High, SKIP),
             Self::Map { source: source @ mapping::Error::Value { cause: literal::Error::Timestamp, .. }, .. } => {

@@ -18,7 +18,7 @@ use dm_fence::SequenceNumber;
 use dm_model::{Flavor, TableName};
 
 use crate::{
-    as_of::{Known, Since},
+    as_of::{Known, LaterStatement, Since, foreign_keys::KeysThen},
     batch::StoredStructure,
 };
 
@@ -38,6 +38,7 @@ pub enum Knowledge {
 pub struct Answer {
     pub now: Option<Table>,
     pub(crate) since: Since,
+    pub(crate) foreign_keys: KeysThen,
 }
 
 impl Answer {
@@ -228,9 +229,10 @@ impl Structures {
     }
 
     /// The source's answer. Ignored when nothing was requested (late, twice).
-    pub(crate) fn answer(&mut self, table: TableName, now: Option<Table>, since: Since) {
+    pub(crate) fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
-            self.answers.insert(table, Arc::new(Answer { now, since }));
+            let (since, foreign_keys) = (Since::of(&table, later), KeysThen::of(&table, now.as_ref(), later));
+            self.answers.insert(table, Arc::new(Answer { now, since, foreign_keys }));
         }
     }
 
@@ -302,10 +304,10 @@ mod tests {
     fn an_answer_nobody_asked_for_is_ignored() {
         let mut structures = Structures::new(Vec::new(), SequenceNumber(1), true);
         let name = TableName::new("s", "t");
-        structures.answer(name.clone(), Some(table("late")), Since::Unchanged);
+        structures.answer(name.clone(), Some(table("late")), &[]);
         assert!(matches!(structures.knowledge(&name), Knowledge::Unknown));
         assert!(structures.ask(&name) && !structures.ask(&name));
-        structures.answer(name.clone(), None, Since::Unchanged);
+        structures.answer(name.clone(), None, &[]);
         assert!(matches!(structures.knowledge(&name), Knowledge::Answered(answer) if answer.now.is_none()));
     }
 

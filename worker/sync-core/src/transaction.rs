@@ -212,14 +212,14 @@ impl Intake {
     }
 
     /// The transaction changes rows of this table that nobody has named: all others on the table come before it or behind it.
-    pub fn use_whole(&mut self, table: Resource) {
-        self.uses.insert((table, Access::Exclusive));
+    pub fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
+        self.uses.extend([(schema, Access::Shared), (table, Access::Exclusive)]);
     }
 
     /// Adds a row whose change cannot be computed yet.
     pub fn postpone(&mut self, row: PostponedRow, uses: [Resource; 2], safe: bool) {
         self.safe |= safe;
-        self.n_bytes += row.row.n_bytes();
+        self.n_bytes += row.row.n_bytes() + row.children.as_ref().map_or(0, |children| children.walk.n_bytes());
         if !self.postponed_tables.contains(&row.routed.target) {
             self.postponed_tables.insert(row.routed.target.clone());
         }

@@ -105,6 +105,25 @@ fn foreign_keys_are_added_and_dropped() {
 }
 
 #[test]
+fn foreign_keys_follow_a_renamed_parent_and_stay_with_it_when_the_child_moves() {
+    check(
+        "CREATE TABLE o.t (a int, constraint f foreign key (a) references o.p (x))",
+        &["alter table o.p change x y int", "rename table o.p to o.q", "rename table o.t to t"],
+        "CREATE TABLE t (a int, constraint f foreign key (a) references o.q (y))",
+    );
+}
+
+#[test]
+fn references_in_a_column_make_no_foreign_key_before_mysql_9() {
+    for (version, n_keys) in [(80_400, 0), (90_000, 1), (101_100, 1)] {
+        let context = ParseContext { version: Some(version), ..ParseContext::default() };
+        let mut tracker = Tracker::new(true);
+        tracker.apply(&pieces("CREATE TABLE t (a INT REFERENCES p (x) ON DELETE CASCADE)", &context, "d").unwrap()[0]);
+        assert_eq!(tracker.table(&name("t")).unwrap().foreign_keys.len(), n_keys, "{version}");
+    }
+}
+
+#[test]
 fn a_new_default_charset_leaves_old_columns_alone() {
     check(
         T,

@@ -22,17 +22,20 @@ use crate::{
     Error, error, error_number,
     fail_point::{self, Mutant},
     packet,
+    script::{self, Script},
 };
 
 /// A statement of a transaction: SQL text in UTF-8, without a semicolon at its end, that returns no rows.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Statement {
     pub sql: Vec<u8>,
+    /// Runs instead of `sql`, which then only stands for it in messages. It counts as 0 affected rows.
+    pub script: Option<Arc<dyn Script>>,
 }
 
 impl Statement {
     pub fn new(sql: impl Into<Vec<u8>>) -> Self {
-        Self { sql: sql.into() }
+        Self { sql: sql.into(), script: None }
     }
 }
 
@@ -282,14 +285,13 @@ impl Applier {
         statements: &[Statement],
     ) -> Result<Vec<u64>, ApplierOutcome> {
         let lead: [&[u8]; 2] = [b"BEGIN", guard.as_bytes()];
-        let all = lead.into_iter().chain(statements.iter().map(|statement| statement.sql.as_slice()));
         if let Some(outcome) = self.too_large(statements) {
             return Err(outcome);
         }
         let mut affected = Vec::with_capacity(statements.len() + 2);
-        for (packet, _) in packet::pack(all, self.max_packet_bytes) {
+        for request in requests(&lead, statements, self.max_packet_bytes) {
             let since = Instant::now();
-            let results = self.run(packet).await;
+            let results = self.run(request).await;
             self.spent.push((Part::Statements, since.elapsed()));
             affected.extend(results.affected);
             // The fence's result is checked first: results after a failed fence mean nothing.
@@ -323,11 +325,18 @@ impl Applier {
         (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data { number: error::TOO_LARGE, statement: at, error })
     }
 
-    async fn run(&mut self, packet: Vec<u8>) -> packet::Results {
+    async fn run(&mut self, request: Request<'_>) -> packet::Results {
         let Some(connected) = &mut self.connected else {
             return packet::Results { affected: Vec::new(), error: Some(closed()) };
         };
-        fail_point::sent("rows", packet::run(&mut connected.conn, packet, self.answer_timeout)).await
+        let (conn, silence) = (&mut connected.conn, self.answer_timeout);
+        match request {
+            Request::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
+            Request::Script(script) => match script::run(conn, script, silence).await {
+                Ok(()) => packet::Results { affected: vec![0], error: None },
+                Err(error) => packet::Results { affected: Vec::new(), error: Some(error) },
+            },
+        }
     }
 
     async fn commit(&mut self) -> Result<(), Error> {
@@ -400,6 +409,31 @@ impl Applier {
             }
         }
     }
+}
+
+/// What is sent before the next results are checked.
+enum Request<'a> {
+    Packet(Vec<u8>),
+    Script(&'a dyn Script),
+}
+
+/// The statements between two scripts share packets. Packets are built one at a time.
+fn requests<'a>(
+    lead: &[&'a [u8]],
+    statements: &'a [Statement],
+    max_bytes: usize,
+) -> Box<dyn Iterator<Item = Request<'a>> + Send + 'a> {
+    let (mut runs, mut plain) = (Vec::new(), lead.to_vec());
+    for statement in statements {
+        match statement.script.as_deref() {
+            Some(script) => runs.push((std::mem::take(&mut plain), Some(Request::Script(script)))),
+            None => plain.push(&statement.sql),
+        }
+    }
+    runs.push((plain, None));
+    Box::new(runs.into_iter().flat_map(move |(plain, script)| {
+        packet::pack(plain, max_bytes).map(|(packet, _)| Request::Packet(packet)).chain(script)
+    }))
 }
 
 /// The checksum of all statements. Always present, so that a batch's row differs from a probe's.

@@ -22,6 +22,7 @@ use dm_mysql::{
 use dm_rules::route::{Target, Way};
 use dm_sync_core::chunk::{
     ChunkKey,
+    family::{Families, Progress},
     ledger::planned,
     revision::{self, Clearing, Leftover, OwnRows, SameTable, Unfinished, Verdict},
     timeline::SnapshotPosition,
@@ -181,19 +182,9 @@ impl Snapshot<'_> {
         to: &mut Conn,
         writer: &mut Writer,
     ) -> Result<(), Leave> {
-        let unfinished: Vec<TableName> = {
-            let ledger = locked(&self.ledger);
-            ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
-        };
-        let mut verdicts = BTreeMap::new();
-        for name in unfinished {
-            let now = source::structure(from, &name).await?;
-            view::release(from).await?;
-            let verdict = match (tables.get(&name), now) {
-                (Some(routed), Some((_, now))) => Some(self.judge(&name, routed, &now, tables, to).await?),
-                (Some(_) | None, _) => None,
-            };
-            verdicts.insert(name, verdict);
+        let mut verdicts = self.judge_unfinished(tables, from, to).await?;
+        if self.ownership.applies_cascades() && self.mark_children(&verdicts, tables, to, writer).await? {
+            verdicts = self.judge_unfinished(tables, from, to).await?;
         }
         // This is stored before anything is deleted, so that a new owner continues in the same way.
         let targets = tables.iter().map(|(name, routed)| (name.clone(), routed.target.table.clone())).collect();
@@ -220,6 +211,65 @@ impl Snapshot<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The verdict about each unfinished table; `None` for one that is gone.
+    async fn judge_unfinished(
+        &self,
+        tables: &BTreeMap<TableName, Routed>,
+        from: &mut Conn,
+        to: &mut Conn,
+    ) -> Result<BTreeMap<TableName, Option<Verdict>>, Error> {
+        let unfinished: Vec<TableName> = {
+            let ledger = locked(&self.ledger);
+            ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
+        };
+        let mut verdicts = BTreeMap::new();
+        for name in unfinished {
+            let now = source::structure(from, &name).await?;
+            view::release(from).await?;
+            let verdict = match (tables.get(&name), now) {
+                (Some(routed), Some((_, now))) => Some(self.judge(&name, routed, &now, tables, to).await?),
+                (Some(_) | None, _) => None,
+            };
+            verdicts.insert(name, verdict);
+        }
+        Ok(verdicts)
+    }
+
+    pub(super) fn families(&self) -> Families {
+        Families::new(self.known.iter().map(|(name, known)| (name, &known.structure)))
+    }
+
+    /// Stores which tables have to begin again because of their foreign keys, and returns whether there are any. A
+    /// table that may hold rows of others stays; replication stops if a cascade then cannot find its rows.
+    async fn mark_children(
+        &self,
+        verdicts: &BTreeMap<TableName, Option<Verdict>>,
+        tables: &BTreeMap<TableName, Routed>,
+        to: &mut Conn,
+        writer: &mut Writer,
+    ) -> Result<bool, Leave> {
+        let ledger = locked(&self.ledger).clone();
+        let again = self.families().to_begin_again(|table| match verdicts.get(table) {
+            None => Progress::Done,
+            Some(Some(Verdict::GoesOn)) if ledger.is_begun(table) => Progress::Partial,
+            Some(Some(Verdict::GoesOn)) => Progress::NotBegun,
+            Some(Some(Verdict::BeginsAgain | Verdict::Refused | Verdict::Count) | None) => Progress::Changed,
+        });
+        let mut is_any_marked = false;
+        for (name, routed) in again.iter().filter_map(|name| tables.get_key_value(name)) {
+            let may_be_ours = routed.is_alone && self.known.get(name).is_some_and(|known| known.found_empty);
+            if !may_be_ours || target::has_more_than(to, &routed.target.table, ledger.n_written(name)).await? {
+                continue;
+            }
+            let Some(row) = ledger.row_to_begin_again(name) else { continue };
+            info!(table = %name, "foreign keys need the table at the new snapshot position");
+            writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(Refusal::into_leave)?;
+            locked(&self.ledger).put(row);
+            is_any_marked = true;
+        }
+        Ok(is_any_marked)
     }
 
     /// Decides whether a table that is partially copied continues or begins again.

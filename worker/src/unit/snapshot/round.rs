@@ -233,7 +233,7 @@ impl Snapshot<'_> {
         let mut jobs = VecDeque::new();
         {
             let ledger = locked(&self.ledger);
-            for name in tables.keys() {
+            for name in self.families().parents_first().into_iter().filter(|name| tables.contains_key(name)) {
                 jobs.extend(ledger.jobs(name).map_err(Error::from)?);
             }
         }

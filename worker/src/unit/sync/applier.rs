@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::{
+    cascade,
     config::BUG,
     divergence::{self, Diverged},
     running_ddls::RunningDdls,
@@ -239,7 +240,7 @@ impl ApplierTask {
             None => written,
         };
         let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
-        statements.extend(written.into_iter().map(|statement| Statement::new(statement.sql)));
+        statements.extend(written.into_iter().map(cascade::statement));
         let affected = self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
         let n_rows = divergence::n_rows(&expected, affected.get(n_before..).unwrap_or_default());
         self.spent.diverged =

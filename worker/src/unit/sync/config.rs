@@ -13,7 +13,6 @@ use dm_sync_core::{
     sqlgen::Mode,
 };
 
-use super::foreign_keys;
 use crate::{
     assignment::{Operator, OperatorKind},
     unit::{
@@ -59,7 +58,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         dialect: dialect(ownership),
         target_version: Some(ownership.takeover.facts.version_in_comments()),
         parent_keys,
-        cascades: foreign_keys::are_ours(ownership),
+        cascades: ownership.applies_cascades(),
         mode,
         safe_mode: if config.sync.safe_mode { vec![Holder::Task] } else { Vec::new() },
         slicing: ownership.takeover.taken.resume.slicing,

@@ -119,7 +119,7 @@ impl Driver {
                 rows: begin.rows.clone(),
                 structures: begin.structures,
                 copied: begin.copied,
-                foreign_keys: begin.foreign_keys,
+                children: begin.children,
                 prepared: begin.prepared,
             },
         );

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::table::ForeignKey;
 use dm_fence::{Progress, ProgressRow, Resume, StreamId, resume};
 use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
@@ -18,7 +17,7 @@ use dm_mysql::{
         outcome::OWNERSHIP_ENDED,
         prepared,
     },
-    foreign_keys::rules,
+    foreign_keys,
     schema::{self, TableEntry},
     time_zone::system_time_zone,
 };
@@ -31,7 +30,7 @@ use dm_sync_core::{
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
-use super::{foreign_keys, structures};
+use super::structures;
 use crate::{
     assignment::Assignment,
     unit::{
@@ -60,8 +59,8 @@ pub(super) struct Begin {
     /// XA transactions without a decision, and their events.
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
     pub(super) merges: Merges,
-    /// Foreign keys of the source that change rows which nobody else changes in the target.
-    pub(super) foreign_keys: Vec<(TableName, ForeignKey)>,
+    /// The source's tables that have foreign keys; empty unless replication applies their cascades.
+    pub(super) children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
     pub(super) views: Views,
@@ -82,7 +81,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let copy = ownership.copy.take();
     let ownership = &*ownership;
     let target = &ownership.target;
-    let Tables { merges, targets, foreign_keys, source_zone, views } = Tables::of_source(ownership).await?;
+    let Tables { merges, targets, children, source_zone, views } = Tables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let structures = structures::load(&mut conn, target).await?;
     let facts = fact::load(&mut conn, target).await?;
@@ -129,7 +128,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     }
     crate::fail_point::pass("begin");
     let copied = copy.filter(|_| !leaves_copy).map(|copy| copy.copied).unwrap_or_default();
-    Ok(Begin { resume, rows, structures, copied, prepared, merges, foreign_keys, source_zone, views })
+    Ok(Begin { resume, rows, structures, copied, prepared, merges, children, source_zone, views })
 }
 
 /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time once
@@ -298,7 +297,7 @@ struct Tables {
     merges: Merges,
     /// Where their rows go.
     targets: BTreeSet<TableName>,
-    foreign_keys: Vec<(TableName, ForeignKey)>,
+    children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
     source_zone: Vec<String>,
     views: Views,
@@ -308,7 +307,8 @@ impl Tables {
     async fn of_source(ownership: &Ownership) -> Result<Self, Leave> {
         let mut conn = ownership.source.check_connection().await?;
         let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);
-        let rules = if foreign_keys::are_ours(ownership) { rules(&mut conn).await } else { Ok(Vec::new()) };
+        let children =
+            if ownership.applies_cascades() { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
         let mut merges = Merges { others: ownership.others.clone(), ..Merges::default() };
@@ -324,7 +324,7 @@ impl Tables {
                 merges.targets.insert(routed.table);
             }
         }
-        Ok(Self { merges, targets, foreign_keys: foreign_keys::of_rules(rules?), source_zone: source_zone?, views })
+        Ok(Self { merges, targets, children: children?, source_zone: source_zone?, views })
     }
 }
 

@@ -109,6 +109,12 @@ impl Ledger {
         self.chunks(table).any(|row| row.state == ChunkState::Copying && row.last_key.is_none())
     }
 
+    /// A row to store so that the table [must begin again](Self::must_begin_again), whoever continues the copy.
+    pub fn row_to_begin_again(&self, table: &TableName) -> Option<ChunkRow> {
+        let begun = self.chunks(table).find(|row| row.state != ChunkState::Planned)?;
+        Some(ChunkRow { state: ChunkState::Copying, last_key: None, ..begun.clone() })
+    }
+
     /// The number of rows that were written for a table. The target contains at most this many of them, since others
     /// may have replaced some.
     pub fn n_written(&self, table: &TableName) -> u64 {

@@ -95,7 +95,9 @@ fn is_literal(default: &str) -> bool {
 fn is_tied(source: &Table, target: &Table, checks_parents: bool) -> bool {
     let has_parents = || [source, target].iter().any(|table| !table.foreign_keys.is_empty());
     let is_unordered = ChunkKey::of(source).is_some_and(|key| key.order == Order::Server);
-    is_coupled(source, &with_keys_of_rows(source, target)) || is_unordered || (checks_parents && has_parents())
+    // A cascade hits rows of all chunks.
+    let follows_parents = source.has_cascades() || (checks_parents && has_parents());
+    is_coupled(source, &with_keys_of_rows(source, target)) || is_unordered || follows_parents
 }
 
 /// True when rows that are read now have to be written with REPLACE.

@@ -90,6 +90,7 @@ impl Reader {
     fn follow(&mut self, decision: &Decision, transaction: SequenceNumber, runs: Runs) -> Vec<StoredStructure> {
         let mut newest: BTreeMap<TableName, StoredStructure> = BTreeMap::new();
         for piece in &decision.followed {
+            self.note_foreign_keys(piece);
             let changed = self.structures.follow(piece, transaction, runs);
             for (_, table) in piece.tables() {
                 self.catalog.source_changed(&table);

@@ -9,6 +9,7 @@ mod backlog;
 mod children;
 mod dml_target;
 mod events;
+mod foreign_keys;
 mod numbering;
 mod postponing;
 mod query;
@@ -21,13 +22,13 @@ mod xa;
 use std::{collections::VecDeque, sync::Arc};
 
 use dm_binlog::Tables;
-use dm_ddl::{ZoneUse, table::ForeignKey};
+use dm_ddl::ZoneUse;
 use dm_fence::{DdlEffect, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error, gtid::Gtid};
 
 use self::{
     backlog::{Backlog, Raw},
-    children::KnownCascades,
+    foreign_keys::ForeignKeys,
     numbering::Numbering,
     running_ddls::RunningDdls,
 };
@@ -38,7 +39,7 @@ pub(super) use self::{
 };
 use super::{Blocked, Command, Config, Counters, Error, RunError, Span, Start};
 use crate::{
-    as_of::{LaterStatement, Since},
+    as_of::LaterStatement,
     batch::{DdlSession, StoredStructure},
     catalog::Catalog,
     error_op::{Operator, Operators},
@@ -129,6 +130,12 @@ pub(super) enum Server {
     Other,
 }
 
+/// A value that may not be available yet.
+enum Need<T> {
+    Here(T),
+    Wait(Blocked),
+}
+
 /// What happened to the next event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
@@ -151,9 +158,7 @@ pub(super) struct Reader {
     /// The savepoints of the transaction that is being read, by name.
     savepoints: Vec<(String, Savepoint)>,
     pub(super) numbering: Numbering,
-    /// Of the source as it was when the run began, for tables whose structure is not known.
-    foreign_keys: Vec<(TableName, ForeignKey)>,
-    cascades: KnownCascades,
+    foreign_keys: ForeignKeys,
     prepared: PreparedTransactions,
     /// What the transaction that is being read does with the events of an XA transaction.
     xa: Option<StoredEvents>,
@@ -176,7 +181,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(config: Arc<Config>, start: Start) -> Self {
-        let Start { resume, rows: _, structures, copied, foreign_keys, prepared } = start;
+        let Start { resume, rows: _, structures, copied, children, prepared } = start;
         let overlap = OverlapFilter::new(copied, |table| {
             // A table without a route stops the run at its first row.
             config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
@@ -193,8 +198,7 @@ impl Reader {
             stream: Stream::new(resume.location.clone(), resume.source_uuid.clone()),
             intake: Intake::new(resume.low_watermark, slice),
             savepoints: Vec::new(),
-            foreign_keys,
-            cascades: KnownCascades::default(),
+            foreign_keys: ForeignKeys::new(children),
             prepared: PreparedTransactions::new(prepared),
             xa: None,
             catalog: Catalog::default(),
@@ -280,8 +284,10 @@ impl Reader {
         structure: Option<dm_ddl::table::Table>,
         later: Vec<LaterStatement>,
     ) {
-        let since = Since::of(&table, &later);
-        self.structures.answer(table, structure, since);
+        if self.config.cascades {
+            self.foreign_keys.look_ahead(&later);
+        }
+        self.structures.answer(table, structure, &later);
     }
 
     pub(super) fn target_table(&mut self, table: TableName, structure: Option<dm_ddl::table::Table>) {

@@ -194,7 +194,7 @@ impl<'a> World<'a> {
         let structures = self.target.structures.clone();
         let mut engine = Engine::new(
             config,
-            Start { resume, rows, structures, copied: held, foreign_keys: Vec::new(), prepared: Vec::new() },
+            Start { resume, rows, structures, copied: held, children: Vec::new(), prepared: Vec::new() },
         );
         let mut events = self.connect(&mut engine)?;
         let mut todo: Vec<Todo> = Vec::new();

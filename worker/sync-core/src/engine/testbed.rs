@@ -359,7 +359,7 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
         rows: Vec::new(),
         structures: Vec::new(),
         copied: Copied::default(),
-        foreign_keys: Vec::new(),
+        children: Vec::new(),
         prepared: Vec::new(),
     }
 }

@@ -1,6 +1,16 @@
-//! Statements for a target whose foreign keys change rows themselves (ON DELETE CASCADE, SET NULL …).
+//! Statements about child rows: those that change them, and those that keep the target's foreign keys from doing so.
 
 use super::{Affected, Dml};
+use crate::cascade::{Step, Walk};
+
+/// A walk that reads nothing becomes ordinary statements, which share a packet with the others.
+pub fn of_walk(walk: &Walk) -> Vec<Dml> {
+    let write = |step: &Step| Dml { sql: step.write_sql(), n_rows: 0, affected: Affected::ANY, walk: None };
+    match walk.steps().find(|step| !step.reads.is_empty()) {
+        Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step) }],
+        None => walk.steps().map(write).collect(),
+    }
+}
 
 /// In safe mode, a row that changes is deleted and inserted again, which would also delete its children. Such
 /// statements run without foreign key checks. `on` switches them on again, also at the beginning, because an earlier
@@ -15,6 +25,7 @@ pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
         sql: format!("SET SESSION foreign_key_checks = {value}").into_bytes(),
         n_rows: 0,
         affected: Affected { min: 0, max: 0 },
+        walk: None,
     };
     let mut all = vec![set(on)];
     for statement in statements {
@@ -33,7 +44,8 @@ mod tests {
 
     #[test]
     fn only_rows_that_come_back_go_without_checks() {
-        let statement = |n_rows, sql: &str| Dml { sql: sql.into(), n_rows, affected: Affected { min: 1, max: 1 } };
+        let statement =
+            |n_rows, sql: &str| Dml { sql: sql.into(), n_rows, affected: Affected { min: 1, max: 1 }, walk: None };
         let texts = |statements: Vec<Dml>| -> Vec<String> {
             let text = |statement: Dml| String::from_utf8(statement.sql).unwrap();
             spare_children(statements, "ON").into_iter().map(text).collect()

@@ -43,7 +43,7 @@ pub(super) fn insert<'a>(
         n_written += 1;
     }
     let max = if replace { u64::MAX } else { n_written };
-    Dml { sql, n_rows: n_changes, affected: Affected { min: n_written, max } }
+    Dml { sql, n_rows: n_changes, affected: Affected { min: n_written, max }, walk: None }
 }
 
 fn upsert(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize) -> Dml {
@@ -102,7 +102,7 @@ fn delete_by_key(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize, mode: Mo
     } else {
         Affected { min: n_existed, max: n_existed }
     };
-    Dml { sql, n_rows, affected }
+    Dml { sql, n_rows, affected, walk: None }
 }
 
 fn single(step: &Step<'_>, mode: Mode) -> Vec<Dml> {
@@ -128,7 +128,7 @@ fn delete(step: &Step<'_>, before: &RowKey, n_rows: usize, mode: Mode) -> Dml {
     sql.extend_from_slice(b" LIMIT 1");
     let n_existed = u64::from(existed(step));
     let affected = if mode.safe { Affected { min: 0, max: 1 } } else { Affected { min: n_existed, max: n_existed } };
-    Dml { sql, n_rows, affected }
+    Dml { sql, n_rows, affected, walk: None }
 }
 
 fn update(step: &Step<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
@@ -143,7 +143,7 @@ fn update(step: &Step<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
     let affected = Affected { min: u64::from(step.n_changes == 1), max: 1 };
-    Dml { sql, n_rows: step.n_changes, affected }
+    Dml { sql, n_rows: step.n_changes, affected, walk: None }
 }
 
 fn after<'a>(step: &Step<'a>) -> Option<&'a LiteralRow> {

@@ -1,115 +1,132 @@
-//! Rows that foreign keys change when a parent's row goes or gets another key. See [`crate::cascade`].
+//! Decides for a row that is deleted or updated whether foreign keys change other rows. See [`crate::cascade`].
 
 use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, Value};
 use dm_model::TableName;
-use dm_rules::{EventName, event_filter::Verdict, route::Way};
 
-use super::{Error, Reader, RunError};
+use super::{Error, Need, Reader, RunError};
 use crate::{
-    cascade::{Cascades, Link},
-    catalog::{Route, Routed},
+    cascade::{Action, Copied, Link, Literal, Undecidable, Walk},
+    catalog::Routed,
     chunk::timeline::Rank,
-    mapping::Mapping,
+    literal::Plan,
+    mapping,
 };
 
-/// The source's foreign keys as of some structures.
-#[derive(Debug, Default)]
-pub(super) struct KnownCascades {
-    structures: Option<u64>,
-    cascades: Arc<Cascades>,
+/// The table of a rows event to which foreign keys refer.
+pub(super) struct Parent {
+    table: TableName,
+    /// The event's position among the snapshot positions.
+    place: Rank,
+    referred: Vec<Referred>,
+}
+
+/// A column to which a foreign key refers.
+struct Referred {
+    name: String,
+    index: usize,
+    plan: Plan,
+}
+
+impl Parent {
+    pub(super) fn is_referred(&self, column: usize) -> bool {
+        self.referred.iter().any(|referred| referred.index == column)
+    }
 }
 
 impl Reader {
-    /// The foreign keys by which these rows change others; `None` when nothing follows them.
-    pub(super) fn cascades_of(
-        &mut self,
-        rows: &Rows<'_>,
-        routed: &Routed,
-        place: Rank,
-    ) -> Result<Option<Arc<Cascades>>, RunError> {
+    /// Whether these rows may change others.
+    pub(super) fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, place: Rank) -> Result<Need<bool>, RunError> {
         let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
         if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
-            return Ok(None);
+            return Ok(Need::Here(false));
         }
-        if self.cascades.structures != Some(self.structures.version()) {
-            let cascades = Arc::new(Cascades::new(self.links()?));
-            self.cascades = KnownCascades { structures: Some(self.structures.version()), cascades };
+        if let Need::Wait(blocked) = self.refresh_cascades()? {
+            return Ok(Need::Wait(blocked));
         }
-        let cascades = &self.cascades.cascades;
-        if cascades.links(&routed.source).is_empty() {
-            return Ok(None);
-        }
-        if self.overlap.is_empty() {
-            return Ok(Some(Arc::clone(cascades)));
-        }
-        // The copy read some tables after this change, and has what became of them.
-        let is_held = |link: &Link| self.overlap.holds_all(&link.child, &link.target, place);
-        let cascades =
-            cascades.below(&routed.source, is_held).map_err(|table| self.error(&Error::FamilyApart { table }))?;
-        Ok((!cascades.links(&routed.source).is_empty()).then(|| Arc::new(cascades)))
+        let cascades = &self.foreign_keys.cascades;
+        let may_act = |link: &Arc<Link>| {
+            let copied = |link: &Link| self.copied(link, place);
+            let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
+            copied(link) != Copied::After || link.possible_actions().any(reaches_older)
+        };
+        Ok(Need::Here(cascades.links(&routed.source).iter().any(may_act)))
     }
 
-    /// What such a row does to others.
-    pub(super) fn children_of(
+    /// Call it when the structure of the rows is known.
+    pub(super) fn parent(&self, routed: &Routed, place: Rank) -> Result<Parent, RunError> {
+        let table = &routed.source;
+        let referred = |name: &str| {
+            let found = self.structures.table(table).and_then(|it| Some((it, it.column(name)?)));
+            let Some((structure, (index, column))) = found else {
+                let why = format!("a foreign key refers to `{name}`, which is none of its columns");
+                return Err(self.error(&Error::NoStructure { table: table.clone(), why }));
+            };
+            Ok(Referred {
+                name: name.to_owned(),
+                index,
+                plan: Plan::new(structure, column, column, self.config.dialect),
+            })
+        };
+        let referred =
+            self.foreign_keys.cascades.referred(table).into_iter().map(referred).collect::<Result<_, _>>()?;
+        Ok(Parent { table: table.clone(), place, referred })
+    }
+
+    /// What a row's change does to other rows. Nobody knows their keys, so the transaction is ordered against all others
+    /// on their tables.
+    pub(super) fn walk(
+        &mut self,
+        parent: &Parent,
+        old: &[Value<'_>],
+        new: Option<&[Value<'_>]>,
+    ) -> Result<Option<Walk>, RunError> {
+        let action = match new {
+            None => Action::Delete,
+            Some(new) => match self.literals(parent, new, |index| old.get(index) != new.get(index))? {
+                changed if changed.is_empty() => return Ok(None),
+                changed => Action::Set(changed),
+            },
+        };
+        let cascades = Arc::clone(&self.foreign_keys.cascades);
+        let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.place));
+        let reach = reach.map_err(|Undecidable(table)| self.error(&Error::FamilyApart { table }))?;
+        if reach.targets.is_empty() {
+            return Ok(None);
+        }
+        for target in &reach.targets {
+            self.intake.use_whole([self.catalog.schema_resource(&target.schema), self.catalog.table_resource(target)]);
+        }
+        let row = self.literals(parent, old, |_| true)?;
+        Ok(Some(Walk::new(cascades, reach.copied_after, &parent.table, &action, row)))
+    }
+
+    fn copied(&self, link: &Link, place: Rank) -> Copied {
+        if self.overlap.holds_all(&link.child, &link.target, place) {
+            Copied::After
+        } else if self.overlap.holds_some(&link.child, place) {
+            Copied::Around
+        } else {
+            Copied::Before
+        }
+    }
+
+    fn literals(
         &self,
-        cascades: &Cascades,
-        mapping: &Mapping,
-        before: &[Value<'_>],
-        after: Option<&[Value<'_>]>,
-    ) -> Result<Vec<Vec<u8>>, RunError> {
-        let parent = mapping.source();
-        let failed = |source| self.error(&Error::Map { table: parent.clone(), source });
-        let too_many = |_| self.error(&Error::TooManyLevels { table: parent.clone() });
-        let old = |names: &[String]| mapping.literals(before, names).ok().flatten();
-        let Some(after) = after else { return cascades.after_delete(parent, &old).map_err(too_many) };
-        let mut changed = Vec::new();
-        for name in cascades.referred(parent) {
-            let name = [name.to_owned()];
-            let literal = |row| mapping.literals(row, &name).map(|found| found.and_then(|mut found| found.pop()));
-            let (was, is) = (literal(before).map_err(failed)?, literal(after).map_err(failed)?);
-            if was != is {
-                let [name] = name;
-                changed.push((name, is.unwrap_or_else(|| b"NULL".to_vec())));
-            }
-        }
-        if changed.is_empty() {
-            return Ok(Vec::new());
-        }
-        cascades.after_update(parent, &old, &changed).map_err(too_many)
-    }
-
-    /// A change that brings others with it comes behind everything that was read of their tables, and before everything that follows.
-    pub(super) fn use_children(&mut self, cascades: &Cascades, parent: &TableName) {
-        for target in cascades.reach(parent) {
-            let resource = self.catalog.table_resource(target);
-            self.intake.use_whole(resource);
-        }
-    }
-
-    /// Foreign keys of all replicated tables whose target holds rows of no other table: there a value may be another one's parent.
-    fn links(&mut self) -> Result<Vec<Link>, RunError> {
-        let mut keys: Vec<(TableName, dm_ddl::table::ForeignKey)> = Vec::new();
-        for (table, structure) in self.structures.tables() {
-            keys.extend(structure.foreign_keys.iter().map(|key| (table.clone(), key.clone())));
-        }
-        let is_unknown = |table: &TableName| self.structures.table(table).is_none();
-        keys.extend(self.foreign_keys.iter().filter(|(table, _)| is_unknown(table)).cloned());
-        let mut links = Vec::new();
-        for (child, key) in keys.into_iter().filter(|(_, key)| key.changes_rows()) {
-            let route = self.catalog.route(&self.config, &child).map_err(|error| self.error(&error))?;
-            let Route::To(routed) = route else { continue };
-            let is_merged = self.config.merges.targets.contains(&routed.target)
-                || self.config.merges.others.way_to(&routed.target) != Way::None;
-            let filter = &self.config.event_filter;
-            let is_kept = [EventName::Delete, EventName::Update]
-                .into_iter()
-                .all(|event| matches!(filter.judge_dml(&child, event), Verdict::Keep));
-            if !is_merged && is_kept {
-                links.push(Link { child, target: routed.target.clone(), key });
-            }
-        }
-        Ok(links)
+        parent: &Parent,
+        row: &[Value<'_>],
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Result<Vec<(String, Literal)>, RunError> {
+        let literal = |Referred { name, index, plan }: &Referred| {
+            let Some(value) = row.get(*index).filter(|it| **it != Value::Null) else { return Ok((name.clone(), None)) };
+            let mut text = Vec::new();
+            plan.write(value, &mut text).map_err(|cause| {
+                let source = mapping::Error::Value { table: parent.table.clone(), column: name.clone(), cause };
+                self.error(&Error::Map { table: parent.table.clone(), source })
+            })?;
+            Ok((name.clone(), Some(text)))
+        };
+        parent.referred.iter().filter(|referred| is_wanted(referred.index)).map(literal).collect()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_fence::SequenceNumber;
 use dm_model::Location;
 
-use super::{Blocked, Command, Error, Read, Reader, RunError, rows::Need};
+use super::{Blocked, Command, Error, Need, Read, Reader, RunError};
 use crate::{
     catalog::{self, Routed, TargetKnowledge},
     engine::Span,
@@ -47,6 +47,10 @@ impl Reader {
                 let Ok(structure) = answer.structure(&routed.source, map, None, self.config.flavor) else {
                     return wait;
                 };
+                if self.config.cascades && answer.foreign_keys.needs_target() {
+                    return wait;
+                }
+                let Ok(structure) = self.with_foreign_keys(routed, &structure, &answer, None) else { return wait };
                 self.structures.learn(&routed.source, Arc::clone(&structure), self.intake.current());
                 structure
             }

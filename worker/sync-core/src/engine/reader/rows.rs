@@ -6,7 +6,7 @@ use dm_binlog::{Rows, RowsKind, TableMap};
 use dm_model::{TableName, UnixMillis};
 use dm_rules::{EventName, event_filter::Verdict};
 
-use super::{Blocked, Command, Error, Reader, RunError, events::Flow};
+use super::{Blocked, Command, Error, Need, Reader, RunError, events::Flow};
 use crate::{
     catalog::{Route, Routed, TargetKnowledge},
     change::Children,
@@ -16,12 +16,6 @@ use crate::{
     postponed_row::PostponedRow,
     structures::Knowledge,
 };
-
-/// A value that may not be available yet.
-pub(super) enum Need<T> {
-    Here(T),
-    Wait(Blocked),
-}
 
 /// How rows become changes.
 enum Way {
@@ -134,20 +128,21 @@ impl Reader {
         let overlap_error = |source| Error::OverlapFilter { table: routed.source.clone(), source };
         let place = self.overlap.enter(&self.stream.place());
         let place = place.map_err(|cause| self.error(&overlap_error(cause.into())))?;
-        let cascades = self.cascades_of(rows, routed, place)?;
-        if cascades.is_none() && self.overlap.holds_all(&routed.source, &routed.target, place) {
+        let is_parent = match self.is_parent(rows, routed, place)? {
+            Need::Here(is_parent) => is_parent,
+            Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
+        };
+        if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, place) {
             self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
             return Ok(Flow::Done);
-        }
-        // What follows a postponed row could not be told apart from what follows those behind it.
-        if cascades.is_some() && self.is_postponed(routed) {
-            return Ok(Flow::Wait(Blocked::Ddl(routed.target.clone())));
         }
         let way = match self.way(table, routed)? {
             Need::Here(way) => way,
             Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
         };
-        let reader = rows.reader_without(&table.plan, |column| way.can_do_without(column));
+        let parent = if is_parent { Some(self.parent(routed, place)?) } else { None };
+        let is_referred = |column| parent.as_ref().is_some_and(|parent| parent.is_referred(column));
+        let reader = rows.reader_without(&table.plan, |column| way.can_do_without(column) && !is_referred(column));
         let mut reader = reader.map_err(|cause| match cause {
             dm_binlog::Error::PartialImage { .. } => self.error(&Error::PartialImage { table: routed.source.clone() }),
             cause => self.error(&Error::Decode(cause)),
@@ -174,11 +169,9 @@ impl Reader {
                 .overlap
                 .applies(&routed.source, &routed.target, place, old, new)
                 .map_err(|cause| self.error(&overlap_error(cause)))?;
-            let children = match (&cascades, &way, old) {
-                (Some(cascades), Way::Now(mapping), Some(before)) => {
-                    self.children_of(cascades, mapping, before, new)?
-                }
-                _ => Vec::new(),
+            let walk = match (&parent, old) {
+                (Some(parent), Some(old)) => self.walk(parent, old, new)?,
+                (None, _) | (_, None) => None,
             };
             let images = (old, new);
             let (old, new, safe) = match applies {
@@ -186,7 +179,7 @@ impl Reader {
                 Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
             };
             let is_held = old.is_none() && new.is_none();
-            if is_held && children.is_empty() {
+            if is_held && walk.is_none() {
                 self.counters.n_rows_filtered += 1;
                 continue;
             }
@@ -196,20 +189,14 @@ impl Reader {
                 (Some(_), None) => self.counters.n_deletes += 1,
                 (None, _) => self.counters.n_inserts += 1,
             }
+            let (old, new) = if is_held { images } else { (old, new) };
+            let children = walk.map(|walk| Box::new(Children { walk, only: is_held }));
             match &way {
                 Way::Now(mapping) => {
-                    let (old, new) = if is_held { images } else { (old, new) };
                     let change = mapping.change(old, new);
                     let change =
                         change.map_err(|source| self.error(&Error::Map { table: routed.source.clone(), source }))?;
-                    let change = match &cascades {
-                        Some(cascades) if !children.is_empty() => {
-                            self.use_children(cascades, &routed.source);
-                            change.with_children(Children { statements: children, only: is_held })
-                        }
-                        _ => change,
-                    };
-                    self.intake.push(change, routed.uses, safe);
+                    self.intake.push(change.with_children(children), routed.uses, safe);
                 }
                 Way::Later(structure) => {
                     let row = PostponedRow {
@@ -220,6 +207,7 @@ impl Reader {
                         structure: Arc::clone(structure),
                         takes_old: old.is_some(),
                         takes_new: new.is_some(),
+                        children,
                     };
                     self.intake.postpone(row, routed.uses, safe);
                 }
@@ -301,7 +289,7 @@ impl Reader {
         mapping.map(Need::Here).map_err(|error| self.error(&error))
     }
 
-    fn target_structure(&mut self, table: &TableName) -> Need<Option<Arc<dm_ddl::table::Table>>> {
+    pub(super) fn target_structure(&mut self, table: &TableName) -> Need<Option<Arc<dm_ddl::table::Table>>> {
         match self.catalog.target(table) {
             TargetKnowledge::Known(structure) => Need::Here(structure),
             TargetKnowledge::Asked => Need::Wait(Blocked::TargetStructure(table.clone())),
@@ -345,6 +333,7 @@ impl Reader {
         let structure = answer
             .structure(&routed.source, map, target, self.config.flavor)
             .map_err(|why| self.error(&Error::NoStructure { table: routed.source.clone(), why }))?;
+        let structure = self.with_foreign_keys(routed, &structure, &answer, target)?;
         self.structures.learn(&routed.source, Arc::clone(&structure), self.intake.current());
         Ok(Need::Here(structure))
     }

@@ -50,7 +50,7 @@ impl Spelling {
         for entry in &mut start.structures {
             entry.table = self.of_table(&entry.table);
         }
-        for (table, _) in &mut start.copied.tests {
+        for table in start.copied.tests.iter_mut().map(|(table, _)| table).chain(&mut start.children) {
             *table = self.of_table(table);
         }
     }

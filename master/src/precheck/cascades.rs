@@ -1,0 +1,142 @@
+//! Finds the tables whose rows replication cannot change as the source's foreign keys do, or only slowly.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::{SubtaskConfig, TaskConfig};
+use dm_ddl::table::{ForeignKey, IndexOn, Table};
+use dm_model::TableName;
+use dm_rules::{
+    OtherSources,
+    route::{Router, Way},
+};
+
+use super::look::{Both, SourceTable};
+
+const MERGED: &str = "it has foreign keys with CASCADE or SET NULL, and its target table gets rows of several tables. The source does not log \
+    what these keys change, and the shards' parents may have the same keys, so such changes are LOST. Mark each shard's rows with \
+    `extract-table`, `extract-schema` and `extract-source` in its route, or change the children in the application";
+const NO_PARENT: &str = "it has a foreign key with CASCADE or SET NULL to a table that is not replicated. The source does not log what \
+    this key changes, so such changes are LOST. Add the parent table to `block-allow-list`";
+const NO_INDEX: &str = "its target table has no index on the columns of a foreign key with CASCADE or SET NULL, so each change of a parent \
+    reads the whole table. Add the index in the target";
+
+/// One source of a task.
+struct View<'a> {
+    id: &'a str,
+    router: &'a Router,
+    others: &'a OtherSources,
+    /// Where the tables of the other sources go.
+    targets_of_others: BTreeSet<&'a TableName>,
+    tables: &'a [SourceTable],
+    existing: &'a BTreeMap<TableName, Result<Table, String>>,
+}
+
+/// The tables of one source that have a problem, each with its text. `own` is one of `seen`.
+pub(super) fn problems(
+    task: &TaskConfig,
+    subtask: &SubtaskConfig,
+    own: &Both,
+    seen: &[Both],
+) -> Vec<(TableName, &'static str)> {
+    // Other checks report each of these errors.
+    let (Ok(rules), Ok(others), Ok(source), Ok(target)) =
+        (subtask.rules(), task.other_sources(&subtask.id.source), &own.source, &own.target)
+    else {
+        return Vec::new();
+    };
+    let other_sources = seen.iter().filter(|both| !std::ptr::eq(*both, own)).flat_map(|both| &both.source);
+    let targets_of_others = other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
+    let (id, router, existing) = (subtask.id.source.as_str(), &rules.router, &target.tables);
+    View { id, router, others: &others, targets_of_others, tables: &source.tables, existing }.problems()
+}
+
+impl View<'_> {
+    fn problems(&self) -> Vec<(TableName, &'static str)> {
+        let route =
+            |table: &SourceTable| self.router.route_table(&table.name, self.id).ok().map(|to| (to.table, to.extracted));
+        let mut n_alike: BTreeMap<_, usize> = BTreeMap::new();
+        self.tables.iter().filter_map(route).for_each(|route| *n_alike.entry(route).or_default() += 1);
+        let replicated: BTreeSet<String> = self.tables.iter().map(|it| it.name.to_string().to_lowercase()).collect();
+        let mut problems = Vec::new();
+        for table in self.tables {
+            let (name, Ok(structure), Some(route)) = (&table.name, &table.structure, route(table)) else { continue };
+            if !structure.has_cascades() {
+                continue;
+            }
+            let keys = || structure.foreign_keys.iter().filter(|key| key.changes_rows());
+            let (target, extracted) = &route;
+            let has_others = self.targets_of_others.contains(target) || self.others.way_to(target) == Way::Route;
+            let is_beside_marked = extracted.is_empty() && n_alike.keys().any(|it| it.0 == *target && *it != route);
+            if n_alike.get(&route) != Some(&1) || is_beside_marked || has_others && !self.router.extracts_source(name) {
+                problems.push((name.clone(), MERGED));
+            }
+            if keys().any(|key| !replicated.contains(&key.parent(name).to_string().to_lowercase())) {
+                problems.push((name.clone(), NO_PARENT));
+            }
+            if let Some(Ok(existing)) = self.existing.get(target)
+                && keys().any(|key| !has_index(existing, key, extracted))
+            {
+                problems.push((name.clone(), NO_INDEX));
+            }
+        }
+        problems
+    }
+}
+
+/// Whether an index begins with a column of the key, perhaps after extracted columns.
+fn has_index(table: &Table, key: &ForeignKey, extracted: &[(String, String)]) -> bool {
+    let is_on = |on: &IndexOn, name: &str| matches!(on, IndexOn::Column(column) if column.eq_ignore_ascii_case(name));
+    table.indexes.iter().any(|index| {
+        let first = index.parts.iter().find(|part| !extracted.iter().any(|(name, _)| is_on(&part.on, name)));
+        first.is_some_and(|part| key.columns.iter().any(|name| is_on(&part.on, name)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::{SqlMode, table::parse_create};
+    use dm_rules::{
+        CaseSensitivity,
+        route::{ExtractSchema, Rule},
+    };
+
+    use super::*;
+
+    fn structure(columns: &str) -> Result<Table, String> {
+        Ok(parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2)
+    }
+
+    #[test]
+    fn children_that_cannot_follow_their_parents_are_named() {
+        let merged = TableName::new("all", "c");
+        let check = |tables: &str, extracts: bool, has_other_source: bool, target_columns: &str| {
+            let extract = ExtractSchema { schema_regexp: "(.*)".into(), target_column: "shard".into() };
+            let (schema_pattern, target_schema) = ("*".into(), "all".into());
+            let rule =
+                Rule { schema_pattern, target_schema, extract_schema: extracts.then_some(extract), ..Rule::default() };
+            let table = |name: &str| SourceTable {
+                name: TableName::new(&name[..1], &name[2..]),
+                target: Ok(TableName::new("all", &name[2..])),
+                structure: structure(if name.ends_with('c') {
+                    "p INT REFERENCES p (id) ON DELETE CASCADE"
+                } else {
+                    "id INT"
+                }),
+            };
+            let view = View {
+                id: "one",
+                router: &Router::compile(&[rule], CaseSensitivity::Sensitive).unwrap(),
+                others: &OtherSources::default(),
+                targets_of_others: has_other_source.then_some(&merged).into_iter().collect(),
+                tables: &tables.split(' ').map(table).collect::<Vec<_>>(),
+                existing: &BTreeMap::from([(merged.clone(), structure(target_columns))]),
+            };
+            view.problems().into_iter().map(|(_, text)| text).collect::<Vec<_>>()
+        };
+        assert!(check("a.p a.c", false, false, "p INT, KEY (p)").is_empty());
+        assert!(check("a.p a.c b.p b.c", true, false, "p INT, shard INT, KEY (shard, p)").is_empty());
+        assert_eq!(check("a.p a.c b.p b.c", false, false, "p INT, KEY (p)"), [MERGED, MERGED]);
+        assert_eq!(check("a.p a.c", true, true, "p INT, KEY (p)"), [MERGED]);
+        assert_eq!(check("a.c", false, false, "p INT"), [NO_PARENT, NO_INDEX]);
+    }
+}

@@ -1,0 +1,204 @@
+//! A worker and a target without foreign keys. Names of tables are their numbers, and a literal is one byte.
+
+use std::sync::Arc;
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+use dm_sync_core::{
+    batch::Limit,
+    cascade::{Action, Cascades, Copied, Link, Reach, Walk},
+    chunk::family::{Families, Progress},
+    graph::{Access, Graph, Load, Resource},
+};
+
+use super::source::{Change, Rows, Schema};
+
+/// A rule that is broken on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mutant {
+    /// Only the parent changes.
+    NoCascade,
+    /// Children of children stay.
+    OneLevel,
+    /// Children change although the source's session did not check foreign keys.
+    IgnoresSession,
+    /// A cascade is ordered by the parent's key only.
+    NoOrder,
+    /// When the overlap filter drops a parent's change, its children stay.
+    DroppedWithParent,
+    /// Children change although the copy read them later.
+    ChangesNewerChildren,
+    /// A child with two snapshot positions is filtered by chunk, not replayed.
+    ChildByChunk,
+    /// No table begins again after an interruption.
+    NeverBeginsAgain,
+    /// Replication goes on where it cannot find the right children.
+    NeverStops,
+}
+
+impl Mutant {
+    pub const ALL: [Self; 9] = [
+        Self::NoCascade,
+        Self::OneLevel,
+        Self::IgnoresSession,
+        Self::NoOrder,
+        Self::DroppedWithParent,
+        Self::ChangesNewerChildren,
+        Self::ChildByChunk,
+        Self::NeverBeginsAgain,
+        Self::NeverStops,
+    ];
+}
+
+/// A copy that was interrupted before the history and went on after it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SplitCopy {
+    /// For each table, how many ids were read before the history.
+    n_read_before: [usize; 3],
+    /// Some table could not begin again, because its target holds rows of others.
+    pub(super) may_stop: bool,
+}
+
+pub(super) struct Replica {
+    mutant: Option<Mutant>,
+    names: [TableName; 3],
+    cascades: Arc<Cascades>,
+    families: Families,
+}
+
+fn number(table: &TableName) -> usize {
+    usize::from(table.table.as_bytes()[0] - b'0')
+}
+
+fn literal(id: usize) -> Vec<u8> {
+    vec![id as u8]
+}
+
+impl Replica {
+    pub(super) fn new(schema: &Schema, mutant: Option<Mutant>) -> Self {
+        let names = ["0", "1", "2"].map(|name| TableName::new("s", name));
+        let tables = schema.map(|key| {
+            let sql = "CREATE TABLE t (id INT PRIMARY KEY, up INT REFERENCES t (id))";
+            let (.., mut table) = parse_create(sql, SqlMode::default()).expect("invariant: the text is a table");
+            if let (Some(key), Some(it)) = (key, table.foreign_keys.first_mut()) {
+                (it.parent_table, it.on_delete, it.on_update) = (key.parent.to_string(), key.on_delete, key.on_update);
+            }
+            table
+        });
+        let links = names.iter().zip(&tables).flat_map(|(name, table)| Link::all(name, table));
+        let (cascades, families) = (Arc::new(Cascades::new(links)), Families::new(names.iter().zip(&tables)));
+        Self { mutant, names, cascades, families }
+    }
+
+    fn is(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+
+    /// Every interruption, with the tables begun again that have to, and without.
+    pub(super) fn copies(&self) -> impl Iterator<Item = SplitCopy> {
+        (0..27).map(|n| [n % 3, n / 3 % 3, n / 9]).flat_map(|mut n_read_before: [usize; 3]| {
+            let progress = n_read_before.map(|n| [Progress::NotBegun, Progress::Partial, Progress::Done][n]);
+            let again = self.families.to_begin_again(|table| progress[number(table)]);
+            let as_it_is =
+                SplitCopy { n_read_before, may_stop: !again.is_empty() && !self.is(Mutant::NeverBeginsAgain) };
+            again.iter().for_each(|table| n_read_before[number(table)] = 0);
+            [as_it_is, SplitCopy { n_read_before, may_stop: false }]
+        })
+    }
+
+    /// The target's rows after the copy and the history; `None` when replication stops.
+    pub(super) fn after_copy(&self, copy: &SplitCopy, (first, last): (Rows, Rows), history: &[Change]) -> Option<Rows> {
+        let mut rows = last;
+        for (table, n) in copy.n_read_before.into_iter().enumerate() {
+            rows[table][..n].copy_from_slice(&first[table][..n]);
+        }
+        let copied = copy.n_read_before.map(|n| [Copied::After, Copied::Around, Copied::Before][n]);
+        for change in history {
+            match copied[change.table] {
+                Copied::After if self.is(Mutant::DroppedWithParent) => continue,
+                Copied::After => {}
+                Copied::Around if self.is(Mutant::ChildByChunk) => {
+                    let (old, new) = (change.old.filter(|id| *id == 0), change.new.filter(|(id, _)| *id == 0));
+                    Change { old, new, ..*change }.write(&mut rows);
+                }
+                Copied::Around | Copied::Before => change.write(&mut rows),
+            }
+            self.cascade(change, copied, &mut rows)?;
+        }
+        Some(rows)
+    }
+
+    /// The target's rows for each order in which appliers can commit the changes.
+    pub(super) fn in_every_order(&self, first: Rows, history: &[Change]) -> Vec<Rows> {
+        let mut graph = Graph::default();
+        for (n, change) in (0..).zip(history) {
+            let ids = change.old.into_iter().chain(change.new.map(|(id, _)| id));
+            let mut uses = vec![(Resource(change.table as u32), Access::Shared)];
+            let action = self.action(change).filter(|_| !self.is(Mutant::NoOrder));
+            let reach = action.and_then(|action| self.reach(change, &action, [Copied::Before; 3])).unwrap_or_default();
+            uses.extend(reach.targets.iter().map(|table| (Resource(number(table) as u32), Access::Exclusive)));
+            let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
+            graph.add(SequenceNumber(n), Load::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
+        }
+        let (mut ends, mut open) = (Vec::new(), vec![(graph, Vec::new(), first)]);
+        while let Some((mut graph, mut sent, rows)) = open.pop() {
+            sent.extend(std::iter::from_fn(|| graph.batch(Limit { n_rows: 1, n_bytes: 1 }).pop()));
+            ends.extend(sent.is_empty().then_some(rows));
+            for index in 0..sent.len() {
+                let (mut graph, mut sent, mut rows) = (graph.clone(), sent.clone(), rows);
+                let committed: SequenceNumber = sent.remove(index);
+                let change = &history[committed.0 as usize];
+                change.write(&mut rows);
+                self.cascade(change, [Copied::Before; 3], &mut rows);
+                graph.commit(committed);
+                open.push((graph, sent, rows));
+            }
+        }
+        ends
+    }
+
+    fn action(&self, change: &Change) -> Option<Action> {
+        let acts = (change.is_checked || self.is(Mutant::IgnoresSession)) && !self.is(Mutant::NoCascade);
+        match (change.old.filter(|_| acts)?, change.new) {
+            (_, None) => Some(Action::Delete),
+            (old, Some((new, _))) => (old != new).then(|| Action::Set(vec![("id".to_owned(), Some(literal(new)))])),
+        }
+    }
+
+    fn reach(&self, change: &Change, action: &Action, copied: [Copied; 3]) -> Option<Reach> {
+        match self.cascades.reach(&self.names[change.table], action, |link| copied[number(&link.child)]) {
+            Ok(reach) if self.is(Mutant::ChangesNewerChildren) => Some(Reach { copied_after: [].into(), ..reach }),
+            Ok(reach) => Some(reach),
+            Err(_) => self.is(Mutant::NeverStops).then(|| {
+                let copied_after =
+                    self.names.iter().filter(|it| copied[number(it)] == Copied::After).cloned().collect();
+                Reach { copied_after, ..Reach::default() }
+            }),
+        }
+    }
+
+    /// Executes the steps of the walk as a server executes their statements.
+    fn cascade(&self, change: &Change, copied: [Copied; 3], rows: &mut Rows) -> Option<()> {
+        let Some(action) = self.action(change) else { return Some(()) };
+        let left_alone = self.reach(change, &action, copied)?.copied_after;
+        let old = vec![("id".to_owned(), change.old.map(literal))];
+        let mut walk = Walk::new(Arc::clone(&self.cascades), left_alone, &self.names[change.table], &action, old);
+        while let Some(step) = walk.take_step() {
+            let mut found = Vec::new();
+            for (id, row) in rows[number(&step.link.target)].iter_mut().enumerate() {
+                if row.flatten().is_some_and(|up| step.parents.contains(&vec![literal(up)])) {
+                    found.push(vec![Some(literal(id))]);
+                    *row = match &step.action {
+                        Action::Delete => None,
+                        Action::Set(values) => Some(values[0].1.as_ref().map(|up| usize::from(up[0]))),
+                    };
+                }
+            }
+            if !step.reads.is_empty() && !self.is(Mutant::OneLevel) {
+                walk.found(&step, &found);
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,42 @@
+//! Runs the steps of a foreign key's cascade inside an applier's transaction.
+
+use std::sync::Arc;
+
+use dm_mysql::{
+    fence::Statement,
+    script::{LiteralRows, Script},
+};
+use dm_sync_core::{
+    cascade::{Step, Walk},
+    sqlgen::Dml,
+};
+
+#[derive(Debug, Clone)]
+struct Cascade {
+    walk: Walk,
+    /// The step whose rows are being read.
+    reading: Option<Step>,
+}
+
+/// What an applier executes for a statement of a batch.
+pub(super) fn statement(dml: Dml) -> Statement {
+    let script = dml.walk.map(|walk| Arc::new(Cascade { walk: *walk, reading: None }) as Arc<dyn Script>);
+    Statement { sql: dml.sql, script }
+}
+
+impl Script for Cascade {
+    fn copy(&self) -> Box<dyn Script> {
+        Box::new(self.clone())
+    }
+
+    fn next_statement(&mut self, rows: LiteralRows) -> Option<Vec<u8>> {
+        if let Some(step) = self.reading.take().filter(|_| !rows.is_empty()) {
+            self.walk.found(&step, &rows);
+            return Some(step.write_sql());
+        }
+        let step = self.walk.take_step()?;
+        let Some(read) = step.read_sql() else { return Some(step.write_sql()) };
+        self.reading = Some(step);
+        Some(read)
+    }
+}

@@ -1,0 +1,106 @@
+//! One foreign key that changes rows, and what it does to them.
+
+use std::sync::Arc;
+
+use dm_ddl::table::{ForeignKey, IndexOn, ReferentialAction, Table};
+use dm_model::TableName;
+
+/// A value as SQL text; `None` is NULL.
+pub type Literal = Option<Vec<u8>>;
+
+/// What happens to rows.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    Delete,
+    /// These columns get these values.
+    Set(Vec<(String, Literal)>),
+}
+
+/// A foreign key of a replicated table that changes the table's rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Link {
+    pub parent: TableName,
+    pub child: TableName,
+    pub key: ForeignKey,
+    /// The child's structure in the source.
+    pub structure: Arc<Table>,
+    /// The child's table in the target.
+    pub target: TableName,
+    /// The extracted columns and values that mark the child's rows in a merged table.
+    pub shard: Vec<(String, String)>,
+    /// False when an event filter drops the child's deletes.
+    pub deletes: bool,
+    /// False when an event filter drops the child's updates.
+    pub updates: bool,
+}
+
+impl Link {
+    /// The keys of a table that change its rows, without routes and filters.
+    pub fn all(child: &TableName, structure: &Table) -> Vec<Self> {
+        if !structure.has_cascades() {
+            return Vec::new();
+        }
+        let structure = Arc::new(structure.clone());
+        let link = |key: &ForeignKey| Self {
+            parent: key.parent(child),
+            child: child.clone(),
+            key: key.clone(),
+            structure: Arc::clone(&structure),
+            target: child.clone(),
+            shard: Vec::new(),
+            deletes: true,
+            updates: true,
+        };
+        structure.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
+    }
+
+    /// What happens to the children of rows to which `of_parent` happens.
+    pub fn action(&self, of_parent: &Action) -> Option<Action> {
+        let key = &self.key;
+        let (rule, cascaded) = match of_parent {
+            Action::Delete => (key.on_delete, Action::Delete),
+            Action::Set(changed) => {
+                let new_value = |(column, referred): (&String, &String)| {
+                    let (_, value) = changed.iter().find(|(name, _)| name.eq_ignore_ascii_case(referred))?;
+                    Some((column.clone(), value.clone()))
+                };
+                let values: Vec<_> = key.columns.iter().zip(&key.parent_columns).filter_map(new_value).collect();
+                if values.is_empty() {
+                    return None;
+                }
+                (key.on_update, Action::Set(values))
+            }
+        };
+        let action = match rule {
+            // InnoDB treats SET DEFAULT as RESTRICT: the source has refused the change if there were children.
+            ReferentialAction::Restrict | ReferentialAction::SetDefault => return None,
+            ReferentialAction::SetNull => Action::Set(key.columns.iter().map(|name| (name.clone(), None)).collect()),
+            ReferentialAction::Cascade => cascaded,
+        };
+        let is_replicated = if action == Action::Delete { self.deletes } else { self.updates };
+        is_replicated.then_some(action)
+    }
+
+    /// An example of each thing that the key can do.
+    pub fn possible_actions(&self) -> impl Iterator<Item = Action> {
+        let new_key = self.key.parent_columns.iter().map(|name| (name.clone(), Some(Vec::new()))).collect();
+        [Action::Delete, Action::Set(new_key)].into_iter().filter_map(|of_parent| self.action(&of_parent))
+    }
+
+    /// Whether the action is harmless for rows that were copied after it, when the table's changes are replayed.
+    ///
+    /// A newer row that it hits by mistake was written later, and the replay writes it again. That is not so where
+    /// `ON UPDATE CASCADE` gave the row its value, or where a newer row has replaced it by a unique key.
+    pub fn can_replay(&self, action: &Action) -> bool {
+        let is_unique = |name: &str| {
+            self.structure.unique_keys().flat_map(|index| &index.parts).any(|part| match &part.on {
+                IndexOn::Column(column) => column.eq_ignore_ascii_case(name),
+                IndexOn::Expression(_) => true,
+            })
+        };
+        match action {
+            Action::Delete => true,
+            Action::Set(values) => values.iter().all(|(name, value)| value.is_none() && !is_unique(name)),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The statements of a [`Step`]. They compare columns with constants, so every server can use the foreign key's index.
+
+use dm_ddl::table::DataType;
+use dm_model::name::quote_identifier;
+
+use super::{Action, Step};
+use crate::literal::text::push_quoted;
+
+impl Step {
+    /// The query for [`reads`](Self::reads). It locks, so it sees the same rows as the change after it.
+    pub fn read_sql(&self) -> Option<Vec<u8>> {
+        if self.reads.is_empty() {
+            return None;
+        }
+        let selected = |name: &String| {
+            let quoted = quote_identifier(name);
+            // The usual text of these types does not equal the stored value.
+            match self.link.structure.column(name).map(|(_, column)| &column.data_type) {
+                Some(DataType::Float) => format!("{quoted} + 0e0"),
+                Some(DataType::Bit { .. }) => format!("{quoted} + 0"),
+                Some(_) | None => quoted,
+            }
+        };
+        let columns = self.reads.iter().map(selected).collect::<Vec<_>>().join(", ");
+        let head = format!("SELECT {columns} FROM {}", self.link.target);
+        Some([head.as_bytes(), &self.condition(), b" FOR UPDATE"].concat())
+    }
+
+    /// The DELETE or UPDATE.
+    pub fn write_sql(&self) -> Vec<u8> {
+        let target = &self.link.target;
+        let Action::Set(values) = &self.action else {
+            return [format!("DELETE FROM {target}").into_bytes(), self.condition()].concat();
+        };
+        let mut set: Vec<_> = values.iter().map(|(name, new)| equal(name, new.as_deref().unwrap_or(b"NULL"))).collect();
+        // An UPDATE sets columns with ON UPDATE CURRENT_TIMESTAMP to the present time. The source's cascade did not.
+        for column in self.link.structure.columns.iter().filter(|it| it.on_update.is_some() && !it.left_out) {
+            if !values.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)) {
+                set.push(equal(&column.name, quote_identifier(&column.name).as_bytes()));
+            }
+        }
+        [format!("UPDATE {target} SET ").into_bytes(), set.join(&b", "[..]), self.condition()].concat()
+    }
+
+    fn condition(&self) -> Vec<u8> {
+        let (head, parents) = match self.link.key.columns.as_slice() {
+            [column] => (format!(" WHERE {} IN (", quote_identifier(column)), self.parents.concat().join(&b", "[..])),
+            columns => {
+                let all_equal = |values: &Vec<Vec<u8>>| {
+                    let each: Vec<_> = columns.iter().zip(values).map(|(name, value)| equal(name, value)).collect();
+                    each.join(&b" AND "[..])
+                };
+                (" WHERE (".to_owned(), self.parents.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]))
+            }
+        };
+        let mut sql = [head.as_bytes(), &parents, b")"].concat();
+        for (column, value) in &self.link.shard {
+            sql.extend_from_slice(format!(" AND {} = ", quote_identifier(column)).as_bytes());
+            push_quoted(&mut sql, value);
+        }
+        sql
+    }
+}
+
+fn equal(column: &str, value: &[u8]) -> Vec<u8> {
+    [quote_identifier(column).as_bytes(), b" = ", value].concat()
+}

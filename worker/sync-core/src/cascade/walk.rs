@@ -1,0 +1,105 @@
+//! Follows one change of a parent row down through its children, depth first, as InnoDB does.
+//!
+//! Before rows change, the values that their own children refer to are read in the same transaction. So the walk ends
+//! where no rows are found, also in trees and in circles of tables. Memory grows with the rows of one read.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_model::TableName;
+
+use super::{Action, Cascades, Link, Literal};
+
+/// One statement names at most this many parents.
+const MAX_PARENTS: usize = 500;
+/// InnoDB refuses deeper cascades. Deletes need no limit, because each one leaves fewer rows.
+const MAX_UPDATE_LEVELS: usize = 15;
+
+/// One statement that changes children.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    pub link: Arc<Link>,
+    /// The rows change whose foreign key has one of these values. Never empty, never NULL.
+    pub parents: Vec<Vec<Vec<u8>>>,
+    pub action: Action,
+    /// Read these columns of the rows first, and pass them to [`Walk::found`]. Empty when nothing can follow.
+    pub reads: Vec<String>,
+    n_update_levels: usize,
+}
+
+/// The steps that are still to be done. Clone it before the first step if the transaction may be repeated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Walk {
+    cascades: Arc<Cascades>,
+    left_alone: BTreeSet<TableName>,
+    /// The next step is the last one.
+    stack: Vec<Step>,
+}
+
+impl Walk {
+    /// `action` happens to a row of `parent`; `row` has its old values of the columns that keys refer to.
+    pub fn new(
+        cascades: Arc<Cascades>,
+        left_alone: BTreeSet<TableName>,
+        parent: &TableName,
+        action: &Action,
+        row: Vec<(String, Literal)>,
+    ) -> Self {
+        let (columns, values): (Vec<String>, Vec<Literal>) = row.into_iter().unzip();
+        let mut walk = Self { cascades, left_alone, stack: Vec::new() };
+        walk.follow(parent, action, &columns, &[values], 0);
+        walk
+    }
+
+    /// The steps that are known now, in order.
+    pub fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.stack.iter().rev()
+    }
+
+    /// Takes the next step.
+    pub fn take_step(&mut self) -> Option<Step> {
+        self.stack.pop()
+    }
+
+    /// The rows that a step changes had these values of its [`reads`](Step::reads).
+    pub fn found(&mut self, step: &Step, rows: &[Vec<Literal>]) {
+        let n_update_levels = step.n_update_levels + usize::from(step.action != Action::Delete);
+        if n_update_levels < MAX_UPDATE_LEVELS {
+            self.follow(&step.link.child, &step.action, &step.reads, rows, n_update_levels);
+        }
+    }
+
+    /// About how much memory it holds.
+    pub fn n_bytes(&self) -> usize {
+        let values = self.stack.iter().flat_map(|step| &step.parents).flatten();
+        size_of::<Self>() + self.stack.len() * 2 * size_of::<Step>() + values.map(Vec::len).sum::<usize>()
+    }
+
+    fn follow(
+        &mut self,
+        parent: &TableName,
+        action: &Action,
+        columns: &[String],
+        rows: &[Vec<Literal>],
+        n_update_levels: usize,
+    ) {
+        let is_followed = |(link, _): &(&Arc<Link>, Action)| !self.left_alone.contains(&link.child);
+        let mut steps = Vec::new();
+        for (link, action) in self.cascades.followers(parent, action).filter(is_followed) {
+            let below = self.cascades.followers(&link.child, &action).filter(is_followed);
+            let reads: BTreeSet<&String> = below.flat_map(|(link, _)| &link.key.parent_columns).collect();
+            // No row refers to a key with a NULL in it.
+            let key_of = |row: &Vec<Literal>| {
+                let index_of = |name: &str| columns.iter().position(|column| column.eq_ignore_ascii_case(name));
+                link.key.parent_columns.iter().map(|name| row.get(index_of(name)?)?.clone()).collect()
+            };
+            for rows in rows.chunks(MAX_PARENTS) {
+                let parents: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
+                if !parents.is_empty() {
+                    let (link, reads) = (Arc::clone(link), reads.iter().copied().cloned().collect());
+                    steps.push(Step { link, parents, action: action.clone(), reads, n_update_levels });
+                }
+            }
+        }
+        self.stack.extend(steps.into_iter().rev());
+    }
+}

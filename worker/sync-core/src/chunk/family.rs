@@ -1,0 +1,122 @@
+//! How the copy treats tables that foreign keys with `CASCADE` or `SET NULL` connect.
+//!
+//! Replication finds grandchildren through the children's rows in the target. So a table must not have an older
+//! snapshot position than the table through which its rows are found. The copy reads parents first; after an
+//! interruption, the few tables that would break the rule begin again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::Table;
+use dm_model::TableName;
+
+use crate::cascade::{Cascades, Link};
+
+/// How far the copy of a table came before it was interrupted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    NotBegun,
+    Partial,
+    Done,
+    /// The table has changed in the source and begins again.
+    Changed,
+}
+
+/// The tables of a plan with their foreign keys.
+#[derive(Debug)]
+pub struct Families {
+    by_child: BTreeMap<TableName, Vec<Link>>,
+    by_parent: Cascades,
+}
+
+impl Families {
+    pub fn new<'a>(tables: impl IntoIterator<Item = (&'a TableName, &'a Table)>) -> Self {
+        let by_child: BTreeMap<_, _> =
+            tables.into_iter().map(|(name, table)| (name.clone(), Link::all(name, table))).collect();
+        Self { by_parent: Cascades::new(by_child.values().flatten().cloned()), by_child }
+    }
+
+    /// All tables by name, but each one after its parents, as far as circles allow.
+    pub fn parents_first(&self) -> Vec<&TableName> {
+        let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+        for table in self.by_child.keys() {
+            let mut path = if seen.insert(table) { vec![table] } else { Vec::new() };
+            while let Some(child) = path.last() {
+                let mut parents = self.keys_of(child).iter().map(|link| &link.parent);
+                match parents.find(|parent| self.by_child.contains_key(parent) && seen.insert(*parent)) {
+                    Some(parent) => path.push(parent),
+                    None => ordered.extend(path.pop()),
+                }
+            }
+        }
+        ordered
+    }
+
+    /// The tables that have to begin again when the rest is read at a later snapshot position.
+    pub fn to_begin_again(&self, progress: impl Fn(&TableName) -> Progress) -> BTreeSet<TableName> {
+        let mut again = BTreeSet::new();
+        let mut read_later: Vec<TableName> =
+            self.by_child.keys().filter(|table| progress(table) != Progress::Done).cloned().collect();
+        while let Some(table) = read_later.pop() {
+            let mut dependent = Vec::new();
+            for link in self.keys_of(&table) {
+                for action in link.possible_actions() {
+                    dependent.extend(self.by_parent.followers(&table, &action).map(|(link, _)| link.child.clone()));
+                    if !link.can_replay(&action) {
+                        dependent.push(table.clone());
+                    }
+                }
+            }
+            if progress(&table) == Progress::Changed {
+                // Its older changes cannot be decoded with the structure that the copy stores.
+                dependent.extend(self.by_parent.links(&table).iter().map(|link| link.child.clone()));
+            }
+            dependent
+                .retain(|it| matches!(progress(it), Progress::Partial | Progress::Done) && again.insert(it.clone()));
+            read_later.extend(dependent);
+        }
+        again
+    }
+
+    fn keys_of(&self, child: &TableName) -> &[Link] {
+        self.by_child.get(child).map_or(&[], Vec::as_slice)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::{SqlMode, table::parse_create};
+
+    use super::{Progress::*, *};
+
+    /// `a` is a child of `b`, which is a child of `c`, whose parent is not copied.
+    fn chain(rule: &str) -> Families {
+        let tables = [("a", "b"), ("b", "c"), ("c", "elsewhere")].map(|(name, parent)| {
+            let rule = if name == "c" { "" } else { rule };
+            let sql = format!("CREATE TABLE t (id INT KEY, p INT, FOREIGN KEY (p) REFERENCES {parent} (id) {rule})");
+            (TableName::new("s", name), parse_create(&sql, SqlMode::default()).unwrap().2)
+        });
+        Families::new(tables.iter().map(|(name, table)| (name, table)))
+    }
+
+    #[test]
+    fn parents_come_first_only_where_keys_change_rows() {
+        for (rule, order) in [("ON DELETE CASCADE", "cba"), ("", "abc")] {
+            assert_eq!(chain(rule).parents_first().iter().map(|it| it.table.as_str()).collect::<String>(), order);
+        }
+    }
+
+    #[test]
+    fn no_more_tables_begin_again_than_have_to() {
+        for (rule, progress, expected) in [
+            ("ON DELETE CASCADE", [Partial, Done, Done], ""),
+            ("ON DELETE CASCADE", [Done, Done, Partial], ""),
+            ("ON DELETE CASCADE", [Done, Partial, Done], "a"),
+            ("ON DELETE CASCADE", [Done, Done, Changed], "ab"),
+            ("ON DELETE SET NULL", [Done, Partial, Done], ""),
+            ("ON UPDATE CASCADE", [NotBegun, Partial, Done], "b"),
+        ] {
+            let again = chain(rule).to_begin_again(|it| progress["abc".find(&it.table).unwrap()]);
+            assert_eq!(again.iter().map(|it| it.table.as_str()).collect::<String>(), expected, "{rule} {progress:?}");
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! The source's foreign keys at the position that is being read.
+//!
+//! They are part of the children's structures. A child may never have a row in the binlog, so the structures of all
+//! tables that may have foreign keys are looked up before the first update or delete.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::{
+    Piece, StatementKind,
+    table::{ForeignKey, IndexOn, Table},
+};
+use dm_model::TableName;
+use dm_rules::{EventName, event_filter::Verdict};
+
+use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling};
+use crate::{
+    as_of::{
+        LaterStatement, Since,
+        foreign_keys::{self, KeysThen},
+    },
+    cascade::{Cascades, Link},
+    catalog::{Route, Routed},
+    online_ddl::TableKind,
+    sharing::TargetObject,
+    structures::{Answer, Knowledge},
+};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct ForeignKeys {
+    /// Tables that have foreign keys at some position from here on.
+    children: BTreeSet<TableName>,
+    /// Tables that may have had some, and are dropped later.
+    dropped: BTreeSet<TableName>,
+    /// Tables of which only the keys are certain, not the columns. Valid until the next DDL.
+    looked_up: BTreeMap<TableName, Arc<Table>>,
+    /// The version of the structures from which `cascades` was made.
+    version: Option<u64>,
+    pub(super) cascades: Arc<Cascades>,
+}
+
+impl ForeignKeys {
+    pub(super) fn new(children: Vec<TableName>) -> Self {
+        Self { children: children.into_iter().collect(), ..Self::default() }
+    }
+
+    /// Later statements show tables that have foreign keys here, but not in the source as it is now.
+    pub(super) fn look_ahead(&mut self, later: &[LaterStatement]) {
+        for piece in foreign_keys::pieces(later).rev() {
+            if foreign_keys::drops_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
+                self.children.extend(piece.target());
+            } else if piece.kind() == StatementKind::DropTable {
+                self.dropped.extend(piece.target());
+            }
+        }
+        self.version = None;
+    }
+}
+
+impl Reader {
+    /// Call it before the structures follow the piece: afterwards its table's structure may be unknown.
+    pub(in crate::engine) fn note_foreign_keys(&mut self, piece: &Piece) {
+        let keys = &mut self.foreign_keys;
+        keys.looked_up.clear();
+        keys.version = None;
+        let Some(table) = piece.target() else { return };
+        keys.dropped.remove(&table);
+        let was_listed = keys.children.remove(&table);
+        let had_keys = self.structures.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
+        if piece.kind() != StatementKind::DropTable && (had_keys || piece.adds_foreign_key()) {
+            keys.children.insert(piece.renamed_to().unwrap_or(table));
+        }
+    }
+
+    /// Brings [`ForeignKeys::cascades`] up to date.
+    pub(super) fn refresh_cascades(&mut self) -> Result<Need<()>, RunError> {
+        self.take_stored_structures();
+        let keys = &self.foreign_keys;
+        if keys.version == Some(self.structures.version()) {
+            return Ok(Need::Here(()));
+        }
+        let is_unknown = |it: &&TableName| self.structures.table(it).is_none() && !keys.looked_up.contains_key(it);
+        let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
+        // All questions are asked at once.
+        let mut waits_for = None;
+        for table in unknown {
+            if let Need::Wait(blocked) = self.look_up(&table)? {
+                waits_for = Some(blocked);
+            }
+        }
+        if let Some(blocked) = waits_for {
+            return Ok(Need::Wait(blocked));
+        }
+        let links = self.links()?;
+        Ok(match self.without_unmarked_shards(links) {
+            Need::Here(links) => {
+                self.foreign_keys.cascades = Arc::new(Cascades::new(links));
+                self.foreign_keys.version = Some(self.structures.version());
+                Need::Here(())
+            }
+            Need::Wait(blocked) => Need::Wait(blocked),
+        })
+    }
+
+    /// The structure with the foreign keys that its table had at this position.
+    pub(super) fn with_foreign_keys(
+        &self,
+        routed: &Routed,
+        structure: &Table,
+        answer: &Answer,
+        target: Option<&Table>,
+    ) -> Result<Arc<Table>, RunError> {
+        let had_keys = self.foreign_keys.children.contains(&routed.source);
+        let foreign_keys = match (&answer.foreign_keys, target) {
+            (KeysThen::Known(keys), _) => keys.clone(),
+            (_, Some(target)) if target.foreign_keys.is_empty() && had_keys && self.config.cascades => {
+                return Err(self.error(&Error::ForeignKeysUnknown { table: routed.source.clone() }));
+            }
+            (_, Some(target)) => target.foreign_keys.iter().map(|key| self.in_source_names(routed, key)).collect(),
+            (_, None) => Vec::new(),
+        };
+        Ok(Arc::new(Table { foreign_keys, ..structure.clone() }))
+    }
+
+    /// A key of the target table, with the source table whose route leads to its parent.
+    fn in_source_names(&self, child: &Routed, key: &ForeignKey) -> ForeignKey {
+        let (mut key, target) = (key.clone(), key.parent(&child.target));
+        let leads_there =
+            |it: &&TableName| self.catalog.target_of(&self.config, it).ok().flatten() == Some(target.clone());
+        let same_name = key.parent(&child.source);
+        let known = self.structures.tables().map(|(name, _)| name);
+        if let Some(parent) = [&same_name].into_iter().chain(known).find(leads_there) {
+            key.set_parent(&child.source, parent);
+        }
+        key
+    }
+
+    fn look_up(&mut self, table: &TableName) -> Result<Need<()>, RunError> {
+        let Some(routed) = self.replicated(table)? else { return Ok(Need::Here(())) };
+        let Knowledge::Answered(answer) = self.structures.knowledge(table) else { return Ok(self.ask_source(table)) };
+        let certain = answer.now.as_ref().filter(|_| matches!(answer.since, Since::Unchanged));
+        let mut target = None;
+        if certain.is_none() || answer.foreign_keys.needs_target() {
+            if routed.uses.iter().any(|resource| self.running_ddls.change(*resource)) {
+                return Ok(Need::Wait(Blocked::Ddl(routed.target.clone())));
+            }
+            match self.target_structure(&routed.target) {
+                Need::Here(structure) => target = structure,
+                Need::Wait(blocked) => return Ok(Need::Wait(blocked)),
+            }
+        }
+        let structure = match certain.or(target.as_deref()) {
+            Some(structure) => self.with_foreign_keys(&routed, structure, &answer, target.as_deref())?,
+            // The table does not exist at this position.
+            None => Arc::default(),
+        };
+        if certain.is_some() {
+            self.structures.learn(table, structure, self.intake.current());
+        } else {
+            // The answer is about this position, and must not be used for later rows.
+            self.structures.forget(table);
+            self.catalog.source_gone(table);
+            self.foreign_keys.looked_up.insert(table.clone(), structure);
+        }
+        Ok(Need::Here(()))
+    }
+
+    fn replicated(&mut self, table: &TableName) -> Result<Option<Arc<Routed>>, RunError> {
+        Ok(match self.catalog.route(&self.config, table).map_err(|error| self.error(&error))? {
+            Route::To(routed) if routed.kind == TableKind::Real => Some(routed),
+            Route::To(_) | Route::Ignored => None,
+        })
+    }
+
+    /// The keys of all replicated tables, with their routes and filters.
+    fn links(&mut self) -> Result<Vec<Link>, RunError> {
+        let looked_up = self.foreign_keys.looked_up.iter().filter(|(name, _)| self.structures.table(name).is_none());
+        let tables = self.structures.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
+        let all: Vec<Link> = tables.flat_map(|(name, table)| Link::all(name, table)).collect();
+        let mut links = Vec::new();
+        for mut link in all {
+            let Some(routed) = self.replicated(&link.child)? else { continue };
+            link.parent = Spelling::new(&self.config).of_table(&link.parent);
+            if link.key.parent_columns.is_empty() {
+                link.key.parent_columns = self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
+            }
+            let keeps = |event| matches!(self.config.event_filter.judge_dml(&routed.source, event), Verdict::Keep);
+            let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
+            links.push(Link {
+                target: routed.target.clone(),
+                shard: routed.extracted.clone(),
+                deletes,
+                updates,
+                ..link
+            });
+        }
+        Ok(links)
+    }
+
+    /// What `REFERENCES parent` without columns means in MySQL. In MariaDB it means columns of the same names.
+    fn primary_key(&self, table: &TableName) -> Option<Vec<String>> {
+        let key =
+            self.structures.table(table)?.primary_key().filter(|_| self.config.flavor == dm_model::Flavor::MySql)?;
+        let name = |on: &IndexOn| if let IndexOn::Column(name) = on { Some(name.clone()) } else { None };
+        key.parts.iter().map(|part| name(&part.on)).collect()
+    }
+
+    /// In a merged table a value may refer to another shard's parent. Only extracted columns show whose rows they are.
+    fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Need<Vec<Link>> {
+        let merges = &self.config.merges;
+        let mut alike: BTreeMap<_, BTreeSet<TableName>> = BTreeMap::new();
+        let mut waits_for = None;
+        for link in &links {
+            alike.entry((link.target.clone(), link.shard.clone())).or_default().insert(link.child.clone());
+            let object = TargetObject::Table(link.target.clone());
+            if self.sharing.is_unknown(&merges.others, &object) {
+                if self.sharing.ask(&object) {
+                    self.questions.push_back(Command::ReadSharing { object: object.clone() });
+                }
+                waits_for = Some(Blocked::OtherSources(object));
+            }
+        }
+        if let Some(blocked) = waits_for {
+            return Need::Wait(blocked);
+        }
+        links.retain(|link| {
+            let is_marked_here = alike.get(&(link.target.clone(), link.shard.clone())).is_some_and(|it| it.len() == 1)
+                && !(link.shard.is_empty() && merges.targets.contains(&link.target));
+            let has_others = self.sharing.with_others(&merges.others, &TargetObject::Table(link.target.clone()));
+            is_marked_here && (!has_others || self.config.router.extracts_source(&link.child))
+        });
+        // The next DDL has to ask again.
+        self.sharing.forget();
+        Need::Here(links)
+    }
+}
