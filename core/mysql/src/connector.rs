@@ -4,15 +4,21 @@
 //! and the timeouts that end a frozen owner (control-plane.md C1). All other variables are as the user sets them. If
 //! setting up fails, connecting fails.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_config::db::{DbConfig, TlsConfig};
-use mysql_async::{ClientIdentity, Conn, Opts, OptsBuilder, SslOpts, prelude::Queryable};
+use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable};
 
 use crate::{
     Error, Result,
     session_setup::{self, ForeignKeys, Purpose},
-    tls,
+    tls, wire,
 };
 
 /// Makes connections to one database.
@@ -28,12 +34,14 @@ struct Inner {
     purpose: Purpose,
     foreign_keys: ForeignKeys,
     connect_timeout: Duration,
+    /// The server has asked for `sha256_password` before.
+    needs_proxy: Arc<AtomicBool>,
 }
 
 impl Connector {
     /// Largest packet accepted from a server: 1 GiB, the protocol's limit. A binlog event may be larger than the
     /// server's own `max_allowed_packet`.
-    pub const MAX_PACKET_BYTES: usize = 1 << 30;
+    pub const MAX_PACKET_BYTES: usize = wire::MAX_PACKET_BYTES;
     /// How long connecting and setting up may take together.
     pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,6 +53,7 @@ impl Connector {
                 purpose,
                 foreign_keys: ForeignKeys::Unchecked,
                 connect_timeout: Self::CONNECT_TIMEOUT,
+                needs_proxy: Arc::default(),
             }),
         }
     }
@@ -100,7 +109,7 @@ impl Connector {
             tls::client_config(given).map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
         }
         // The library panics on some answers to a login. In a separate task, that becomes an error like others.
-        let connected = tokio::spawn(Conn::new(self.inner.opts.clone())).await;
+        let connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
         let unreadable =
             |_| mysql_async::Error::from(std::io::Error::other("the server's answer to the login cannot be read"));
         let mut conn = connected.map_err(unreadable).and_then(|conn| conn).map_err(failed)?;
@@ -119,6 +128,7 @@ impl Connector {
             purpose: inner.purpose,
             foreign_keys: inner.foreign_keys,
             connect_timeout: inner.connect_timeout,
+            needs_proxy: Arc::clone(&inner.needs_proxy),
         };
         change(&mut changed);
         Self { inner: Arc::new(changed) }
@@ -140,6 +150,18 @@ fn opts(config: &DbConfig) -> Opts {
         .wait_timeout(Some(28_800))
         .ssl_opts(config.tls.as_ref().map(ssl_opts))
         .into()
+}
+
+async fn log_in(inner: Arc<Inner>) -> mysql_async::Result<Conn> {
+    if !inner.needs_proxy.load(Ordering::Relaxed) {
+        match Conn::new(inner.opts.clone()).await {
+            Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == "sha256_password" => {
+                inner.needs_proxy.store(true, Ordering::Relaxed);
+            }
+            connected => return connected,
+        }
+    }
+    wire::proxy::connect(&inner.config, OptsBuilder::from_opts(inner.opts.clone()), inner.connect_timeout).await
 }
 
 /// As [`tls`], as far as the library can: of `cert-allowed-cn` it takes the first name, which must be among the certificate's alternative

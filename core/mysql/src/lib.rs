@@ -21,6 +21,7 @@ pub mod session_setup;
 pub mod text;
 pub mod time_zone;
 pub mod tls;
+mod wire;
 pub mod workaround;
 
 pub use connector::Connector;

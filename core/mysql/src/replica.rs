@@ -4,26 +4,21 @@
 //! memory that is used depends on what has arrived, not on the length that a packet claims. Every wait has a time
 //! limit. After an error the connection cannot be used any more.
 
-mod handshake;
-mod packets;
-mod server_key;
 mod skip;
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
-use mysql_async::{DriverError, ServerError};
+use mysql_async::DriverError;
 use mysql_common::{
     packets::{ComRegisterSlave, Sid, binlog_request::BinlogRequest},
     proto::MySerialize,
 };
 
-use self::{
-    packets::Packets,
-    skip::{FIRST_OFFSET, Skip},
+use self::skip::{FIRST_OFFSET, Skip};
+use crate::{
+    Connector, Error, Result,
+    wire::{END, OK, handshake, packets::Packets},
 };
-use crate::{Connector, Error, Result};
-
-pub use handshake::MAX_HANDSHAKE_BYTES;
 
 /// Where the stream shall begin.
 #[derive(Debug, Clone)]
@@ -171,30 +166,11 @@ impl Events {
     }
 }
 
-const OK: u8 = 0x00;
-const END: u8 = 0xfe;
-const ERROR: u8 = 0xff;
 const NULL: u8 = 0xfb;
 const QUERY: u8 = 0x03;
 
 fn is_end(packet: &[u8]) -> bool {
     packet.first() == Some(&END) && packet.len() < 9
-}
-
-/// The server's error; `None` when the packet is no error. Before the end of the handshake it has no SQL state.
-fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
-    let [ERROR, low, high, rest @ ..] = packet else { return None };
-    let (state, message) = match rest {
-        [b'#', rest @ ..] => rest.split_at_checked(5).unwrap_or((b"HY000", rest)),
-        _ => (&b"HY000"[..], rest),
-    };
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let error = ServerError { code: u16::from_le_bytes([*low, *high]), state: text(state), message: text(message) };
-    Some(mysql_async::Error::Server(error))
-}
-
-fn io_error(error: io::Error) -> mysql_async::Error {
-    mysql_async::Error::Io(mysql_async::IoError::Io(error))
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_config::db::{DbConfig, Password, TlsConfig};
+use dm_model::error::{Report, Retry};
 use dm_mysql::{Connector, Error, Purpose};
-use dm_tests::{Server, ServerKind, ServerOptions, certificates::Authority};
+use dm_tests::{Pair, Server, ServerOptions, Version, certificates::Authority};
 use mysql_async::prelude::Queryable;
 
 const SILENCE: Duration = Duration::from_secs(10);
@@ -16,7 +17,10 @@ async fn get_in(config: &DbConfig) -> Result<(), Error> {
     Ok(())
 }
 
-async fn every_method(kind: ServerKind, setup: &[&str], methods: &[(&str, &str)]) -> Result<()> {
+async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -> Result<()> {
+    if !is_there(kind) {
+        return Ok(());
+    }
     let folder = tempfile::tempdir()?;
     let authority = Authority::create(folder.path(), "ca")?;
     let signed = authority.sign("server", &["somebody.example"])?;
@@ -76,14 +80,56 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
     Ok(())
 }
 
+fn is_there(version: Version) -> bool {
+    version.get().inspect_err(|error| println!("not tried: {error:#}")).is_ok()
+}
+
 #[tokio::test]
 async fn mysql_lets_every_kind_of_user_in() -> Result<()> {
-    let methods = [("caching", "WITH caching_sha2_password BY 's3cret'")];
-    every_method(ServerKind::MySql, &[], &methods).await
+    let methods = [("caching", "WITH caching_sha2_password BY 's3cret'"), ("sha", "WITH sha256_password BY 's3cret'")];
+    every_method(Version::MYSQL_8_0, &[], &methods).await?;
+    every_method(Version::MYSQL_9_7, &[], &methods).await
 }
 
 #[tokio::test]
 async fn mariadb_lets_every_kind_of_user_in() -> Result<()> {
     let methods = [("native", "BY 's3cret'"), ("ed25519", "VIA ed25519 USING PASSWORD('s3cret')")];
-    every_method(ServerKind::MariaDb, &["INSTALL SONAME 'auth_ed25519'"], &methods).await
+    every_method(Version::MARIADB_10_11, &["INSTALL SONAME 'auth_ed25519'"], &methods).await?;
+    let methods = [("parsec", "VIA parsec USING PASSWORD('s3cret')")];
+    every_method(Version::MARIADB_11_8, &["INSTALL SONAME 'auth_parsec'"], &methods).await
+}
+
+/// Copy, rows and a DDL, all through connections on which the client library has not logged in itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_runs_with_sha256_password() -> Result<()> {
+    let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
+    pair.mode = "all";
+    pair.on_target(&["ALTER USER CURRENT_USER() IDENTIFIED WITH sha256_password BY 'dm'"]).await?;
+    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY) SELECT 1 AS id"]).await?;
+    let run = pair.begin().await?;
+    pair.on_source(&["ALTER TABLE app.t ADD v LONGTEXT", "INSERT INTO app.t VALUES (2, REPEAT('x', 3000000))"]).await?;
+    pair.settle(&run).await?;
+    let found = pair.target.root().await?.query_first("SELECT COUNT(*), MAX(LENGTH(v)) FROM app.t").await?;
+    ensure!(found == Some((2, 3_000_000)), "{found:?}");
+    run.drain().await
+}
+
+#[tokio::test]
+async fn a_server_with_only_old_tls_is_named_as_such() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let authority = Authority::create(folder.path(), "ca")?;
+    let signed = authority.sign("server", &["somebody.example"])?;
+    let options = ServerOptions::default()
+        .with("--tls-version=TLSv1.1")
+        .with("--ssl-cipher=DEFAULT:@SECLEVEL=0")
+        .with(format!("--ssl-cert={}", signed.cert.display()))
+        .with(format!("--ssl-key={}", signed.key.display()));
+    let server = Server::start(Version::MARIADB_10_11, options).await?;
+    let tls = Some(TlsConfig { ca_pem: Some(std::fs::read(authority.ca())?), ..TlsConfig::default() });
+    let connector = Connector::new(&DbConfig { tls, ..server.config() }, Purpose::Check);
+    for error in [connector.connect().await.err(), connector.replica(SILENCE).await.err()] {
+        let report = Report::of(&error.context("TLS 1.1 was accepted")?, Retry::Never);
+        ensure!(report.workaround.contains("TLS 1.0 or 1.1"), "{report:?}");
+    }
+    Ok(())
 }

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use super::io_error;
+use crate::wire::io_error;
 
 /// Where the first event of every binlog begins.
 pub(super) const FIRST_OFFSET: u64 = 4;

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncWriteExt, DuplexStream};
 
-use super::{packets::Packets, *};
+use super::*;
 
 const SILENCE: Duration = Duration::from_secs(5);
 

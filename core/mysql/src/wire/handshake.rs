@@ -14,18 +14,21 @@ use mysql_common::{
     proto::MySerialize,
 };
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{
-    END, OK, io_error,
+    END, MAX_PACKET_BYTES, OK, io_error,
     packets::{Duplex, Packets},
     server_key,
 };
-use crate::{Connector, tls};
+use crate::tls;
 
 /// The limit for packets of a handshake.
-pub const MAX_HANDSHAKE_BYTES: usize = 1 << 16;
+pub(super) const MAX_HANDSHAKE_BYTES: usize = 1 << 16;
+/// After this time without traffic, TCP asks whether the server is still there.
+const KEEPALIVE: Duration = Duration::from_secs(10);
 const NONCE_BYTES: usize = 20;
 /// `utf8mb4_general_ci`.
 const COLLATION: u8 = 45;
@@ -38,9 +41,20 @@ const ASK_FOR_KEY_SHA256: &[u8] = &[0x01];
 /// More rounds than any server needs.
 const MAX_ROUNDS: usize = 8;
 
-pub(super) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<Packets> {
+/// Logs in for a binlog stream.
+pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<Packets> {
+    Ok(connect_with(config, silence, CapabilityFlags::empty()).await?.0)
+}
+
+/// Logs in and asks for `more` capabilities. Also returns the server's greeting, reduced to what both sides agreed on.
+pub(super) async fn connect_with(
+    config: &DbConfig,
+    silence: Duration,
+    more: CapabilityFlags,
+) -> mysql_async::Result<(Packets, Vec<u8>)> {
     let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(io_error)?;
     stream.set_nodelay(true).map_err(io_error)?;
+    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE)).map_err(io_error)?;
     let mut packets = Packets::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
     let greeting = packets.read().await?;
     let greeting: HandshakePacket<'_> = ParseBuf(&greeting).parse(()).map_err(io_error)?;
@@ -50,7 +64,8 @@ pub(super) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async
         Some(AuthPlugin::CachingSha2Password) => AuthPlugin::CachingSha2Password,
         _ => AuthPlugin::MysqlNativePassword,
     };
-    let mut wanted = CapabilityFlags::CLIENT_PROTOCOL_41
+    let mut wanted = more
+        | CapabilityFlags::CLIENT_PROTOCOL_41
         | CapabilityFlags::CLIENT_SECURE_CONNECTION
         | CapabilityFlags::CLIENT_LONG_PASSWORD
         | CapabilityFlags::CLIENT_TRANSACTIONS
@@ -59,7 +74,7 @@ pub(super) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async
         wanted |= CapabilityFlags::CLIENT_SSL;
     }
     let capabilities = greeting.capabilities() & wanted;
-    let max_packet = Connector::MAX_PACKET_BYTES as u32;
+    let max_packet = MAX_PACKET_BYTES as u32;
     if let Some(given) = &config.tls {
         if !capabilities.contains(CapabilityFlags::CLIENT_SSL) {
             return Err(DriverError::NoClientSslFlagFromServer.into());
@@ -86,7 +101,18 @@ pub(super) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async
     packets.write(&bytes_of(&response)).await?;
     log_in(&mut packets, plugin, nonce, password, config.tls.is_some()).await?;
     packets.allow_large();
-    Ok(packets)
+    let agreed = HandshakePacket::new(
+        greeting.protocol_version(),
+        greeting.server_version_ref(),
+        greeting.connection_id(),
+        [1; 8],
+        Some(&[1_u8; 13][..]),
+        capabilities,
+        COLLATION,
+        greeting.status_flags(),
+        Some(&b"mysql_native_password"[..]),
+    );
+    Ok((packets, bytes_of(&agreed)))
 }
 
 /// Answers the server's requests until the login is accepted.
@@ -106,9 +132,9 @@ async fn log_in(
                 let end = switch.iter().position(|byte| *byte == 0).unwrap_or(switch.len());
                 let (name, data) = switch.split_at(end);
                 plugin = method(name)?;
-                let data = data.get(1..).unwrap_or_default();
-                nonce = data.strip_suffix(&[0]).unwrap_or(data).to_vec();
-                if plugin == AuthPlugin::CachingSha2Password || plugin == AuthPlugin::MysqlNativePassword {
+                nonce = data.get(1..).unwrap_or_default().to_vec();
+                // MariaDB's methods have 32 random bytes, of which the last may be 0. The others have 20 and a final 0.
+                if !matches!(plugin, AuthPlugin::Ed25519 | AuthPlugin::MariadbParsec { .. }) {
                     nonce.resize(NONCE_BYTES, 0);
                 }
                 match &plugin {

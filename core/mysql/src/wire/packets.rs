@@ -11,17 +11,16 @@ use tokio::{
     time::timeout,
 };
 
-use super::{io_error, refusal};
-use crate::Connector;
+use super::{MAX_PACKET_BYTES, io_error, refusal};
 
 /// A part with this many bytes is followed by another one.
 const FULL_PART: usize = 0xff_ffff;
 const READ_BUFFER: usize = 256 << 10;
 
-pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for T {}
 
-pub(super) struct Packets {
+pub(crate) struct Packets {
     stream: BufReader<Box<dyn Duplex>>,
     /// Number of the next part, in either direction.
     sequence: u8,
@@ -36,31 +35,36 @@ impl fmt::Debug for Packets {
 }
 
 impl Packets {
-    pub(super) fn new(stream: Box<dyn Duplex>, silence: Duration, max_bytes: usize) -> Self {
+    pub(crate) fn new(stream: Box<dyn Duplex>, silence: Duration, max_bytes: usize) -> Self {
         Self { stream: BufReader::with_capacity(READ_BUFFER, stream), sequence: 0, silence, max_bytes }
     }
 
     /// Continues on another stream in the same conversation (for TLS); `None` when unexpected bytes have already
     /// arrived.
     #[allow(clippy::type_complexity, reason = "the second part is a closure, which has no name")]
-    pub(super) fn replace_stream(self) -> Option<(Box<dyn Duplex>, impl FnOnce(Box<dyn Duplex>) -> Self)> {
+    pub(crate) fn replace_stream(self) -> Option<(Box<dyn Duplex>, impl FnOnce(Box<dyn Duplex>) -> Self)> {
         let Self { stream, sequence, silence, max_bytes } = self;
         let rest = move |stream| Self { sequence, ..Self::new(stream, silence, max_bytes) };
         stream.buffer().is_empty().then(|| (stream.into_inner(), rest))
     }
 
-    /// Packets of a stream may be larger than those of a handshake.
-    pub(super) fn allow_large(&mut self) {
-        // an event, and the mark before it
-        self.max_bytes = Connector::MAX_PACKET_BYTES + 1;
+    /// The byte stream, with what has arrived and was not read yet.
+    pub(crate) fn into_stream(self) -> impl Duplex {
+        self.stream
     }
 
-    pub(super) fn begin_command(&mut self) {
+    /// Packets of a stream may be larger than those of a handshake.
+    pub(crate) fn allow_large(&mut self) {
+        // an event, and the mark before it
+        self.max_bytes = MAX_PACKET_BYTES + 1;
+    }
+
+    pub(crate) fn begin_command(&mut self) {
         self.sequence = 0;
     }
 
     /// One packet; a refusal is an error.
-    pub(super) async fn read(&mut self) -> mysql_async::Result<Vec<u8>> {
+    pub(crate) async fn read(&mut self) -> mysql_async::Result<Vec<u8>> {
         let mut packet = Vec::new();
         loop {
             let mut head = [0; 4];
@@ -94,7 +98,7 @@ impl Packets {
         }
     }
 
-    pub(super) async fn write(&mut self, packet: &[u8]) -> mysql_async::Result<()> {
+    pub(crate) async fn write(&mut self, packet: &[u8]) -> mysql_async::Result<()> {
         let mut bytes = Vec::with_capacity(packet.len() + 4);
         let mut rest = packet;
         loop {

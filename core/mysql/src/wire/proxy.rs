@@ -1,0 +1,48 @@
+//! Gives the client library a connection on which we have logged in ourselves, for `sha256_password`.
+//!
+//! The library neither knows this method nor takes an open stream. So it connects to a Unix socket of this process,
+//! and a task copies the bytes between that socket and the server. The socket is in Linux's abstract namespace, exists
+//! only until the library has connected, and refuses other processes. When one side closes, the task closes the other.
+
+use std::{io, time::Duration};
+
+use dm_config::db::DbConfig;
+use mysql_async::{Conn, OptsBuilder};
+use mysql_common::constants::CapabilityFlags;
+use tokio::net::UnixListener;
+
+use super::{
+    OK,
+    handshake::{self, MAX_HANDSHAKE_BYTES},
+    io_error,
+    packets::Packets,
+};
+
+/// No rows, no id, autocommit, no warnings.
+const LOGIN_ACCEPTED: [u8; 7] = [OK, 0, 0, 2, 0, 0, 0];
+
+pub(crate) async fn connect(config: &DbConfig, opts: OptsBuilder, silence: Duration) -> mysql_async::Result<Conn> {
+    let of_library = CapabilityFlags::CLIENT_MULTI_STATEMENTS
+        | CapabilityFlags::CLIENT_MULTI_RESULTS
+        | CapabilityFlags::CLIENT_PS_MULTI_RESULTS
+        | CapabilityFlags::CLIENT_DEPRECATE_EOF;
+    let (server, greeting) = handshake::connect_with(config, silence, of_library).await?;
+    let name = format!("\0dm-{}", uuid::Uuid::new_v4());
+    let listener = UnixListener::bind(&name).map_err(io_error)?;
+    let serve = async move {
+        let (stream, _) = listener.accept().await.map_err(io_error)?;
+        if stream.peer_cred().map_err(io_error)?.pid() != i32::try_from(std::process::id()).ok() {
+            return Err(io_error(io::Error::other("another process has connected to our socket")));
+        }
+        let mut library = Packets::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
+        library.write(&greeting).await?;
+        library.read().await?;
+        library.write(&LOGIN_ACCEPTED).await?;
+        // The library sees an error of this task as a closed connection.
+        let (mut library, mut server) = (library.into_stream(), server.into_stream());
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut library, &mut server).await });
+        Ok(())
+    };
+    let opts = opts.socket(Some(name)).ssl_opts(None).pass(None::<String>);
+    Ok(tokio::try_join!(Conn::new(opts), serve)?.0)
+}
