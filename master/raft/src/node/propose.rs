@@ -184,7 +184,16 @@ impl Node {
     }
 
     async fn read_index(&self) -> Result<u64, ProposeError> {
-        match self.shared.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+        let confirmed = loop {
+            match self.shared.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+                // Raft waits for only one heartbeat interval. While the lease holds, a follower was merely slow.
+                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) if self.has_quorum_lease() => {
+                    tokio::time::sleep(self.shared.profile.heartbeat()).await;
+                }
+                confirmed => break confirmed,
+            }
+        };
+        match confirmed {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::Fatal(fatal)) => Err(ProposeError::Fatal(fatal.to_string())),
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ProposeError::NoQuorum),
