@@ -56,11 +56,16 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
         .await?;
     let last = runs_on(bench, "the death of its worker").await?;
 
-    // nobody has got the server's answer that somebody has ended it
+    // An owner that has sent the statement gets the error and pauses. One that has adopted it begins again by itself.
     bench.target.execute_as_root(&[&format!("KILL QUERY {last}")]).await?;
     let at = &*bench;
-    wait::until("the statement to begin again", SOON, || async { Ok(executor(at).await?.filter(|now| *now != last)) })
-        .await?;
+    wait::until("the statement to begin again", SOON, || async {
+        if at.subtask("slow").await?["stage"] == "Paused" {
+            dmctl.ok(&["resume-task", "slow"]).await?;
+        }
+        Ok(executor(at).await?.filter(|now| *now != last))
+    })
+    .await?;
 
     reader.query_drop("COMMIT").await?;
     bench.same_rows("slow").await?;

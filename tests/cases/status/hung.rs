@@ -43,6 +43,8 @@ async fn source(bench: &Bench) -> Result<()> {
     bench.make_rows("s", 100).await?;
     bench.start_task("s", "all", &["one"], "s").await?;
     bench.wait_stage("s", "Running", "Sync").await?;
+    // The unit is shown before it has finished starting. Only a replicated row proves that it runs.
+    bench.add_rows("s", 500, 1).await?;
     bench.same_rows("s").await?;
     bench.source.freeze()?;
     let seen = async {
