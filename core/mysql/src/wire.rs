@@ -17,7 +17,7 @@ pub(crate) const END: u8 = 0xfe;
 const ERROR: u8 = 0xff;
 
 /// The server's error; `None` when the packet is no error. Before the end of the handshake it has no SQL state.
-fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
+pub(crate) fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
     let [ERROR, low, high, rest @ ..] = packet else { return None };
     let (state, message) = match rest {
         [b'#', rest @ ..] => rest.split_at_checked(5).unwrap_or((b"HY000", rest)),

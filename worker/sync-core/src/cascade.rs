@@ -30,7 +30,7 @@ pub struct Cascades(BTreeMap<TableName, Vec<Arc<Link>>>);
 
 /// When the full copy read a table, compared with a change of its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Copied {
+pub enum CopyTime {
     /// Before the change, or never: the target's rows are those that the source had right before the change.
     Before,
     /// Some rows before and some after. The table's changes are replayed in safe mode.
@@ -91,25 +91,25 @@ impl Cascades {
         &self,
         parent: &TableName,
         action: &Action,
-        copied: impl Fn(&Link) -> Copied,
+        copied: impl Fn(&Link) -> CopyTime,
     ) -> Result<Reach, Undecidable> {
         let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
         // The parent's own key is in the binlog, whenever its table was copied.
-        let mut next = vec![(parent.clone(), action.clone(), Copied::Before)];
+        let mut next = vec![(parent.clone(), action.clone(), CopyTime::Before)];
         while let Some((parent, action, parent_copied)) = next.pop() {
             for (link, action) in self.followers(&parent, &action) {
                 let child_copied = copied(link);
                 let is_decidable = match child_copied {
-                    Copied::Before => parent_copied == Copied::Before,
-                    Copied::Around => parent_copied == Copied::Before && link.can_replay(&action),
-                    Copied::After => true,
+                    CopyTime::Before => parent_copied == CopyTime::Before,
+                    CopyTime::Around => parent_copied == CopyTime::Before && link.can_replay(&action),
+                    CopyTime::After => true,
                 };
                 if !is_decidable {
                     return Err(Undecidable(link.child.clone()));
                 }
                 match child_copied {
-                    Copied::Before | Copied::Around => reach.targets.insert(link.target.clone()),
-                    Copied::After => reach.copied_after.insert(link.child.clone()),
+                    CopyTime::Before | CopyTime::Around => reach.targets.insert(link.target.clone()),
+                    CopyTime::After => reach.copied_after.insert(link.child.clone()),
                 };
                 if seen.insert((link.child.clone(), action.clone())) {
                     next.push((link.child.clone(), action, child_copied));

@@ -3,6 +3,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 
 use super::*;
+use crate::wire::refusal;
 
 const SILENCE: Duration = Duration::from_secs(5);
 

@@ -7,8 +7,8 @@ use dm_fence::SequenceNumber;
 use dm_model::TableName;
 use dm_sync_core::{
     batch::Limit,
-    cascade::{Action, Cascades, Copied, Link, Reach, Walk},
-    chunk::family::{Families, Progress},
+    cascade::{Action, Cascades, CopyTime, Link, Reach, Walk},
+    chunk::family::{CopyState, Families},
     graph::{Access, Graph, Load, Resource},
 };
 
@@ -98,7 +98,7 @@ impl Replica {
     /// Every interruption, with the tables begun again that have to, and without.
     pub(super) fn copies(&self) -> impl Iterator<Item = SplitCopy> {
         (0..27).map(|n| [n % 3, n / 3 % 3, n / 9]).flat_map(|mut n_read_before: [usize; 3]| {
-            let progress = n_read_before.map(|n| [Progress::NotBegun, Progress::Partial, Progress::Done][n]);
+            let progress = n_read_before.map(|n| [CopyState::NotBegun, CopyState::Partial, CopyState::Done][n]);
             let again = self.families.to_begin_again(|table| progress[number(table)]);
             let as_it_is =
                 SplitCopy { n_read_before, may_stop: !again.is_empty() && !self.is(Mutant::NeverBeginsAgain) };
@@ -113,16 +113,16 @@ impl Replica {
         for (table, n) in copy.n_read_before.into_iter().enumerate() {
             rows[table][..n].copy_from_slice(&first[table][..n]);
         }
-        let copied = copy.n_read_before.map(|n| [Copied::After, Copied::Around, Copied::Before][n]);
+        let copied = copy.n_read_before.map(|n| [CopyTime::After, CopyTime::Around, CopyTime::Before][n]);
         for change in history {
             match copied[change.table] {
-                Copied::After if self.is(Mutant::DroppedWithParent) => continue,
-                Copied::After => {}
-                Copied::Around if self.is(Mutant::ChildByChunk) => {
+                CopyTime::After if self.is(Mutant::DroppedWithParent) => continue,
+                CopyTime::After => {}
+                CopyTime::Around if self.is(Mutant::ChildByChunk) => {
                     let (old, new) = (change.old.filter(|id| *id == 0), change.new.filter(|(id, _)| *id == 0));
                     Change { old, new, ..*change }.write(&mut rows);
                 }
-                Copied::Around | Copied::Before => change.write(&mut rows),
+                CopyTime::Around | CopyTime::Before => change.write(&mut rows),
             }
             self.cascade(change, copied, &mut rows)?;
         }
@@ -136,7 +136,8 @@ impl Replica {
             let ids = change.old.into_iter().chain(change.new.map(|(id, _)| id));
             let mut uses = vec![(Resource(change.table as u32), Access::Shared)];
             let action = self.action(change).filter(|_| !self.is(Mutant::NoOrder));
-            let reach = action.and_then(|action| self.reach(change, &action, [Copied::Before; 3])).unwrap_or_default();
+            let reach =
+                action.and_then(|action| self.reach(change, &action, [CopyTime::Before; 3])).unwrap_or_default();
             uses.extend(reach.targets.iter().map(|table| (Resource(number(table) as u32), Access::Exclusive)));
             let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
             graph.add(SequenceNumber(n), Load::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
@@ -150,7 +151,7 @@ impl Replica {
                 let committed: SequenceNumber = sent.remove(index);
                 let change = &history[committed.0 as usize];
                 change.write(&mut rows);
-                self.cascade(change, [Copied::Before; 3], &mut rows);
+                self.cascade(change, [CopyTime::Before; 3], &mut rows);
                 graph.commit(committed);
                 open.push((graph, sent, rows));
             }
@@ -166,20 +167,20 @@ impl Replica {
         }
     }
 
-    fn reach(&self, change: &Change, action: &Action, copied: [Copied; 3]) -> Option<Reach> {
+    fn reach(&self, change: &Change, action: &Action, copied: [CopyTime; 3]) -> Option<Reach> {
         match self.cascades.reach(&self.names[change.table], action, |link| copied[number(&link.child)]) {
             Ok(reach) if self.is(Mutant::ChangesNewerChildren) => Some(Reach { copied_after: [].into(), ..reach }),
             Ok(reach) => Some(reach),
             Err(_) => self.is(Mutant::NeverStops).then(|| {
                 let copied_after =
-                    self.names.iter().filter(|it| copied[number(it)] == Copied::After).cloned().collect();
+                    self.names.iter().filter(|it| copied[number(it)] == CopyTime::After).cloned().collect();
                 Reach { copied_after, ..Reach::default() }
             }),
         }
     }
 
     /// Executes the steps of the walk as a server executes their statements.
-    fn cascade(&self, change: &Change, copied: [Copied; 3], rows: &mut Rows) -> Option<()> {
+    fn cascade(&self, change: &Change, copied: [CopyTime; 3], rows: &mut Rows) -> Option<()> {
         let Some(action) = self.action(change) else { return Some(()) };
         let left_alone = self.reach(change, &action, copied)?.copied_after;
         let old = vec![("id".to_owned(), change.old.map(literal))];

@@ -22,7 +22,7 @@ use dm_mysql::{
 use dm_rules::route::{Target, Way};
 use dm_sync_core::chunk::{
     ChunkKey,
-    family::{Families, Progress},
+    family::{CopyState, Families},
     ledger::planned,
     revision::{self, Clearing, Leftover, OwnRows, SameTable, Unfinished, Verdict},
     timeline::SnapshotPosition,
@@ -252,10 +252,10 @@ impl Snapshot<'_> {
     ) -> Result<bool, Leave> {
         let ledger = locked(&self.ledger).clone();
         let again = self.families().to_begin_again(|table| match verdicts.get(table) {
-            None => Progress::Done,
-            Some(Some(Verdict::GoesOn)) if ledger.is_begun(table) => Progress::Partial,
-            Some(Some(Verdict::GoesOn)) => Progress::NotBegun,
-            Some(Some(Verdict::BeginsAgain | Verdict::Refused | Verdict::Count) | None) => Progress::Changed,
+            None => CopyState::Done,
+            Some(Some(Verdict::GoesOn)) if ledger.is_begun(table) => CopyState::Partial,
+            Some(Some(Verdict::GoesOn)) => CopyState::NotBegun,
+            Some(Some(Verdict::BeginsAgain | Verdict::Refused | Verdict::Count) | None) => CopyState::Changed,
         });
         let mut is_any_marked = false;
         for (name, routed) in again.iter().filter_map(|name| tables.get_key_value(name)) {

@@ -13,7 +13,7 @@ use crate::cascade::{Cascades, Link};
 
 /// How far the copy of a table came before it was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Progress {
+pub enum CopyState {
     NotBegun,
     Partial,
     Done,
@@ -52,10 +52,10 @@ impl Families {
     }
 
     /// The tables that have to begin again when the rest is read at a later snapshot position.
-    pub fn to_begin_again(&self, progress: impl Fn(&TableName) -> Progress) -> BTreeSet<TableName> {
+    pub fn to_begin_again(&self, progress: impl Fn(&TableName) -> CopyState) -> BTreeSet<TableName> {
         let mut again = BTreeSet::new();
         let mut read_later: Vec<TableName> =
-            self.by_child.keys().filter(|table| progress(table) != Progress::Done).cloned().collect();
+            self.by_child.keys().filter(|table| progress(table) != CopyState::Done).cloned().collect();
         while let Some(table) = read_later.pop() {
             let mut dependent = Vec::new();
             for link in self.keys_of(&table) {
@@ -66,12 +66,12 @@ impl Families {
                     }
                 }
             }
-            if progress(&table) == Progress::Changed {
+            if progress(&table) == CopyState::Changed {
                 // Its older changes cannot be decoded with the structure that the copy stores.
                 dependent.extend(self.by_parent.links(&table).iter().map(|link| link.child.clone()));
             }
             dependent
-                .retain(|it| matches!(progress(it), Progress::Partial | Progress::Done) && again.insert(it.clone()));
+                .retain(|it| matches!(progress(it), CopyState::Partial | CopyState::Done) && again.insert(it.clone()));
             read_later.extend(dependent);
         }
         again
@@ -86,7 +86,7 @@ impl Families {
 mod tests {
     use dm_ddl::{SqlMode, table::parse_create};
 
-    use super::{Progress::*, *};
+    use super::{CopyState::*, *};
 
     /// `a` is a child of `b`, which is a child of `c`, whose parent is not copied.
     fn chain(rule: &str) -> Families {

@@ -7,7 +7,7 @@ use dm_model::TableName;
 
 use super::{Error, Need, Reader, RunError};
 use crate::{
-    cascade::{Action, Copied, Link, Literal, Undecidable, Walk},
+    cascade::{Action, CopyTime, Link, Literal, Undecidable, Walk},
     catalog::Routed,
     chunk::timeline::Rank,
     literal::Plan,
@@ -49,7 +49,7 @@ impl Reader {
         let may_act = |link: &Arc<Link>| {
             let copied = |link: &Link| self.copied(link, place);
             let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
-            copied(link) != Copied::After || link.possible_actions().any(reaches_older)
+            copied(link) != CopyTime::After || link.possible_actions().any(reaches_older)
         };
         Ok(Need::Here(cascades.links(&routed.source).iter().any(may_act)))
     }
@@ -102,13 +102,13 @@ impl Reader {
         Ok(Some(Walk::new(cascades, reach.copied_after, &parent.table, &action, row)))
     }
 
-    fn copied(&self, link: &Link, place: Rank) -> Copied {
+    fn copied(&self, link: &Link, place: Rank) -> CopyTime {
         if self.overlap.holds_all(&link.child, &link.target, place) {
-            Copied::After
+            CopyTime::After
         } else if self.overlap.holds_some(&link.child, place) {
-            Copied::Around
+            CopyTime::Around
         } else {
-            Copied::Before
+            CopyTime::Before
         }
     }
 
