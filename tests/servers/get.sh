@@ -118,7 +118,8 @@ private_apt() {
 }
 
 unpacked_mariadb() {
-    unpacked "$1" mariadb-server-core mariadb-client
+    # Only the whole server package has the plugins for logins.
+    unpacked "$1" mariadb-server
     wrapper server "$RUN mariadbd \"\$HERE/root/usr/sbin/mariadbd\" --no-defaults --basedir=\"\$HERE/root/usr\"" \
         "--lc-messages-dir=\"\$HERE/root/usr/share/mariadb\" --plugin-dir=\"\$HERE/root/usr/lib/mysql/plugin\"" \
         "--character-sets-dir=\"\$HERE/root/usr/share/mariadb/charsets\""

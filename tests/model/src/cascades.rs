@@ -1,6 +1,6 @@
 //! The exhaustive model of changes that foreign keys make (exactly-once.md, "Foreign keys that change rows").
 //!
-//! Three tables with two rows each. The model tries every history of up to three changes, with every way in which an
+//! Three tables with two rows each. The model tries every history of up to four changes, with every way in which an
 //! interruption can split the copy, and with every order of commits that the dependency graph allows. [`source`] plays
 //! InnoDB; [`replica`] uses production's walk, graph and rules of the copy. In the end both must have the same rows.
 
@@ -17,7 +17,7 @@ use self::{
     source::{Change, Key, Rows, Schema},
 };
 
-const MAX_CHANGES: usize = 3;
+const MAX_CHANGES: usize = 4;
 
 const fn key(parent: usize, rules: [dm_ddl::table::ReferentialAction; 2]) -> Option<Key> {
     Some(Key { parent, on_delete: rules[0], on_update: rules[1] })
