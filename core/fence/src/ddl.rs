@@ -24,7 +24,7 @@ pub enum DdlStep<'a> {
     /// → `Executed`, `NotExecuted`, `Unanswered`.
     Execute { announced: &'a Intent },
     /// Ask whether a connection holds the intent's user lock, and only once none does, look at the table. → `Running`, `Over`;
-    /// nothing where that fails.
+    /// nothing where that fails. On TiDB, a job with the intent's uuid decides first. → `Running`, `Executed`, `NotExecuted`.
     Look { sent: &'a Intent },
     /// One transaction: the intent is done, the new structure, the transaction's number. No answer changes this step:
     /// the piece is over when the transaction is committed, and until then it is repeated.
@@ -110,11 +110,11 @@ impl DdlRun {
         let phase = std::mem::replace(&mut self.phase, Phase::Undecided);
         self.phase = match (phase, answer) {
             (Phase::Announcing, DdlAnswer::Announced(intent)) => Phase::Executing(intent),
-            (Phase::Executing(intent), DdlAnswer::Executed) => {
+            (Phase::Executing(intent) | Phase::Looking(intent), DdlAnswer::Executed) => {
                 Phase::Completing { seen: Some(Intent { state: IntentState::Sent, ..intent }) }
             }
             // The table may have changed by the next try, so it is looked at and announced again.
-            (Phase::Executing(_), DdlAnswer::NotExecuted) => Phase::Announcing,
+            (Phase::Executing(_) | Phase::Looking(_), DdlAnswer::NotExecuted) => Phase::Announcing,
             (Phase::Executing(intent), DdlAnswer::Unanswered) => {
                 Phase::Looking(Intent { state: IntentState::Sent, ..intent })
             }
@@ -153,6 +153,7 @@ mod tests {
             target: TableName::new("s", "t"),
             effect,
             before: observed("old"),
+            job_floor: 0,
             position: BinlogPosition::default(),
         }
     }
@@ -250,6 +251,14 @@ mod tests {
         let mut run = DdlRun::new(Some(intent(DdlEffect::Structure, IntentState::Done)));
         run.connected(1);
         assert_eq!(run.step(), DdlStep::Complete, "the intent says that it is done");
+    }
+
+    #[test]
+    fn the_end_of_a_job_decides_without_a_look_at_the_table() {
+        for (answer, then) in [(DdlAnswer::Executed, DdlStep::Complete), (DdlAnswer::NotExecuted, DdlStep::Announce)] {
+            let run = after_all([DdlAnswer::Announced(open(DdlEffect::Identity)), DdlAnswer::Unanswered, answer]);
+            assert_eq!(run.step(), then);
+        }
     }
 
     #[test]

@@ -86,6 +86,8 @@ pub struct Intent {
     pub effect: DdlEffect,
     /// What the target looked like before.
     pub before: Observed,
+    /// TiDB: the largest id of a DDL job before the statement was sent. Only later jobs are searched. 0 elsewhere.
+    pub job_floor: u64,
     /// Where the DDL stands in the source.
     pub position: BinlogPosition,
 }
@@ -151,6 +153,7 @@ mod tests {
             target: TableName::new("s", "t"),
             effect,
             before: observed(before),
+            job_floor: 0,
             position: BinlogPosition::default(),
         };
         judge_sent(&intent, &observed(now))

@@ -10,6 +10,7 @@ pub mod chunk;
 pub mod committed_above;
 pub mod ddl;
 pub mod intent;
+pub mod job;
 pub mod progress_row;
 pub mod session;
 pub mod stream;
@@ -21,6 +22,7 @@ pub use chunk::{ChunkRow, ChunkState};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
 pub use intent::{DdlEffect, Intent, IntentState, Look, Observed, judge_sent};
+pub use job::{Job, JobState, JobVerdict, judge_jobs};
 pub use progress_row::{
     AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume, Slicing, resume,
 };

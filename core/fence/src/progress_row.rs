@@ -59,7 +59,7 @@ impl Slicing {
 }
 
 /// The row_version of a row that a first owner inserts.
-pub(crate) const FIRST_ROW_VERSION: u64 = 1;
+pub const FIRST_ROW_VERSION: u64 = 1;
 
 /// One row of `dm_applier_progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

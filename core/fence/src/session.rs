@@ -34,6 +34,8 @@ impl ServerRun {
 pub struct Session {
     pub server: ServerRun,
     pub connection: u64,
+    /// TiDB: a random name that the connection gave itself. A cluster has no start time, and its ids are used again.
+    pub alias: Option<String>,
     pub epoch: Epoch,
     /// Stream and number of the applier that the connection serves; `None` for a takeover's own connection.
     pub applier: Option<(StreamId, u16)>,
@@ -89,7 +91,7 @@ mod tests {
 
     fn session(uuid: &str, start: i64, connection: u64, epoch: u64) -> Session {
         let server = ServerRun { uuid: uuid.to_owned(), start };
-        Session { server, connection, epoch: Epoch(epoch), applier: Some((StreamId::MAIN, 0)) }
+        Session { server, connection, alias: None, epoch: Epoch(epoch), applier: Some((StreamId::MAIN, 0)) }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use dm_config::db::{DbConfig, TlsConfig};
 use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable};
 
 use crate::{
-    Error, Result,
+    Error, Product, Result, error_number,
     session_setup::{self, ForeignKeys, Purpose},
     tls, wire,
 };
@@ -95,10 +95,10 @@ impl Connector {
         }
     }
 
-    /// The statements that set a session up on a server with this version text.
-    pub fn session_setup(&self, version: &str) -> Vec<String> {
+    /// The statements that set a session up on such a server.
+    pub fn session_setup(&self, product: Product) -> Vec<String> {
         let Inner { purpose, foreign_keys, config, .. } = &*self.inner;
-        session_setup::statements(*purpose, version, *foreign_keys, &config.session)
+        session_setup::statements(*purpose, product, *foreign_keys, &config.session)
     }
 
     async fn connect_and_set_up(&self) -> Result<Conn> {
@@ -113,11 +113,22 @@ impl Connector {
         let unreadable =
             |_| mysql_async::Error::from(std::io::Error::other("the server's answer to the login cannot be read"));
         let mut conn = connected.map_err(unreadable).and_then(|conn| conn).map_err(failed)?;
-        let version: Option<String> = conn.query_first("SELECT VERSION()").await.map_err(failed)?;
-        for sql in self.session_setup(&version.unwrap_or_default()) {
+        let found: Option<(String, Option<String>)> =
+            conn.query_first("SELECT VERSION(), @@version_comment").await.map_err(failed)?;
+        let (version, comment) = found.unwrap_or_default();
+        self.set_up(&mut conn, Product::of(&version, &comment.unwrap_or_default())).await?;
+        Ok(conn)
+    }
+
+    /// Gives a session the settings of its purpose.
+    pub(crate) async fn set_up(&self, conn: &mut Conn, product: Product) -> Result<()> {
+        for sql in self.session_setup(product) {
             conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
         }
-        Ok(conn)
+        for sql in session_setup::optional_statements(self.inner.purpose, product) {
+            set_if_known(conn, &sql).await?;
+        }
+        Ok(())
     }
 
     fn changed(&self, change: impl FnOnce(&mut Inner)) -> Self {
@@ -132,6 +143,16 @@ impl Connector {
         };
         change(&mut changed);
         Self { inner: Arc::new(changed) }
+    }
+}
+
+/// Executes a SET. Returns false if the server does not know the variable.
+pub(crate) async fn set_if_known(conn: &mut Conn, sql: &str) -> Result<bool> {
+    const UNKNOWN_VARIABLE: u16 = 1193;
+    match conn.query_drop(sql).await {
+        Ok(()) => Ok(true),
+        Err(error) if error_number::number(&error) == Some(UNKNOWN_VARIABLE) => Ok(false),
+        Err(error) => Err(Error::execute(sql)(error)),
     }
 }
 

@@ -30,9 +30,10 @@ pub fn kind(number: u16) -> Kind {
     match number {
         // Lock wait timeout, deadlock, record changed since last read (MariaDB), commit conflict (Galera).
         1205 | 1213 | 1020 | 1180 | 1637 | 3572 | 1614 => Kind::Conflict,
-        // TiDB: write conflict, schema changed, transaction retryable, resolved by another, lock not found, pessimistic
-        // lock not found, transaction aborted, region and store errors.
-        8002 | 8005 | 8018 | 8022 | 8027 | 8028 | 9007 => Kind::Conflict,
+        // TiDB: write conflicts, a structure that is old, changed or changing, locks that expired.
+        8002 | 8005 | 8022 | 8027 | 8028 | 8229 | 8245 | 9007 => Kind::Conflict,
+        // `max_execution_time`. TiDB: the server is out of memory, a resource group is not ready or throttled.
+        3024 | 8176 | 8251 | 8252 => Kind::Unavailable,
         // Too many connections, host blocked, shutting down, aborted, gone, connection killed, out of resources.
         1037 | 1040 | 1041 | 1042 | 1043 | 1053 | 1077 | 1078 | 1079 | 1152 | 1158 | 1159 | 1160 | 1161 | 1184
         | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168 | 3169 | 4031 => Kind::Unavailable,
@@ -42,9 +43,7 @@ pub fn kind(number: u16) -> Kind {
         // own limit.
         1021 | 1114 => Kind::Full,
         // TiDB: placement driver and storage timeouts and overload, undetermined results.
-        8229 | 8249 | 8501 | 9001 | 9002 | 9003 | 9004 | 9005 | 9006 | 9008 | 9009 | 9010 | 9011 | 9012 | 9013 => {
-            Kind::Unavailable
-        }
+        8501 | 9001 | 9002 | 9003 | 9004 | 9005 | 9006 | 9008 | 9009 | 9010 | 9011 | 9012 | 9013 => Kind::Unavailable,
         _ => Kind::Statement,
     }
 }
@@ -71,6 +70,17 @@ pub fn is_lock_timeout(number: u16) -> bool {
 /// True when someone else did the same at the same time: duplicate key, deadlock, write conflict.
 pub fn is_conflict(number: u16) -> bool {
     matches!(number, 1062 | 1213 | 1020 | 8002 | 8028 | 9007)
+}
+
+/// True when a statement or transaction needs more than the target allows (packet, transaction size, memory quota).
+/// The same rows may succeed in smaller pieces.
+pub fn is_too_large(number: u16) -> bool {
+    matches!(number, 1153 | 8004 | 8175)
+}
+
+/// True when an error of COMMIT is about the rows. TiDB checks some keys and sizes only then.
+pub fn refuses_rows_at_commit(number: u16) -> bool {
+    matches!(number, 1062 | 8025 | 8141 | 8147) || is_too_large(number)
 }
 
 /// True when the connection cannot be used any more, although the server answered.

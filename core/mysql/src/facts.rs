@@ -10,6 +10,27 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};
 
+/// Which program a server is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    MySql,
+    MariaDb,
+    TiDb,
+}
+
+impl Product {
+    /// From `VERSION()` and `@@version_comment`. TiDB's setting `server-version` changes only the first.
+    pub fn of(version: &str, comment: &str) -> Self {
+        if comment.starts_with("TiDB") || version.to_ascii_lowercase().contains("tidb") {
+            return Self::TiDb;
+        }
+        match Flavor::of_version(version) {
+            Flavor::MySql => Self::MySql,
+            Flavor::MariaDb => Self::MariaDb,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerFacts {
     pub flavor: Flavor,
@@ -53,6 +74,14 @@ pub struct ServerFacts {
 }
 
 impl ServerFacts {
+    pub fn product(&self) -> Product {
+        match self.flavor {
+            _ if self.is_tidb => Product::TiDb,
+            Flavor::MySql => Product::MySql,
+            Flavor::MariaDb => Product::MariaDb,
+        }
+    }
+
     /// The version as comments for some versions have it: `80036`, `101118`.
     pub fn version_in_comments(&self) -> u32 {
         let (major, minor, patch) = self.version_number;
@@ -60,7 +89,7 @@ impl ServerFacts {
     }
 
     /// The run that a connection belongs to. A TiDB cluster counts as one run that never ends: its data is replicated,
-    /// its connection ids are unique in the cluster, and KILL reaches all its servers.
+    /// and KILL reaches all its servers. Its connections are told apart by [`dm_fence::Session::alias`].
     pub fn run(&self) -> ServerRun {
         if self.is_tidb {
             return ServerRun { uuid: "tidb".to_owned(), start: 0 };
@@ -109,7 +138,7 @@ const VARIABLES: [&str; 25] = [
     "read_only",
     "super_read_only",
     "version",
-    "tidb_version",
+    "version_comment",
     "innodb_read_only",
     "innodb_native_foreign_keys",
 ];
@@ -136,7 +165,7 @@ pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
 fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMap<String, String>) -> ServerFacts {
     let text = |name: &str| variables.get(name).cloned().unwrap_or_default();
     let is_on = |name: &str| variables.get(name).is_some_and(|v| v.eq_ignore_ascii_case("ON") || v == "1");
-    let is_tidb = version.to_ascii_lowercase().contains("tidb");
+    let is_tidb = Product::of(&version, &text("version_comment")) == Product::TiDb;
     let port = text("port").parse().unwrap_or(0);
     let hostname = text("hostname");
     let server_uuid = [text("server_uuid"), text("server_uid")]
@@ -144,7 +173,7 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
         .find(|uuid| !uuid.is_empty() && !is_tidb)
         .unwrap_or_else(|| format!("{hostname}:{port}"));
     ServerFacts {
-        flavor: Flavor::of_version(&version),
+        flavor: if is_tidb { Flavor::MySql } else { Flavor::of_version(&version) },
         version_number: version_number(&version),
         is_tidb,
         server_uuid,
@@ -202,6 +231,14 @@ mod tests {
         let tidb = facts_of("8.0.11-TiDB-v8.5.0", &[place[0], place[1], ("server_uuid", "same-on-all")]);
         assert!(tidb.is_tidb);
         assert_eq!(tidb.server_uuid, "h:4000");
+    }
+
+    #[test]
+    fn tidb_is_recognised_behind_any_version() {
+        for version in ["5.7.44", "10.6.1-MariaDB", ""] {
+            let facts = facts_of(version, &[("version_comment", "TiDB Server (Apache License 2.0)")]);
+            assert_eq!((facts.product(), facts.flavor), (Product::TiDb, Flavor::MySql));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! a value of [`ApplierOutcome`]. A connection whose state is uncertain is closed, and killed by its id before its
 //! applier writes again.
 
+pub mod activity;
 pub mod applier;
 pub mod chunk;
 pub mod ddl;
@@ -14,6 +15,7 @@ mod lost_commit;
 pub mod open;
 pub mod outcome;
 pub mod prepared;
+mod regions;
 pub mod remove_meta;
 pub mod resolve;
 pub mod row;

@@ -5,6 +5,7 @@
 //! Errors have the server's number and DM's code; `error_number` decides which errors may be retried.
 
 pub mod connector;
+pub mod ddl_jobs;
 pub mod error;
 pub mod error_number;
 pub mod facts;
@@ -27,7 +28,7 @@ pub mod workaround;
 pub use connector::Connector;
 pub use error::Error;
 pub use error_number::retry;
-pub use facts::{ServerFacts, facts};
+pub use facts::{Product, ServerFacts, facts};
 pub use session_setup::Purpose;
 
 pub type Result<T> = std::result::Result<T, Error>;

@@ -55,7 +55,7 @@ impl Replica {
         let packets = handshake::connect(config, silence).await.map_err(failed)?;
         let mut replica = Self { packets };
         let version = replica.ask("SELECT VERSION()").await.map_err(failed)?;
-        for sql in connector.session_setup(&version.unwrap_or_default()) {
+        for sql in connector.session_setup(crate::Product::of(&version.unwrap_or_default(), "")) {
             replica.execute(&sql).await.map_err(Error::execute(&sql))?;
         }
         Ok(replica)

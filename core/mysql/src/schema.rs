@@ -262,12 +262,14 @@ fn hash(text: &str) -> String {
 
 /// The counter changes with every row and is not part of the structure.
 fn without_counter(create: &str) -> String {
-    let Some(at) = create.rfind(" AUTO_INCREMENT=") else {
-        return create.to_owned();
-    };
-    let rest = &create[at + " AUTO_INCREMENT=".len()..];
-    let end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-    format!("{}{}", &create[..at], &rest[end..])
+    let mut create = create.to_owned();
+    for (before, after) in [(" AUTO_INCREMENT=", ""), (" /*T![auto_rand_base] AUTO_RANDOM_BASE=", " */")] {
+        if let Some((head, rest)) = create.rsplit_once(before) {
+            let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+            create = format!("{head}{}", rest.strip_prefix(after).unwrap_or(rest));
+        }
+    }
+    create
 }
 
 #[cfg(test)]
@@ -277,6 +279,7 @@ mod tests {
     #[test]
     fn the_counter_is_not_part_of_the_structure() {
         assert_eq!(without_counter(") ENGINE=InnoDB AUTO_INCREMENT=17 DEFAULT"), ") ENGINE=InnoDB DEFAULT");
+        assert_eq!(without_counter(") /*T![auto_rand_base] AUTO_RANDOM_BASE=30001 */"), ")");
         assert_eq!(without_counter(") ENGINE=InnoDB"), ") ENGINE=InnoDB");
     }
 

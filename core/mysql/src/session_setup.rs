@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::text;
+use crate::{Product, text};
 
 /// Seconds after which a target ends an idle applier. Appliers are pinged after a third of it, so it only affects a
 /// frozen or isolated owner.
@@ -55,13 +55,11 @@ const OURS: [&str; 3] = ["time_zone", "sql_mode", "autocommit"];
 
 pub(crate) fn statements(
     purpose: Purpose,
-    version: &str,
+    product: Product,
     foreign_keys: ForeignKeys,
     user: &BTreeMap<String, String>,
 ) -> Vec<String> {
-    let version = version.to_ascii_lowercase();
-    let is_mariadb = version.contains("mariadb");
-    let is_tidb = version.contains("tidb");
+    let is_mariadb = product == Product::MariaDb;
     let writes = match purpose {
         Purpose::Applier | Purpose::TargetWrite => true,
         Purpose::Check | Purpose::SourceRead | Purpose::Replication => false,
@@ -111,12 +109,6 @@ pub(crate) fn statements(
             set("idle_write_transaction_timeout", APPLIER_IDLE_TRANSACTION_TIMEOUT.to_string());
         }
     }
-    if writes && is_tidb {
-        set("tidb_txn_mode", "'pessimistic'".to_owned());
-        if purpose == Purpose::Applier {
-            set("tidb_idle_transaction_timeout", APPLIER_IDLE_TRANSACTION_TIMEOUT.to_string());
-        }
-    }
     // The timeouts first: they must end a client that freezes between two statements of this setup.
     let mut statements = Vec::new();
     if purpose == Purpose::Applier {
@@ -131,6 +123,28 @@ pub(crate) fn statements(
         statements.push("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE".to_owned());
     }
     statements
+}
+
+/// The settings of TiDB, after [`statements`]. Each is a statement of its own, because older releases lack some.
+pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<String> {
+    if product != Product::TiDb || !matches!(purpose, Purpose::Applier | Purpose::TargetWrite) {
+        return Vec::new();
+    }
+    let idle = format!("tidb_idle_transaction_timeout = {APPLIER_IDLE_TRANSACTION_TIMEOUT}");
+    let settings = [
+        // TiDB may repeat an optimistic transaction by itself, and would not check the fence's result then.
+        "tidb_txn_mode = 'pessimistic'",
+        // The statement reports a duplicate key, not the COMMIT.
+        "tidb_constraint_check_in_place_pessimistic = ON",
+        // The limit would also end the locking reads of the fence.
+        "max_execution_time = 0",
+        // All keys come from the source.
+        "allow_auto_random_explicit_insert = 1",
+        // A MODIFY of the source may remove AUTO_INCREMENT.
+        "tidb_allow_remove_auto_inc = 1",
+    ];
+    let idle = (purpose == Purpose::Applier).then_some(idle.as_str());
+    settings.into_iter().chain(idle).map(|setting| format!("SET SESSION {setting}")).collect()
 }
 
 /// The value of `foreign_key_checks` in sessions that write, as SQL text; `None` when it is certainly off, which is the
@@ -164,7 +178,7 @@ mod tests {
 
     fn with(foreign_keys: ForeignKeys, purpose: Purpose, version: &str, user: &[(&str, &str)]) -> String {
         let user = user.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        statements(purpose, version, foreign_keys, &user).join(";\n")
+        statements(purpose, Product::of(version, ""), foreign_keys, &user).join(";\n")
     }
 
     #[test]
@@ -201,7 +215,8 @@ mod tests {
     #[test]
     fn each_server_gets_only_what_it_knows() {
         assert!(!all(Purpose::Applier, "9.7.4", &[]).contains("idle_write"));
-        assert!(all(Purpose::Applier, "8.0.11-TiDB-v8.5.0", &[]).contains("tidb_txn_mode = 'pessimistic'"));
+        assert!(optional_statements(Purpose::Applier, Product::TiDb)[0].ends_with("tidb_txn_mode = 'pessimistic'"));
+        assert!(optional_statements(Purpose::Applier, Product::MySql).is_empty());
         assert!(!all(Purpose::TargetWrite, "9.7.4", &[]).contains("wait_timeout"));
         assert_eq!(all(Purpose::Replication, "9.7.4", &[]), "SET NAMES utf8mb4");
     }

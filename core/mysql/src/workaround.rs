@@ -30,7 +30,7 @@ pub fn of(number: u16) -> Option<&'static str> {
         1054 => {
             "The target's table lacks a column that the source's has: add it there with the source's type (ALTER TABLE … ADD COLUMN …), then `resume-task`."
         }
-        1062 | 1586 => {
+        1062 | 1586 | 8141 | 8147 => {
             "The target holds another row with this key, which the task has not written: delete it there, or drop the unique key if the source has none, then `resume-task`."
         }
         1048 => {
@@ -65,6 +65,18 @@ pub fn of(number: u16) -> Option<&'static str> {
         }
         1064 | 1115 | 1273 | 1235 => {
             "The target does not know this syntax, charset or collation: give it a statement that means the same with `binlog replace`."
+        }
+        8214 => {
+            "Somebody cancelled the DDL job in TiDB. `resume-task` executes the statement again; `binlog skip` leaves it out."
+        }
+        8025 => {
+            "A row is larger than TiDB allows: raise the limit (SET GLOBAL tidb_txn_entry_size_limit = …, before 7.6 `txn-entry-size-limit`, and `raft-entry-max-size` of TiKV), then `resume-task`."
+        }
+        8175 | 8004 => {
+            "A transaction needs more memory than TiDB allows: raise the limit (SET GLOBAL tidb_mem_quota_query = …, or `txn-total-size-limit` where it is set), then `resume-task`."
+        }
+        8249 | 8253 => {
+            "The resource group of the task's user is missing or ends its statements: give the user another (ALTER USER … RESOURCE GROUP `default`), then `resume-task`."
         }
         3098 | 3750 | 1173 => {
             "The target takes no table without a primary key: add one to the source's table, or switch the rule off there (`sql_require_primary_key`, `innodb_force_primary_key`), then `resume-task`."

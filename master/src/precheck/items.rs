@@ -156,6 +156,12 @@ fn target_privileges(target: &Target, meta_schema: &str, has_foreign_keys: bool)
         .iter()
         .map(|privilege| Finding::fail(format!("{}, nor is it granted on `{meta_schema}`", lacking(privilege))))
         .collect();
+    let denied = |table: &str, effect: &str| {
+        format!("lack of Select privilege on {table}, so {effect}: GRANT SELECT ON {table} TO the task's user")
+    };
+    findings.extend(target.denied.jobs.iter().map(|table| Finding::fail(denied(table, "no DDL can be replicated"))));
+    let unnamed = "query-status cannot name a transaction that blocks a DDL";
+    findings.extend(target.denied.blockers.iter().map(|table| Finding::warn(denied(table, unnamed))));
     let needs_references = has_foreign_keys && target.facts.flavor == Flavor::MySql;
     let needs =
         [(Need::Target, true), (Need::References, needs_references), (Need::Triggers, true), (Need::TableIds, true)];

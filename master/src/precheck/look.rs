@@ -13,7 +13,7 @@ use dm_ddl::{
 };
 use dm_model::{TableName, error::Chain};
 use dm_mysql::{
-    Connector, Error, Purpose, ServerFacts, facts,
+    Connector, Error, Purpose, ServerFacts, ddl_jobs, facts,
     privileges::{Grants, grants},
     schema,
 };
@@ -63,6 +63,8 @@ pub struct SourceTable {
 pub struct Target {
     pub facts: ServerFacts,
     pub grants: Grants,
+    /// TiDB: the tables about DDL jobs that the user may not read.
+    pub denied: ddl_jobs::Denied,
     /// Target tables that exist.
     pub tables: BTreeMap<TableName, Result<Table, String>>,
     /// Triggers on them.
@@ -119,6 +121,7 @@ async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>) -> Resu
     let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
+    let denied = if facts.is_tidb { ddl_jobs::denied(&mut conn).await? } else { ddl_jobs::Denied::default() };
     let fold = |name: &TableName| match facts.lower_case_table_names {
         0 => name.clone(),
         _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
@@ -142,7 +145,7 @@ async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>) -> Resu
         }
     }
     let _ = conn.disconnect().await;
-    Ok(Target { facts, grants, tables, triggers })
+    Ok(Target { facts, grants, denied, tables, triggers })
 }
 
 fn structure(create: &str, facts: &ServerFacts) -> Result<Table, String> {

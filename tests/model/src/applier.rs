@@ -280,6 +280,7 @@ impl Ownership {
             return Ok(of_fence(&rules.judge_update(&attempt, 0, row.as_ref())).unwrap_or(Went::TakeOverAgain));
         }
         let session = Session {
+            alias: None,
             server: target.run.clone(),
             connection: id,
             epoch: self.epoch,

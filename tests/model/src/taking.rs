@@ -106,7 +106,7 @@ impl Taking {
         if step == Step::Connect {
             self.abandon(target);
             let connection = target.connect(self.epoch, 0);
-            let me = Session { server: target.run.clone(), connection, epoch: self.epoch, applier: None };
+            let me = Session { server: target.run.clone(), connection, alias: None, epoch: self.epoch, applier: None };
             self.session = Some(me.clone());
             return Ok(Answer::Connected(me));
         }

@@ -95,6 +95,7 @@ fn intent(transaction: SequenceNumber, epoch: Epoch, target: &Target) -> Intent 
         target: TableName::new("s", "t"),
         effect: DdlEffect::Structure,
         before: target.store.observe(),
+        job_floor: 0,
         position: BinlogPosition::default(),
     }
 }

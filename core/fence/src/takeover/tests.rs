@@ -25,7 +25,13 @@ fn claim(epoch: u64) -> Claim {
 }
 
 fn session(connection: u64, epoch: u64) -> Session {
-    Session { server: ServerRun { uuid: "s".to_owned(), start: 1 }, connection, epoch: Epoch(epoch), applier: None }
+    Session {
+        server: ServerRun { uuid: "s".to_owned(), start: 1 },
+        connection,
+        alias: None,
+        epoch: Epoch(epoch),
+        applier: None,
+    }
 }
 
 /// The target: committed rows and sessions, and who holds the lock of all rows (connections are told by number).

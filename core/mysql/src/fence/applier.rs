@@ -192,6 +192,10 @@ impl Applier {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => self.abandon(),
         }
+        if self.applier == 0 {
+            // The next connection compares again and reports the loss.
+            let _dropped = self.check_flashback(self.expected_commits()).await;
+        }
     }
 
     /// A third of the servers' idle timeout.
@@ -245,10 +249,14 @@ impl Applier {
             Fence::Touch => row::touch_sql(&self.target, self.row(), row_version, batch_crc),
         };
         fail_point::pass("fence");
+        let expected = self.expected_commits();
         let affected = match self.send(&attempt, &guard, statements).await {
             Ok(affected) => affected,
             Err(outcome) => return outcome,
         };
+        if let Err(outcome) = self.check_flashback(expected).await {
+            return outcome;
+        }
         fail_point::pass("fence-held");
         let since = Instant::now();
         self.target.sent();
@@ -267,12 +275,16 @@ impl Applier {
             Err(error) => {
                 tracing::info!(applier = self.applier, error = %dm_model::error::Chain(&error), "COMMIT was not acknowledged");
                 fail_point::pass("commit-unknown");
+                let refusal = refusal_at_commit(&error);
                 let outcome = self.resolve(&attempt, owner_row_version, error).await;
                 self.target.lost_commits.tell(&outcome);
                 if !outcome.ends_ownership() {
                     self.target.known();
                 }
-                outcome
+                match (outcome, refusal) {
+                    (ApplierOutcome::NotCommitted { .. }, Some(refusal)) => refusal,
+                    (outcome, _) => outcome,
+                }
             }
         }
     }
@@ -434,6 +446,16 @@ fn requests<'a>(
     Box::new(runs.into_iter().flat_map(move |(plain, script)| {
         packet::pack(plain, max_bytes).map(|(packet, _)| Request::Packet(packet)).chain(script)
     }))
+}
+
+/// The outcome for a COMMIT that the server refused because of the rows. Another try would fail in the same way.
+fn refusal_at_commit(error: &Error) -> Option<ApplierOutcome> {
+    let Error::Query { doing, source: mysql_async::Error::Server(said) } = error else { return None };
+    error_number::refuses_rows_at_commit(said.code).then(|| ApplierOutcome::Data {
+        number: said.code,
+        statement: 0,
+        error: Error::Query { doing, source: mysql_async::Error::Server(said.clone()) },
+    })
 }
 
 /// The checksum of all statements. Always present, so that a batch's row differs from a probe's.

@@ -5,6 +5,7 @@
 //! all earlier transactions of the table are acknowledged, and holds back later ones.
 
 mod packet;
+mod watch;
 
 use std::time::Duration;
 
@@ -14,11 +15,12 @@ use mysql_async::prelude::Queryable;
 
 use super::{
     ApplierOutcome, Statement,
+    activity::{self, Activity},
     applier::{Applier, Connected, Fence, closed},
     intent,
     running::{self, Life},
 };
-use crate::{Error, fail_point, text::literal};
+use crate::{Error, ddl_jobs, error_number, fail_point, text::literal};
 
 /// One piece of a DDL, for one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,8 +60,9 @@ pub struct RunningDdl {
     pub connection: Option<u64>,
     /// How long ago it was announced.
     pub age: Duration,
-    /// An earlier owner sent it: what a server answers when somebody ends it is lost, and it begins again.
+    /// Nobody waits for its answer any more. On MySQL and MariaDB it then begins again when somebody ends it.
     pub is_adopted: bool,
+    pub activity: Activity,
 }
 
 /// How executing ended.
@@ -129,7 +132,13 @@ impl Applier {
                         return self.withdraw(piece, finish, outcome).await;
                     }
                 },
-                DdlStep::Look { sent } => self.look(sent, tell).await,
+                DdlStep::Look { sent } => match self.look(piece, sent, tell).await {
+                    Err(failed @ ApplierOutcome::Data { .. }) => {
+                        run.answer(DdlAnswer::NotExecuted);
+                        return self.withdraw(piece, finish, failed).await;
+                    }
+                    answer => answer,
+                },
                 DdlStep::Complete => return self.complete(piece, finish, also).await,
                 DdlStep::Undecided => return ApplierOutcome::Undecided { statement: piece.statement.clone() },
             };
@@ -195,6 +204,7 @@ impl Applier {
             target: piece.target.clone(),
             effect: piece.effect,
             before,
+            job_floor: 0,
             position: piece.position.clone(),
         }
     }
@@ -216,17 +226,23 @@ impl Applier {
     async fn announce(&mut self, piece: &DdlPiece, finish: &FenceUpdate) -> Result<Intent, ApplierOutcome> {
         self.open().await?;
         let before = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => running::observe(conn, facts, &piece.target, piece.effect).await,
+            Some(Connected { conn, facts, .. }) => {
+                async {
+                    let job_floor = if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
+                    Ok((running::observe(conn, facts, &piece.target, piece.effect).await?, job_floor))
+                }
+                .await
+            }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
-        let before = match before {
+        let (before, job_floor) = match before {
             Ok(before) => before,
             Err(error) => {
                 self.abandon();
                 return Err(ApplierOutcome::NotCommitted { error });
             }
         };
-        let intent = self.intent_of(piece, IntentState::Open, before);
+        let intent = Intent { job_floor, ..self.intent_of(piece, IntentState::Open, before) };
         self.note(intent::announce_sql(&self.target, &intent), finish).await?;
         tracing::debug!(transaction = piece.transaction.0, piece = piece.piece, "DDL announced");
         fail_point::pass("intent");
@@ -247,9 +263,10 @@ impl Applier {
     }
 
     /// Waits for a statement that began until it is over. Its connection is not killed: the statement continues without
-    /// its client.
+    /// its client. `Data` means that its job failed.
     async fn look(
         &mut self,
+        piece: &DdlPiece,
         sent: &Intent,
         tell: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Result<DdlAnswer, ApplierOutcome> {
@@ -261,16 +278,27 @@ impl Applier {
             });
         };
         let looked = async {
-            if let Life::Runs { connection } = running::life(conn, facts, sent).await? {
-                let age = intent::age(conn, &self.target, sent).await?;
-                tell(RunningDdl { statement: sent.statement.clone(), connection, age, is_adopted: true });
-                tokio::time::sleep(running::POLL).await;
-                return Ok(DdlAnswer::Running);
-            }
-            running::observe(conn, facts, &sent.target, sent.effect).await.map(DdlAnswer::Over)
+            let (connection, activity) = match running::life(conn, facts, sent).await? {
+                Life::Runs { connection: Some(id) } => {
+                    (Some(id), activity::of_connection(conn, facts.product(), id).await)
+                }
+                Life::Runs { connection: None } => (None, Activity::Unknown),
+                Life::Job(job) => (None, activity::of_job(conn, &job, &sent.target).await),
+                Life::Done => return Ok(Ok(DdlAnswer::Executed)),
+                Life::Undone { error: None } => return Ok(Ok(DdlAnswer::NotExecuted)),
+                Life::Undone { error: Some((number, message)) } => return Ok(failed_job(piece, number, message)),
+                Life::Over => {
+                    let now = running::observe(conn, facts, &sent.target, sent.effect).await?;
+                    return Ok(Ok(DdlAnswer::Over(now)));
+                }
+            };
+            let age = intent::age(conn, &self.target, sent).await?;
+            tell(RunningDdl { statement: sent.statement.clone(), connection, age, is_adopted: true, activity });
+            tokio::time::sleep(running::POLL).await;
+            Ok::<_, Error>(Ok(DdlAnswer::Running))
         };
         match looked.await {
-            Ok(answer) => Ok(answer),
+            Ok(answer) => answer,
             Err(error) => {
                 self.abandon();
                 Err(ApplierOutcome::NotCommitted { error })
@@ -324,13 +352,23 @@ impl Applier {
             // If the target does not know a variable, it was not set either.
             ok = ok && matches!(reset, Ok(()) | Err(mysql_async::Error::Server(_)));
         }
-        for sql in self.target.connector().session_setup(&facts.version) {
-            ok = ok && conn.query_drop(sql).await.is_ok();
-        }
-        if !ok {
+        if !ok || self.target.connector().set_up(conn, facts.product()).await.is_err() {
             self.abandon();
         }
     }
+}
+
+/// Treats the error of a job like the answer to its statement.
+fn failed_job(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswer, ApplierOutcome> {
+    if error_number::kind(number) != error_number::Kind::Statement {
+        return Ok(DdlAnswer::NotExecuted);
+    }
+    if piece.ignorable.contains(&number) {
+        return Ok(DdlAnswer::Executed);
+    }
+    let said = mysql_async::ServerError { code: number, message, state: "HY000".to_owned() };
+    let error = Error::execute(&piece.statement)(mysql_async::Error::Server(said));
+    Err(ApplierOutcome::Data { number, statement: 0, error })
 }
 
 fn settings_sql(settings: &DdlSettings) -> Vec<String> {

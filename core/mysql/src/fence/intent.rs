@@ -16,7 +16,7 @@ use crate::{
 pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
     format!(
         "REPLACE INTO {} (task, source, sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, \
-         pre_table_ids, pos_file, pos_off, started_at) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, NOW(6))",
+         pre_table_ids, pos_file, pos_off, job_floor, started_at) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, NOW(6))",
         target.table(tables::INTENT),
         target.key(),
         intent.transaction,
@@ -32,7 +32,8 @@ pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
         literal_or_null(intent.before.hash.as_deref()),
         literal_or_null(intent.before.table_ids.as_deref()),
         literal(&intent.position.file),
-        intent.position.offset
+        intent.position.offset,
+        intent.job_floor
     )
 }
 
@@ -93,7 +94,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<In
     const TABLE: &str = tables::INTENT;
     let sql = format!(
         "SELECT sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, pre_table_ids, \
-         pos_file, pos_off FROM {} WHERE {} AND (state = 'sent' OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
+         pos_file, pos_off, job_floor FROM {} WHERE {} AND (state = 'sent' OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
          FROM {} WHERE {} AND stream = 0)) ORDER BY sequence_number, piece",
         target.table(TABLE),
         target.condition(),
@@ -130,6 +131,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<In
                     hash: column(row, TABLE, 10, "pre_hash")?,
                     table_ids: column(row, TABLE, 11, "pre_table_ids")?,
                 },
+                job_floor: column::<Option<u64>>(row, TABLE, 14, "job_floor")?.unwrap_or_default(),
                 position: BinlogPosition::new(
                     column::<Option<String>>(row, TABLE, 12, "pos_file")?.unwrap_or_default(),
                     column::<Option<u64>>(row, TABLE, 13, "pos_off")?.unwrap_or_default(),

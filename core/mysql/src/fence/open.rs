@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dm_fence::{Acknowledged, Attempt, Session, judge_update};
+use dm_fence::{Acknowledged, Attempt, judge_update};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
@@ -59,12 +59,8 @@ impl Applier {
         for stale in self.stale.iter().filter(|stale| stale.server.is_same_run(&now)) {
             session::kill(&mut conn, &facts, stale).await.map_err(not_committed)?;
         }
-        let session = Session {
-            server: now,
-            connection: facts.connection_id,
-            epoch: self.target.epoch,
-            applier: Some(self.row()),
-        };
+        let session =
+            session::identify(&mut conn, &facts, self.target.epoch, Some(self.row())).await.map_err(not_committed)?;
         self.n_opened += 1;
         self.connected = Some(Connected { conn, session, facts });
         let registered = self.register().await;
@@ -78,23 +74,27 @@ impl Applier {
     async fn check_commits(&self, conn: &mut Conn) -> Result<(), ApplierOutcome> {
         // What is known is read before the rows: a commit in between makes the rows newer, never older.
         let comparison = Comparison::begin(&self.target);
-        let rows = match row::read(conn, &self.target, row::Which::All, row::Lock::Without, Contents::Ignored).await {
-            Ok(found) => found.rows,
-            // The meta tables are gone.
-            Err(row::ReadError::Server(error)) if crate::schema::is_absent(&error) => {
-                return Err(ApplierOutcome::RowMissing);
-            }
-            Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
-        };
-        match comparison.known.lost(&rows) {
-            None => Ok(()),
-            Some(lost) if fail_point::is_mutant(Mutant::NoFenceCheck) => {
-                tracing::warn!(%lost, "the mutant goes on");
-                Ok(())
-            }
-            Some(lost) if lost.found == 0 => Err(ApplierOutcome::RowMissing),
-            Some(lost) => Err(ApplierOutcome::CommitLost(lost)),
+        compare(conn, &self.target, &comparison.known).await
+    }
+
+    /// On TiDB: the commits that every snapshot taken from now on must contain.
+    pub(super) fn expected_commits(&self) -> Option<Acknowledged> {
+        let is_tidb = self.connected.as_ref().is_some_and(|connected| connected.facts.is_tidb);
+        is_tidb.then(|| self.target.acknowledged().clone())
+    }
+
+    /// Rule 4 for a target that can go back in time while its connections stay open (FLASHBACK CLUSTER). The fence alone
+    /// would let an applier pass that was idle since that time, and its watermark would cover the lost commits of the
+    /// others. Drops the connection on failure.
+    pub(super) async fn check_flashback(&mut self, expected: Option<Acknowledged>) -> Result<(), ApplierOutcome> {
+        let (Some(expected), Some(connected)) = (expected, &mut self.connected) else { return Ok(()) };
+        let compared = tokio::time::timeout(self.answer_timeout, compare(&mut connected.conn, &self.target, &expected));
+        let error = Error::Timeout { seconds: self.answer_timeout.as_secs() };
+        let compared = compared.await.unwrap_or(Err(ApplierOutcome::NotCommitted { error }));
+        if compared.is_err() {
+            self.abandon();
         }
+        compared
     }
 
     async fn register(&mut self) -> Result<(), ApplierOutcome> {
@@ -146,5 +146,26 @@ impl Applier {
             return Err(ApplierOutcome::of_fence(verdict).unwrap_or(ApplierOutcome::RowMissing));
         }
         Err(ApplierOutcome::RowMissing)
+    }
+}
+
+/// Fails if a progress row is older than `known` says.
+async fn compare(conn: &mut Conn, target: &FenceTarget, known: &Acknowledged) -> Result<(), ApplierOutcome> {
+    let rows = match row::read(conn, target, row::Which::All, row::Lock::Without, Contents::Ignored).await {
+        Ok(found) => found.rows,
+        // The meta tables are gone.
+        Err(row::ReadError::Server(error)) if crate::schema::is_absent(&error) => {
+            return Err(ApplierOutcome::RowMissing);
+        }
+        Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
+    };
+    match known.lost(&rows) {
+        None => Ok(()),
+        Some(lost) if fail_point::is_mutant(Mutant::NoFenceCheck) => {
+            tracing::warn!(%lost, "the mutant goes on");
+            Ok(())
+        }
+        Some(lost) if lost.found == 0 => Err(ApplierOutcome::RowMissing),
+        Some(lost) => Err(ApplierOutcome::CommitLost(lost)),
     }
 }

@@ -3,15 +3,18 @@
 //! On MySQL and MariaDB the user lock with the intent's uuid shows it. The lock exists exactly as long as its
 //! connection: through commits and DDLs and until a killed statement is rolled back, but not after a restart. Every
 //! user can query it without a privilege. The processlist shows only connections of the same user, and its ids are
-//! reused after a restart. TiDB continues a DDL job after its connection has ended, so its list of jobs is read there.
+//! reused after a restart.
+//!
+//! On TiDB the job with the intent's uuid shows it. The user lock, which holds in the whole cluster, only says whether a
+//! job can still appear.
 
 use std::time::Duration;
 
-use dm_fence::{DdlEffect, Intent, Observed};
+use dm_fence::{DdlEffect, Intent, Job, JobVerdict, Observed, judge_jobs};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, Result, ServerFacts, error_number, schema, text::literal};
+use crate::{Error, Result, ServerFacts, ddl_jobs, error_number, schema, text::literal};
 
 /// How often a running statement is asked about.
 pub(super) const POLL: Duration = Duration::from_millis(500);
@@ -19,24 +22,22 @@ pub(super) const POLL: Duration = Duration::from_millis(500);
 const GONE_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether a statement is running.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Life {
     /// It runs or waits for a lock.
-    Runs {
-        connection: Option<u64>,
-    },
+    Runs { connection: Option<u64> },
+    /// It is over. Only the table can tell whether it took effect.
     Over,
+    /// TiDB has this job for it, which has not ended.
+    Job(Job),
+    /// Its job took effect.
+    Done,
+    /// Its job ended without effect. `error` is set unless the statement shall be executed again.
+    Undone { error: Option<(u16, String)> },
 }
 
 /// Takes the lock before the statement is sent.
-pub(super) async fn take_lock(
-    conn: &mut Conn,
-    facts: &ServerFacts,
-    intent: &Intent,
-) -> std::result::Result<(), mysql_async::Error> {
-    if facts.is_tidb {
-        return Ok(());
-    }
+pub(super) async fn take_lock(conn: &mut Conn, intent: &Intent) -> std::result::Result<(), mysql_async::Error> {
     let taken: Option<Option<u8>> =
         conn.query_first(format!("SELECT GET_LOCK({}, 0)", literal(&intent.lock_name()))).await?;
     match taken.flatten() {
@@ -48,7 +49,7 @@ pub(super) async fn take_lock(
 
 pub(super) async fn life(conn: &mut Conn, facts: &ServerFacts, intent: &Intent) -> Result<Life> {
     if facts.is_tidb {
-        return job(conn, &intent.target).await;
+        return life_on_tidb(conn, intent).await;
     }
     const DOING: &str = "ask whether a DDL runs";
     let sql = format!("SELECT IS_USED_LOCK({})", literal(&intent.lock_name()));
@@ -67,16 +68,22 @@ pub(super) async fn life(conn: &mut Conn, facts: &ServerFacts, intent: &Intent) 
 /// Ends a statement that nobody will continue. Returns false when it still runs.
 pub(super) async fn end(conn: &mut Conn, facts: &ServerFacts, intent: &Intent) -> Result<bool> {
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
-    while let Life::Runs { connection } = life(conn, facts, intent).await? {
-        if let Some(connection) = connection {
-            kill(conn, connection).await?;
+    let mut cancelled = None;
+    loop {
+        match life(conn, facts, intent).await? {
+            Life::Over | Life::Done | Life::Undone { .. } => return Ok(true),
+            Life::Runs { connection: Some(connection) } => kill(conn, connection).await?,
+            Life::Job(job) if cancelled != Some(job.id) => {
+                cancelled = Some(job.id);
+                ddl_jobs::cancel(conn, job.id).await?;
+            }
+            Life::Runs { connection: None } | Life::Job(_) => {}
         }
         if tokio::time::Instant::now() >= deadline {
             return Ok(false);
         }
         tokio::time::sleep(POLL / 10).await;
     }
-    Ok(true)
 }
 
 async fn kill(conn: &mut Conn, connection: u64) -> Result<()> {
@@ -99,16 +106,32 @@ pub(super) async fn executors(conn: &mut Conn, facts: &ServerFacts, intents: &[I
     Ok(found)
 }
 
-async fn job(conn: &mut Conn, table: &TableName) -> Result<Life> {
-    let sql = format!(
-        "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE db_name = {} AND (table_name = {} OR {} = '') \
-         AND state NOT IN ('synced', 'cancelled', 'rollback done')",
-        literal(&table.schema),
-        literal(&table.table),
-        literal(&table.table)
-    );
-    let n_running: Option<u64> = conn.query_first(&sql).await.map_err(Error::query("read the target's DDL jobs"))?;
-    Ok(if n_running.unwrap_or(0) == 0 { Life::Over } else { Life::Runs { connection: None } })
+async fn life_on_tidb(conn: &mut Conn, intent: &Intent) -> Result<Life> {
+    if let Some(life) = job(conn, intent).await? {
+        return Ok(life);
+    }
+    // Older releases lack IS_USED_LOCK. If the sender's client hangs, `wait_timeout` frees the lock.
+    let name = literal(&intent.lock_name());
+    let sql = format!("SELECT GET_LOCK({name}, 0)");
+    let taken: Option<Option<u8>> = conn.query_first(&sql).await.map_err(Error::execute(&sql))?;
+    if taken.flatten() != Some(1) {
+        return Ok(Life::Runs { connection: None });
+    }
+    let sql = format!("DO RELEASE_LOCK({name})");
+    conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
+    // The sender may have submitted the job between our two questions.
+    Ok(job(conn, intent).await?.unwrap_or(Life::Over))
+}
+
+/// What TiDB's job for the statement says; `None` without a job.
+pub(super) async fn job(conn: &mut Conn, intent: &Intent) -> Result<Option<Life>> {
+    Ok(match judge_jobs(&ddl_jobs::find(conn, &intent.lock_name(), intent.job_floor).await?) {
+        JobVerdict::Absent => None,
+        JobVerdict::Active(job) => Some(Life::Job(job)),
+        JobVerdict::Done => Some(Life::Done),
+        JobVerdict::Again => Some(Life::Undone { error: None }),
+        JobVerdict::Failed { number, message } => Some(Life::Undone { error: Some((number, message)) }),
+    })
 }
 
 /// The state of a table on which none of our DDLs runs. Ids are only read where the statement's effect cannot be
@@ -119,9 +142,6 @@ pub(super) async fn observe(
     table: &TableName,
     effect: DdlEffect,
 ) -> Result<Observed> {
-    while facts.is_tidb && job(conn, table).await? != Life::Over {
-        tokio::time::sleep(POLL).await;
-    }
     let hash = schema::structure_hash(conn, table).await?;
     let table_ids = match effect {
         DdlEffect::Identity => schema::table_ids(conn, facts, table).await?,

@@ -7,11 +7,34 @@ use dm_model::Epoch;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{FenceTarget, row::column, tables};
-use crate::{Error, Result, ServerFacts, error_number, text::literal};
+use crate::{
+    Error, Result, ServerFacts,
+    connector::set_if_known,
+    error_number,
+    text::{literal, literal_or_null},
+};
 
 /// How long it waits for a killed connection to end.
 const GONE_WAIT: Duration = Duration::from_secs(3);
 const GONE_POLL: Duration = Duration::from_millis(20);
+
+/// Describes a new connection. On TiDB it gets a random alias, if the release knows aliases.
+pub(crate) async fn identify(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+    epoch: Epoch,
+    applier: Option<(StreamId, u16)>,
+) -> Result<Session> {
+    let alias = format!("dm:{}", uuid::Uuid::new_v4());
+    let has_alias = facts.is_tidb && set_if_known(conn, &format!("SET SESSION tidb_session_alias = '{alias}'")).await?;
+    Ok(Session {
+        server: facts.run(),
+        connection: facts.connection_id,
+        alias: has_alias.then_some(alias),
+        epoch,
+        applier,
+    })
+}
 
 /// The statement that registers a connection. The same id may have been registered during an earlier run of the server.
 pub(crate) fn register_sql(target: &FenceTarget, session: &Session) -> String {
@@ -20,11 +43,12 @@ pub(crate) fn register_sql(target: &FenceTarget, session: &Session) -> String {
         |(stream, number)| (stream.to_string(), number.to_string()),
     );
     let start = session.server.start;
+    let alias = literal_or_null(session.alias.as_deref());
     let instance = literal(&target.instance);
     format!(
-        "INSERT INTO {} (task, source, server_uuid, conn_id, server_start, epoch, instance, stream, applier, opened_at) \
-         VALUES ({}, {}, {}, {start}, {}, {instance}, {stream}, {applier}, NOW(6)) \
-         ON DUPLICATE KEY UPDATE server_start = {start}, epoch = {}, instance = {instance}, stream = {stream}, applier = {applier}, opened_at = NOW(6)",
+        "INSERT INTO {} (task, source, server_uuid, conn_id, server_start, epoch, instance, stream, applier, alias, opened_at) \
+         VALUES ({}, {}, {}, {start}, {}, {instance}, {stream}, {applier}, {alias}, NOW(6)) \
+         ON DUPLICATE KEY UPDATE server_start = {start}, epoch = {}, instance = {instance}, stream = {stream}, applier = {applier}, alias = {alias}, opened_at = NOW(6)",
         target.table(tables::SESSION),
         target.key(),
         literal(&session.server.uuid),
@@ -36,11 +60,12 @@ pub(crate) fn register_sql(target: &FenceTarget, session: &Session) -> String {
 
 pub(crate) fn forget_sql(target: &FenceTarget, session: &Session) -> String {
     format!(
-        "DELETE FROM {} WHERE {} AND server_uuid = {} AND conn_id = {}",
+        "DELETE FROM {} WHERE {} AND server_uuid = {} AND conn_id = {} AND alias <=> {}",
         target.table(tables::SESSION),
         target.condition(),
         literal(&session.server.uuid),
-        session.connection
+        session.connection,
+        literal_or_null(session.alias.as_deref())
     )
 }
 
@@ -48,7 +73,7 @@ pub(crate) fn forget_sql(target: &FenceTarget, session: &Session) -> String {
 pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Session>> {
     const TABLE: &str = tables::SESSION;
     let sql = format!(
-        "SELECT server_uuid, conn_id, server_start, epoch, stream, applier FROM {} WHERE {} ORDER BY epoch, conn_id",
+        "SELECT server_uuid, conn_id, server_start, epoch, stream, applier, alias FROM {} WHERE {} ORDER BY epoch, conn_id",
         target.table(TABLE),
         target.condition()
     );
@@ -61,6 +86,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Se
                     start: column::<Option<i64>>(row, TABLE, 2, "server_start")?.unwrap_or_default(),
                 },
                 connection: column(row, TABLE, 1, "conn_id")?,
+                alias: column(row, TABLE, 6, "alias")?,
                 epoch: Epoch(column::<Option<u64>>(row, TABLE, 3, "epoch")?.unwrap_or_default()),
                 applier: column::<Option<u32>>(row, TABLE, 4, "stream")?
                     .map(StreamId)
@@ -71,10 +97,9 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Se
 }
 
 /// Whether the server still has the connection under our user. A connection of another user has reused the id.
-pub(crate) async fn is_there(conn: &mut Conn, facts: &ServerFacts, session: &Session) -> Result<bool> {
-    let list = if facts.is_tidb { "cluster_processlist" } else { "processlist" };
+async fn is_there(conn: &mut Conn, session: &Session) -> Result<bool> {
     let sql = format!(
-        "SELECT COUNT(*) FROM information_schema.{list} WHERE id = {} AND user = SUBSTRING_INDEX(USER(), '@', 1)",
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {} AND user = SUBSTRING_INDEX(USER(), '@', 1)",
         session.connection
     );
     let count: Option<u64> = conn.query_first(sql).await.map_err(Error::query("read the processlist"))?;
@@ -84,7 +109,10 @@ pub(crate) async fn is_there(conn: &mut Conn, facts: &ServerFacts, session: &Ses
 /// Kills the connection if it exists. It is no error when it is gone or may not be killed: the caller checks whether it
 /// has ended.
 pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &Session) -> Result<()> {
-    if !is_there(conn, facts, session).await? {
+    if facts.is_tidb {
+        return kill_by_alias(conn, session).await;
+    }
+    if !is_there(conn, session).await? {
         return Ok(());
     }
     match conn.query_drop(format!("KILL {}", session.connection)).await {
@@ -101,12 +129,36 @@ pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &Session
     }
 }
 
+/// TiDB. A connection without an alias is left to its timeouts, because its id may be somebody else's by now. One that
+/// executes a DDL holds no row locks and is left alone, because some releases would cancel its job.
+async fn kill_by_alias(conn: &mut Conn, session: &Session) -> Result<()> {
+    let Some(alias) = &session.alias else { return Ok(()) };
+    let sql = format!(
+        "SELECT /*+ MAX_EXECUTION_TIME(2000) */ id FROM information_schema.cluster_processlist \
+         WHERE session_alias = {} AND COALESCE(info, '') NOT LIKE '%/* dm:%'",
+        literal(alias)
+    );
+    let killed = match conn.query_first::<u64, _>(sql).await {
+        Ok(Some(id)) => conn.query_drop(format!("KILL {id}")).await,
+        found => found.map(drop),
+    };
+    match killed {
+        Err(mysql_async::Error::Server(error)) => {
+            tracing::warn!(alias, number = error.code, "cannot kill an earlier connection; its timeouts will end it");
+            Ok(())
+        }
+        killed => killed.map_err(Error::query("kill a connection of an earlier owner")),
+    }
+}
+
 /// Kills the connection and waits until it is no longer in the processlist; false when it stays. The entry stays until
 /// a transaction or DDL is rolled back completely.
+///
+/// On TiDB it does not wait: KILL may have no effect there, and the fence refuses whatever the connection still sends.
 pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session: &Session) -> Result<bool> {
     kill(conn, facts, session).await?;
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
-    while is_there(conn, facts, session).await? {
+    while !facts.is_tidb && is_there(conn, session).await? {
         if tokio::time::Instant::now() >= deadline {
             return Ok(false);
         }

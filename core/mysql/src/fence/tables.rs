@@ -40,6 +40,7 @@ const COLUMNS: [(&str, &str); 7] = [
         "task VARCHAR(128), source VARCHAR(64), server_uuid VARCHAR(64), conn_id BIGINT UNSIGNED,
   server_start BIGINT,
   epoch BIGINT UNSIGNED, instance CHAR(36), stream INT UNSIGNED, applier INT, opened_at TIMESTAMP(6) NULL,
+  alias VARCHAR(64),
   PRIMARY KEY (task, source, server_uuid, conn_id)",
     ),
     (
@@ -49,6 +50,7 @@ const COLUMNS: [(&str, &str); 7] = [
   effect VARCHAR(16) NOT NULL DEFAULT 'structure',
   pre_hash CHAR(64), pre_table_ids CHAR(64),
   pos_file VARCHAR(255), pos_off BIGINT UNSIGNED, started_at TIMESTAMP(6) NULL,
+  job_floor BIGINT UNSIGNED,
   PRIMARY KEY (task, source, sequence_number, piece)",
     ),
     (
@@ -83,6 +85,10 @@ const COLUMNS: [(&str, &str); 7] = [
     ),
 ];
 
+/// Columns that tables of earlier versions lack: table, column, type.
+const ADDED_COLUMNS: [(&str, &str, &str); 2] =
+    [(SESSION, "alias", "VARCHAR(64)"), (INTENT, "job_floor", "BIGINT UNSIGNED")];
+
 /// Creates the schema and missing tables.
 ///
 /// A user without the privilege to create schemas can be used if the schema exists.
@@ -110,6 +116,19 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
         );
         conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
         fail_point::pass("meta-table");
+    }
+    for (table, column, data_type) in ADDED_COLUMNS {
+        let mut sql = format!("SELECT {column} FROM {schema}.`{table}` LIMIT 0");
+        let mut result = conn.query_drop(&sql).await;
+        if result.as_ref().is_err_and(|error| error_number::number(error) == Some(1054)) {
+            sql = format!("ALTER TABLE {schema}.`{table}` ADD COLUMN {column} {data_type}");
+            result = conn.query_drop(&sql).await;
+        }
+        match result {
+            // Another worker has added it first.
+            Err(error) if error_number::number(&error) == Some(1060) => {}
+            result => result.map_err(Error::execute(&sql))?,
+        }
     }
     Ok(())
 }

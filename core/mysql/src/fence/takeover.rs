@@ -13,7 +13,7 @@ use dm_model::{Pauses, error::Retry};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    FenceTarget, ensure_meta_tables, intent,
+    FenceTarget, ensure_meta_tables, intent, regions,
     row::{self, Contents, Lock, ReadError, Unsummed, Which},
     running, session,
 };
@@ -167,16 +167,11 @@ impl Run<'_> {
                 self.has_tables = true;
             }
             let facts = facts(&mut conn).await?;
-            Ok::<_, Error>((conn, facts))
+            let session = session::identify(&mut conn, &facts, self.target.epoch, None).await?;
+            Ok::<_, Error>((conn, facts, session))
         };
         match connected.await {
-            Ok((conn, facts)) => {
-                let session = Session {
-                    server: facts.run(),
-                    connection: facts.connection_id,
-                    epoch: self.target.epoch,
-                    applier: None,
-                };
+            Ok((conn, facts, session)) => {
                 self.connected = Some(Connected { conn, facts, session: session.clone(), unsummed: Vec::new() });
                 Ok(Answer::Connected(session))
             }
@@ -196,6 +191,9 @@ impl Run<'_> {
         if let Err(error) = forgotten {
             tracing::debug!(error = %dm_model::error::Chain(&error), "the takeover's registration stays");
         }
+        if facts.is_tidb {
+            regions::spread(&mut conn, self.target, &taken.rows).await;
+        }
         let _closed = conn.disconnect().await;
         Ok(TakeoverReport { taken, facts })
     }
@@ -205,6 +203,10 @@ impl Connected {
     /// C1, C5: sessions that may be ended.
     async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<Session>> {
         let sessions = session::read(&mut self.conn, target).await?;
+        if self.facts.is_tidb {
+            // There, `session::kill` itself spares a connection that executes a DDL.
+            return Ok(sessions);
+        }
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
         sent.retain(|intent| intent.state == IntentState::Sent && intent.transaction > low_watermark);

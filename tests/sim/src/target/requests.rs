@@ -242,5 +242,11 @@ impl Target {
 
 /// How a connection shows itself when it registers.
 pub(super) fn session_of(connection: u64, epoch: Epoch, applier: Option<u16>) -> Session {
-    Session { server: server(), connection, epoch, applier: applier.map(|number| (StreamId::MAIN, number)) }
+    Session {
+        server: server(),
+        connection,
+        alias: None,
+        epoch,
+        applier: applier.map(|number| (StreamId::MAIN, number)),
+    }
 }

@@ -1,12 +1,17 @@
-//! The DDLs that the target is executing for this subtask, as users see them: since when, and how to end them.
+//! The DDLs that the target is executing for this subtask, as users see them: their progress, what they wait
+//! for, and how to end them.
 
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+use dm_fence::JobState;
 use dm_model::UnixMillis;
-use dm_mysql::fence::RunningDdl;
+use dm_mysql::fence::{
+    RunningDdl,
+    activity::{Activity, Client},
+};
 use dm_runtime::clock;
 
 /// One statement per applier.
@@ -19,17 +24,26 @@ struct Shown {
     connection: Option<u64>,
     since: UnixMillis,
     is_adopted: bool,
+    activity: Activity,
 }
 
 impl RunningDdls {
-    /// The target is executing the statement. Calling it again for the same statement changes nothing.
+    /// The target is executing the statement. Calling it again for the same statement keeps its start time.
     pub(super) fn begin(&self, applier: u16, ddl: RunningDdl) {
         let age = i64::try_from(ddl.age.as_millis()).unwrap_or_default();
         let since = UnixMillis(clock::wall().0.saturating_sub(age));
-        let shown = Shown { statement: ddl.statement, connection: ddl.connection, since, is_adopted: ddl.is_adopted };
+        let shown = Shown {
+            statement: ddl.statement,
+            connection: ddl.connection,
+            since,
+            is_adopted: ddl.is_adopted,
+            activity: ddl.activity,
+        };
         let mut all = self.lock();
         match all.get_mut(&applier) {
-            Some(known) if known.statement == shown.statement && known.connection == shown.connection => {}
+            Some(known) if known.statement == shown.statement && known.connection == shown.connection => {
+                *known = Shown { since: known.since, ..shown };
+            }
             Some(_) | None => drop(all.insert(applier, shown)),
         }
     }
@@ -49,9 +63,61 @@ impl RunningDdls {
 
 fn text(ddl: &Shown) -> String {
     let since = jiff::Timestamp::from_second(ddl.since.0.div_euclid(1_000)).unwrap_or_default();
-    let outcome = if ddl.is_adopted { "lets it begin again" } else { "ends it" };
-    let end = ddl.connection.map_or_else(String::new, |id| format!("; `KILL QUERY {id}` in the target {outcome}"));
-    format!("{} (the target executes it since {since}{end})", ddl.statement)
+    let mut parts = vec![format!("the target executes it since {since}")];
+    parts.extend(describe(&ddl.activity));
+    // A running task would begin an adopted statement again.
+    let first = if ddl.is_adopted { "`pause-task` and then " } else { "" };
+    parts.extend(ddl.connection.map(|id| format!("{first}`KILL QUERY {id}` in the target ends it")));
+    format!("{} ({})", ddl.statement, parts.join("; "))
+}
+
+fn describe(activity: &Activity) -> Vec<String> {
+    let mut parts = Vec::new();
+    match activity {
+        Activity::Unknown => {}
+        Activity::Statement { state, percent, older } => {
+            parts.push(format!("state: {state}"));
+            parts.extend(percent.map(|percent| format!("{percent} % done")));
+            parts.extend(older.iter().map(|client| format!("it may wait for {}", transaction_of(client))));
+        }
+        Activity::Job { id, state, is_stopped_by_system, n_rows, n_table_rows, behind, blockers } => {
+            parts.push(match (state, behind) {
+                (JobState::Paused, _) if *is_stopped_by_system => {
+                    format!("job {id} is paused by TiDB itself, which resumes it when its upgrade is finished")
+                }
+                (JobState::Paused, _) => {
+                    format!("job {id} is paused by a user: `ADMIN RESUME DDL JOBS {id}` resumes it")
+                }
+                (JobState::Queued, Some((other, JobState::Paused))) => {
+                    format!(
+                        "job {id} is queued behind the paused job {other}: `ADMIN RESUME DDL JOBS {other}` resumes that"
+                    )
+                }
+                (JobState::Queued, Some((other, _))) => {
+                    format!("job {id} is queued behind job {other}: `ADMIN SHOW DDL JOB QUERIES {other}` shows that")
+                }
+                (JobState::Queued, None) => {
+                    format!("job {id} is queued: `ADMIN SHOW DDL` shows the server that should run it")
+                }
+                (JobState::RollingBack | JobState::RolledBack, _) => format!("job {id} is rolling back"),
+                (JobState::Running | JobState::Synced, _) => format!("job {id} is running"),
+            });
+            let total = if n_table_rows > n_rows { format!(" of about {n_table_rows}") } else { String::new() };
+            parts.push(format!("{n_rows}{total} rows done"));
+            match blockers {
+                Some(all) => parts.extend(all.iter().map(|client| format!("it waits for {}", transaction_of(client)))),
+                None => {
+                    parts.push("`SELECT * FROM mysql.tidb_mdl_view` shows whether a transaction blocks it".to_owned())
+                }
+            }
+            parts.push(format!("`ADMIN CANCEL DDL JOBS {id}` in the target ends it"));
+        }
+    }
+    parts
+}
+
+fn transaction_of(Client { connection, account }: &Client) -> String {
+    format!("the open transaction of connection {connection} ({account}): commit it there, or `KILL {connection}`")
 }
 
 #[cfg(test)]
@@ -66,6 +132,7 @@ mod tests {
             statement: "ALTER TABLE `s`.`t` ADD INDEX (`a`)".to_owned(),
             connection: Some(12),
             since: UnixMillis(1_767_225_600_000),
+            activity: Activity::Unknown,
             is_adopted: false,
         };
         assert_eq!(
@@ -74,7 +141,8 @@ mod tests {
              target ends it)"
         );
         assert!(
-            text(&Shown { is_adopted: true, ..shown }).ends_with("`KILL QUERY 12` in the target lets it begin again)")
+            text(&Shown { is_adopted: true, ..shown })
+                .ends_with("`pause-task` and then `KILL QUERY 12` in the target ends it)")
         );
     }
 
@@ -85,6 +153,7 @@ mod tests {
             statement: "A".to_owned(),
             connection: None,
             age: Duration::from_secs(age),
+            activity: Activity::Unknown,
             is_adopted: false,
         };
         ddls.begin(0, ddl(3_600));

@@ -3,18 +3,20 @@
 //! The statement first commits the fence's UPDATE and `state = sent`, and does not run if that fails. So a former
 //! owner's packet has no effect, however late it arrives.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, Look, judge_sent};
 use mysql_async::prelude::Queryable;
 
-use super::{DdlPiece, Executed, RunningDdl, settings_sql};
+use super::{DdlPiece, Executed, RunningDdl, settings_sql, watch::watch};
 use crate::{
-    Error, ServerFacts, error_number, fail_point,
+    Error, Product, ServerFacts, error_number, fail_point,
     fence::{
         ApplierOutcome,
+        activity::Activity,
         applier::{Applier, Connected, closed},
-        intent, row, running,
+        intent, row,
+        running::{self, Life},
     },
     packet,
     text::literal,
@@ -39,8 +41,10 @@ enum Failed {
 impl Failed {
     const FENCE: usize = 1;
 
-    fn at(place: usize) -> Self {
+    fn at(place: usize, product: Product) -> Self {
         match place {
+            // TiDB parses the whole packet before it executes the first statement.
+            0 if product == Product::TiDb => Self::Ddl,
             2 => Self::Check,
             4 => Self::Ddl,
             _ => Self::Lead,
@@ -86,14 +90,19 @@ impl Applier {
         let sent = intent::sent_sql(&self.target, announced);
         let statement = format!("/* {} */ {}", announced.lock_name(), piece.statement);
         let all = ["BEGIN", &fence, check_sql(facts), &sent, &statement].join(";");
-        tell(RunningDdl {
-            statement: piece.statement.clone(),
-            connection: Some(session.connection),
-            age: Duration::ZERO,
-            is_adopted: false,
-        });
+        let (product, id, since) = (facts.product(), session.connection, Instant::now());
+        let show = |activity| {
+            let connection = (product != Product::TiDb).then_some(id);
+            let statement = piece.statement.clone();
+            tell(RunningDdl { statement, connection, age: since.elapsed(), is_adopted: false, activity });
+        };
+        show(Activity::Unknown);
         self.target.sent();
-        let results = fail_point::sent("ddl", packet::run(conn, all.into_bytes(), FOR_EVER)).await;
+        let results = tokio::select! {
+            biased;
+            results = fail_point::sent("ddl", packet::run(conn, all.into_bytes(), FOR_EVER)) => results,
+            never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => match never {},
+        };
         let Some(source) = results.error else {
             self.ahead += 1;
             self.target.known();
@@ -107,7 +116,7 @@ impl Applier {
             None => self.unanswered(&attempt, finish, error).await,
             Some(number) => {
                 let affected = results.affected.get(Failed::FENCE).copied().unwrap_or_default();
-                match Failed::at(results.affected.len()) {
+                match Failed::at(results.affected.len(), product) {
                     Failed::Check => Executed::Open(self.fence_failed(&attempt, affected).await),
                     failed => self.refused(piece, announced, &attempt, failed, (number, error)).await,
                 }
@@ -123,7 +132,7 @@ impl Applier {
     async fn prepare(&mut self, piece: &DdlPiece, announced: &Intent) -> Result<(), ApplierOutcome> {
         self.set_time_zone(&piece.settings.time_zones).await?;
         let settings = settings_sql(&piece.settings);
-        let Some(Connected { conn, facts, .. }) = &mut self.connected else {
+        let Some(Connected { conn, .. }) = &mut self.connected else {
             return Err(not_sent(closed()));
         };
         let prepared = async {
@@ -137,7 +146,7 @@ impl Applier {
                     Err(source) => return Err(source),
                 }
             }
-            running::take_lock(conn, facts, announced).await
+            running::take_lock(conn, announced).await
         };
         match prepared.await {
             Ok(()) => Ok(()),
@@ -188,7 +197,13 @@ impl Applier {
     ) -> Executed {
         self.roll_back().await;
         match self.has_begun(attempt).await {
-            Ok(true) => self.ahead += 1,
+            Ok(true) => {
+                self.ahead += 1;
+                if self.job_may_succeed(announced).await {
+                    self.leave(piece, announced).await;
+                    return Executed::Unanswered;
+                }
+            }
             Ok(false) => {}
             // The next try, or a takeover, reads the row as it is.
             Err(outcome) => return Executed::Open(outcome),
@@ -208,6 +223,16 @@ impl Applier {
             | error_number::Kind::Conflict
             | error_number::Kind::Full
             | error_number::Kind::Unavailable => Executed::No(ApplierOutcome::NotCommitted { error }),
+        }
+    }
+
+    /// On TiDB no error proves that a DDL failed: its job goes on after KILL QUERY, and when its server shuts down.
+    async fn job_may_succeed(&mut self, sent: &Intent) -> bool {
+        match &mut self.connected {
+            Some(Connected { conn, facts, .. }) if facts.is_tidb => {
+                !matches!(running::job(conn, sent).await, Ok(None | Some(Life::Undone { .. })))
+            }
+            Some(_) | None => false,
         }
     }
 

@@ -1,0 +1,125 @@
+//! What a running DDL is doing in the target, and what it waits for.
+//!
+//! This is only shown to users; no decision depends on it. What the target does not tell is left out.
+
+use dm_fence::{Job, JobState};
+use dm_model::TableName;
+use mysql_async::{
+    Conn, Row,
+    prelude::{FromRow, Queryable},
+};
+
+use crate::{Product, text::literal};
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Activity {
+    /// The target has not told anything yet.
+    Unknown,
+    /// MySQL, MariaDB.
+    Statement {
+        /// As in the processlist.
+        state: String,
+        /// MySQL tells it only if `performance_schema` records stages.
+        percent: Option<u64>,
+        /// While it waits for a metadata lock: connections whose transactions are older than the statement.
+        older: Vec<Client>,
+    },
+    /// TiDB.
+    Job {
+        id: u64,
+        state: JobState,
+        is_stopped_by_system: bool,
+        n_rows: u64,
+        /// An estimate; 0 when unknown.
+        n_table_rows: u64,
+        /// While it is queued: the first job before it, preferably one of the same table.
+        behind: Option<(u64, JobState)>,
+        /// Connections whose transactions block it, or the job before it. `None`: the user may not see them.
+        blockers: Option<Vec<Client>>,
+    },
+}
+
+/// A connection to the target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Client {
+    pub connection: u64,
+    /// `user@host`.
+    pub account: String,
+}
+
+/// The status names at most this many connections.
+const MAX_CLIENTS: usize = 5;
+
+pub(super) async fn of_connection(conn: &mut Conn, product: Product, id: u64) -> Activity {
+    let sql = format!("SELECT COALESCE(state, ''), time FROM information_schema.processlist WHERE id = {id}");
+    let Some((state, seconds)) = first::<(String, i64)>(conn, sql).await else { return Activity::Unknown };
+    let sql = if product == Product::MariaDb {
+        format!("SELECT FLOOR(progress) FROM information_schema.processlist WHERE id = {id} AND progress > 0")
+    } else {
+        format!(
+            "SELECT FLOOR(100 * work_completed / work_estimated) FROM performance_schema.events_stages_current \
+             JOIN performance_schema.threads USING (thread_id) WHERE processlist_id = {id} AND work_estimated > 0"
+        )
+    };
+    let percent = first(conn, sql).await;
+    let mut older = Vec::new();
+    if state.contains("metadata lock") {
+        // `trx_started` is in the time zone of the server's machine.
+        let sql = format!(
+            "SELECT id, CONCAT(user, '@', host) FROM information_schema.processlist \
+             JOIN information_schema.innodb_trx ON trx_mysql_thread_id = id WHERE id <> {id} \
+             AND trx_started <= CONVERT_TZ(NOW(), '+00:00', 'SYSTEM') - INTERVAL {seconds} SECOND ORDER BY trx_started"
+        );
+        older = clients(conn, sql).await.unwrap_or_default();
+    }
+    Activity::Statement { state, percent, older }
+}
+
+pub(super) async fn of_job(conn: &mut Conn, job: &Job, table: &TableName) -> Activity {
+    let Job { id, state, n_rows, is_stopped_by_system, .. } = *job;
+    let mut behind = None;
+    if state == JobState::Queued {
+        let sql = format!(
+            "SELECT other.job_id, JSON_EXTRACT(CAST(other.job_meta AS CHAR), '$.state') \
+             FROM mysql.tidb_ddl_job other JOIN mysql.tidb_ddl_job ours ON other.job_id < ours.job_id \
+             WHERE ours.job_id = {id} ORDER BY other.table_ids = ours.table_ids DESC, other.job_id LIMIT 1"
+        );
+        behind = first(conn, sql).await.map(|(id, state)| (id, JobState::of_number(state)));
+    }
+    let mut n_table_rows = 0;
+    if n_rows > 0 {
+        let (schema, table) = (literal(&table.schema), literal(&table.table));
+        let sql = format!(
+            "SELECT table_rows FROM information_schema.tables WHERE table_schema = {schema} AND table_name = {table}"
+        );
+        n_table_rows = first(conn, sql).await.unwrap_or_default();
+    }
+    let blockers = clients(conn, blockers_sql(behind.map_or(id, |(id, _)| id))).await;
+    Activity::Job { id, state, is_stopped_by_system, n_rows, n_table_rows, behind, blockers }
+}
+
+/// The query for the connections that block a job of TiDB. Short transactions come and go, and are not named.
+pub fn blockers_sql(job: u64) -> String {
+    format!(
+        "SELECT /*+ MAX_EXECUTION_TIME(5000) */ DISTINCT p.id, CONCAT(p.user, '@', p.host) FROM mysql.tidb_mdl_view v \
+         JOIN information_schema.cluster_processlist p ON p.id = v.session_id \
+         JOIN information_schema.cluster_tidb_trx t ON t.session_id = v.session_id \
+         WHERE v.job_id = {job} AND (t.id >> 18) < (UNIX_TIMESTAMP() - 1) * 1000 ORDER BY p.id"
+    )
+}
+
+async fn clients(conn: &mut Conn, sql: String) -> Option<Vec<Client>> {
+    let rows = conn.query::<Row, _>(sql).await.ok()?;
+    Some(
+        rows.into_iter()
+            .flat_map(<(u64, String)>::from_row_opt)
+            .take(MAX_CLIENTS)
+            .map(|(connection, account)| Client { connection, account })
+            .collect(),
+    )
+}
+
+async fn first<T: FromRow>(conn: &mut Conn, sql: String) -> Option<T> {
+    T::from_row_opt(conn.query_first::<Row, _>(sql).await.ok()??).ok()
+}

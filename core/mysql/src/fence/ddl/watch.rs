@@ -1,0 +1,46 @@
+//! Follows a DDL on a second connection while its own connection waits for the answer.
+
+use std::{convert::Infallible, time::Duration};
+
+use dm_fence::Intent;
+use mysql_async::prelude::Queryable;
+
+use crate::{
+    Connector, Product, Purpose, Result,
+    fence::{
+        activity::{self, Activity},
+        running::{self, Life},
+    },
+};
+
+/// Most DDLs end within this time and need no second connection.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Tells what the statement of connection `id` is doing, until the future is dropped.
+pub(super) async fn watch(
+    connector: &Connector,
+    (product, id): (Product, u64),
+    sent: &Intent,
+    tell: &(dyn Fn(Activity) + Send + Sync),
+) -> Infallible {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let watched: Result<()> = async {
+            let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+            while conn.ping().await.is_ok() {
+                if product != Product::TiDb {
+                    tell(activity::of_connection(&mut conn, product, id).await);
+                } else if let Some(Life::Job(job)) = running::job(&mut conn, sent).await? {
+                    tell(activity::of_job(&mut conn, &job, &sent.target).await);
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+            Ok(())
+        }
+        .await;
+        if let Err(error) = watched {
+            tracing::debug!(error = %dm_model::error::Chain(&error), "cannot watch a DDL");
+        }
+        tell(Activity::Unknown);
+    }
+}
