@@ -87,6 +87,8 @@ struct Snapshot<'a> {
     known: BTreeMap<TableName, Known>,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
+    /// How often the target has refused a transaction as too large.
+    n_shrinks: u32,
     rows: Vec<ProgressRow>,
     is_doubtful: bool,
     /// Replication was started at another place since. So the copy does not tell which changes from there on are in it.
@@ -115,6 +117,7 @@ impl<'a> Snapshot<'a> {
             estimated: Arc::default(),
             known: BTreeMap::new(),
             changed: BTreeSet::new(),
+            n_shrinks: 0,
             rows: ownership.takeover.taken.rows.clone(),
             is_doubtful: false,
             is_left: false,

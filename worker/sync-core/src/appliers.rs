@@ -11,6 +11,7 @@ use dm_model::{BinlogPosition, GtidSet, UnixMillis, gtid::Gtid};
 
 use crate::{
     batch::BatchId,
+    literal::Dialect,
     watermark::{Reached, Watermark},
 };
 
@@ -70,8 +71,13 @@ pub struct Appliers {
 /// A batch contains up to [`MAX_GROWTH`](crate::batch::MAX_GROWTH) times the configured rows, so a quarter of the
 /// appliers writes twice the rows that all of them would write with normal batches, and with fewer commits. With more
 /// appliers, the target's threads only wait for each other: in measurements, a row then cost twice as much.
-fn n_used(n_max: u16) -> u16 {
-    n_max.clamp(1, (n_max / 4).max(4))
+///
+/// TiDB gets all of them: it has many servers, and each statement spends most of its time waiting for the network.
+pub(crate) fn n_used(n_max: u16, dialect: Dialect) -> u16 {
+    match dialect {
+        Dialect::MySql | Dialect::MariaDb => n_max.clamp(1, (n_max / 4).max(4)),
+        Dialect::TiDb => n_max.max(1),
+    }
 }
 
 impl Appliers {
@@ -93,7 +99,7 @@ impl Appliers {
             .iter()
             .any(|row| row.low_watermark == reached.low_watermark && row.low_watermark_location == reached.location);
         let sent = is_stored.then(|| reached.clone());
-        Self { appliers: Vec::new(), n_max: n_used(n_max), inherited, server_uuid, reached, sent, next_batch: 0 }
+        Self { appliers: Vec::new(), n_max, inherited, server_uuid, reached, sent, next_batch: 0 }
     }
 
     pub fn set_server(&mut self, uuid: &str) {
@@ -115,6 +121,12 @@ impl Appliers {
     /// Appliers busy with batches.
     pub fn n_with_batches(&self) -> usize {
         self.appliers.iter().filter(|applier| matches!(applier.work, Work::Batch(_))).count()
+    }
+
+    /// DDLs may occupy half of the appliers, so that waiting DDLs leave some for rows.
+    pub fn has_room_for_ddl(&self) -> bool {
+        let n_ddls = self.appliers.iter().filter(|applier| matches!(applier.work, Work::Ddl { .. })).count();
+        n_ddls < usize::from(self.n_max / 2).max(1)
     }
 
     pub fn is_opening(&self) -> bool {

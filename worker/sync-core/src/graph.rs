@@ -33,6 +33,16 @@ pub enum Load {
     Solo,
 }
 
+/// Which transactions a transaction need not wait for, against the general rule.
+#[derive(Debug, Clone, Default)]
+pub struct Relaxed {
+    /// Keys under which it only inserts rows. It does not wait for others that do the same: two inserts either both
+    /// succeed, as in a table without a key, or one is refused in either order.
+    pub inserted_keys: BTreeSet<u64>,
+    /// It is a DDL that waits for other such DDLs only if they have a key or a structure in common.
+    pub is_independent_ddl: bool,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
     pub(crate) load: Load,
@@ -55,10 +65,14 @@ struct Holders {
 pub struct Graph {
     pub(crate) nodes: BTreeMap<SequenceNumber, Node>,
     last_writer: BTreeMap<u64, SequenceNumber>,
+    /// Keys with the transactions that only insert under them, since the key's last other writer.
+    inserters: BTreeSet<(u64, SequenceNumber)>,
     holders: BTreeMap<Resource, Holders>,
     pub(crate) ready: BTreeSet<SequenceNumber>,
     ready_solo: BTreeSet<SequenceNumber>,
     last_solo: Option<SequenceNumber>,
+    /// The DDLs since `last_solo` that may pass each other.
+    independent_ddls: BTreeSet<SequenceNumber>,
     n_ready_rows: usize,
 }
 
@@ -68,6 +82,18 @@ impl Graph {
     /// Solo transactions also wait for the solo transaction before them: DDLs keep their order, since one may depend on
     /// another (a foreign key's parent, a schema) without naming it as its own table.
     pub fn add(&mut self, transaction: SequenceNumber, load: Load, keys: Vec<u64>, uses: Vec<(Resource, Access)>) {
+        self.add_relaxed(transaction, load, keys, uses, &Relaxed::default());
+    }
+
+    /// As [`add`](Self::add), with fewer predecessors.
+    pub fn add_relaxed(
+        &mut self,
+        transaction: SequenceNumber,
+        load: Load,
+        keys: Vec<u64>,
+        uses: Vec<(Resource, Access)>,
+        relaxed: &Relaxed,
+    ) {
         if self.nodes.contains_key(&transaction) {
             return;
         }
@@ -75,7 +101,13 @@ impl Graph {
         let (keys, uses) = crate::mutants::conflicts(keys, uses);
         let mut before: Vec<SequenceNumber> = Vec::new();
         for key in &keys {
-            before.extend(self.last_writer.insert(*key, transaction));
+            if relaxed.inserted_keys.contains(key) {
+                before.extend(self.last_writer.get(key));
+                self.inserters.insert((*key, transaction));
+            } else {
+                before.extend(self.last_writer.insert(*key, transaction));
+                before.extend(self.take_inserters(*key, transaction));
+            }
         }
         for (resource, access) in &uses {
             let holders = self.holders.entry(*resource).or_default();
@@ -91,7 +123,11 @@ impl Graph {
                 }
             }
         }
-        if load == Load::Solo {
+        if relaxed.is_independent_ddl {
+            before.extend(self.last_solo);
+            self.independent_ddls.insert(transaction);
+        } else if load == Load::Solo {
+            before.extend(std::mem::take(&mut self.independent_ddls));
             before.extend(self.last_solo.replace(transaction));
         }
         before.sort_unstable();
@@ -121,6 +157,7 @@ impl Graph {
                 writer => {
                     before.extend(writer);
                     self.last_writer.insert(*key, transaction);
+                    before.extend(self.take_inserters(*key, transaction));
                 }
             }
         }
@@ -134,6 +171,16 @@ impl Graph {
         if node.n_waiting == 0 {
             self.make_ready(transaction, load);
         }
+    }
+
+    /// The earlier inserters of a key. `writer` waits for them, so later transactions only need to wait for `writer`.
+    fn take_inserters(&mut self, key: u64, writer: SequenceNumber) -> Vec<SequenceNumber> {
+        let earlier = self.inserters.range((key, SequenceNumber(0))..(key, writer));
+        let earlier: Vec<SequenceNumber> = earlier.map(|(_, inserter)| *inserter).collect();
+        for inserter in &earlier {
+            self.inserters.remove(&(key, *inserter));
+        }
+        earlier
     }
 
     /// Makes a transaction wait for those of `before` that are in flight; returns their number.
@@ -179,7 +226,9 @@ impl Graph {
         let Some(node) = self.nodes.remove(&transaction) else { return };
         self.ready.remove(&transaction);
         self.ready_solo.remove(&transaction);
+        self.independent_ddls.remove(&transaction);
         for key in &node.keys {
+            self.inserters.remove(&(*key, transaction));
             if self.last_writer.get(key) == Some(&transaction) {
                 self.last_writer.remove(key);
             }

@@ -194,6 +194,11 @@ fn trim_fraction(literal: &mut Vec<u8>) {
     }
 }
 
+/// A key that orders the DDLs of a table, and that none of its rows has.
+pub(crate) fn ddl_key(table: &TableName) -> u64 {
+    seed(table, &["\0ddl"]).finish()
+}
+
 fn seed(table: &TableName, columns: &[&str]) -> Hasher {
     let mut hasher = Hasher::default();
     hasher.write(table.schema.to_lowercase().as_bytes());

@@ -12,6 +12,7 @@ pub mod change;
 mod changed_tables;
 pub mod chunk;
 pub mod config;
+mod ddl_scope;
 pub mod engine;
 pub mod error_op;
 pub mod fits;

@@ -10,7 +10,7 @@ use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 
 use crate::{
-    change::RowChange,
+    change::{ChangeKind, RowChange},
     graph::{Access, Resource},
     postponed_row::PostponedRow,
     xa::StoredEvents,
@@ -34,6 +34,17 @@ impl Transaction {
     /// True when the target has nothing to do for it.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.xa.is_none()
+    }
+
+    /// The keys that only its inserts have.
+    pub fn inserted_keys(&self) -> BTreeSet<u64> {
+        let is_insert = |change: &&RowChange| change.kind() == ChangeKind::Insert;
+        let mut keys: BTreeSet<u64> =
+            self.changes.iter().filter(is_insert).flat_map(RowChange::keys).copied().collect();
+        for key in self.changes.iter().filter(|change| !is_insert(change)).flat_map(RowChange::keys) {
+            keys.remove(key);
+        }
+        keys
     }
 
     /// Every key of every change, sorted, without duplicates.

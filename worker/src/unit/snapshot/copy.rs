@@ -44,6 +44,8 @@ use crate::unit::{
 const TRANSACTION_BYTES: usize = 4 << 20;
 /// … or so many rows.
 const TRANSACTION_ROWS: usize = 10_000;
+/// Each time the target refuses a transaction as too large, both limits shrink to a quarter, at most this often.
+const MAX_SHRINKS: u32 = 4;
 /// A table without a key cannot be continued in the middle. So a drain waits this long for its end, which is shorter
 /// than the time that a drain has.
 const KEYLESS_GRACE: Duration = Duration::from_secs(8);
@@ -69,6 +71,8 @@ pub(super) struct Round {
     pub(super) snapshot_position: SnapshotPosition,
     pub(super) tables: BTreeMap<TableName, TableCopy>,
     pub(super) statement_bytes: usize,
+    /// See [`MAX_SHRINKS`].
+    pub(super) n_shrinks: u32,
     pub(super) jobs: Mutex<VecDeque<Job>>,
     /// Tables whose structure has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
@@ -83,6 +87,8 @@ pub(super) enum PairEnd {
     Drained,
     /// The source's connection is lost, and its view with it.
     ReaderLost(mysql_async::Error),
+    /// The next round has to write smaller transactions.
+    TooLarge(Error),
     Left(Leave),
 }
 
@@ -110,6 +116,7 @@ enum WriteEnd {
     Complete,
     /// The reader ended first.
     Cut,
+    TooLarge(Error),
     Drained,
     Left(Leave),
 }
@@ -159,12 +166,13 @@ async fn chunk_pair(
             // The reader has sent its last batch and ends by itself.
             WriteEnd::Complete => (Some(read.await), WriteEnd::Complete),
             WriteEnd::Cut => (Some(read.await), WriteEnd::Cut),
-            WriteEnd::Drained | WriteEnd::Left(_) => (None, write),
+            WriteEnd::Drained | WriteEnd::TooLarge(_) | WriteEnd::Left(_) => (None, write),
         },
         read = &mut read => (Some(read), write.await),
     };
     match (write, read) {
         (WriteEnd::Left(leave), _) => Some(PairEnd::Left(leave)),
+        (WriteEnd::TooLarge(error), _) => Some(PairEnd::TooLarge(error)),
         (WriteEnd::Drained, _) => Some(PairEnd::Drained),
         (_, Some(ReadEnd::Lost(error))) => Some(PairEnd::ReaderLost(error)),
         (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
@@ -211,7 +219,7 @@ async fn read_chunk(
         if let Err(error) = open.add(&values, table, round.statement_bytes) {
             return failed(error);
         }
-        if open.is_full() {
+        if open.is_full(round.n_shrinks) {
             let key = match table.copy.key_of(&values) {
                 Ok(key) => key,
                 Err(error) => return failed(error),
@@ -290,8 +298,9 @@ impl OpenBatch {
         Ok(())
     }
 
-    fn is_full(&self) -> bool {
-        self.n_rows >= TRANSACTION_ROWS || self.n_bytes >= TRANSACTION_BYTES
+    fn is_full(&self, n_shrinks: u32) -> bool {
+        let divisor = 4_usize.pow(n_shrinks);
+        self.n_rows >= TRANSACTION_ROWS / divisor || self.n_bytes >= TRANSACTION_BYTES / divisor
     }
 
     fn close_statement(&mut self) {
@@ -355,7 +364,11 @@ async fn write_chunk(
             return WriteEnd::Left(match refusal {
                 Refusal::Leave(leave) => leave,
                 Refusal::Data { number, message } => {
-                    Error::Refused { table: row.table, chunk: row.chunk, number, message }.into()
+                    let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
+                    if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {
+                        return WriteEnd::TooLarge(error);
+                    }
+                    error.into()
                 }
             });
         }

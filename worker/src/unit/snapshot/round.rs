@@ -251,6 +251,7 @@ impl Snapshot<'_> {
             snapshot_position: view.snapshot_position,
             tables,
             statement_bytes,
+            n_shrinks: self.n_shrinks,
             jobs: Mutex::new(jobs),
             changed: Mutex::new(BTreeSet::new()),
             ledger: Arc::clone(&self.ledger),
@@ -277,6 +278,10 @@ impl Snapshot<'_> {
             match end {
                 PairEnd::Done | PairEnd::Drained => continue,
                 PairEnd::ReaderLost(error) => lost = Some(Error::Read(error)),
+                PairEnd::TooLarge(error) => {
+                    self.n_shrinks = round.n_shrinks + 1;
+                    lost = Some(error);
+                }
                 PairEnd::Left(leave) => left = Some(worse(left.take(), leave)),
             }
             stop.drain.cancel();

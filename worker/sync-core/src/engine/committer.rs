@@ -21,9 +21,12 @@ use super::{
     reader::{Ddl, Numbered, Read, Work},
 };
 use crate::{
-    appliers::Appliers,
+    appliers::{Appliers, n_used},
     batch::StoredStructure,
-    graph::{Graph, Load},
+    ddl_scope::DdlScope,
+    graph::{Graph, Load, Relaxed},
+    keys::ddl_key,
+    literal::Dialect,
     stored::Stored,
     transaction::Transaction,
     watermark::{Outcome, Watermark},
@@ -74,7 +77,12 @@ impl Committer {
             postponed: BTreeMap::new(),
             ddls: BTreeMap::new(),
             n_bytes: 0,
-            appliers: Appliers::new(config.limits.n_appliers, &start.rows, reached, resume.source_uuid.clone()),
+            appliers: Appliers::new(
+                n_used(config.limits.n_appliers, config.dialect),
+                &start.rows,
+                reached,
+                resume.source_uuid.clone(),
+            ),
             unsaved: Vec::new(),
             stored,
             clock: Clock::default(),
@@ -105,7 +113,13 @@ impl Committer {
         match work {
             Work::Nothing => {}
             Work::Rows { transaction, uses } => {
-                self.graph.add(number, load(&transaction), transaction.keys(), uses);
+                // The order of inserts matters if they are written as REPLACE, or if the target checks foreign keys.
+                let Config { dialect, mode, parent_keys, .. } = *self.config;
+                let mut relaxed = Relaxed::default();
+                if dialect == Dialect::TiDb && !(transaction.safe || mode.safe || parent_keys) {
+                    relaxed.inserted_keys = transaction.inserted_keys();
+                }
+                self.graph.add_relaxed(number, load(&transaction), transaction.keys(), uses, &relaxed);
                 self.n_bytes += transaction.n_bytes;
                 self.transactions.insert(number, transaction);
             }
@@ -115,7 +129,9 @@ impl Committer {
                 self.postponed.insert(number, n_bytes);
             }
             Work::Ddl { ddl, uses } => {
-                self.graph.add(number, Load::Solo, Vec::new(), uses);
+                let relaxed = Relaxed { is_independent_ddl: ddl.scope != DdlScope::AllDdls, ..Relaxed::default() };
+                let keys = ddl.pieces.iter().flat_map(|part| &part.targets).map(ddl_key).collect();
+                self.graph.add_relaxed(number, Load::Solo, keys, uses, &relaxed);
                 self.ddls.insert(number, *ddl);
             }
         }

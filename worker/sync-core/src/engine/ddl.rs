@@ -12,6 +12,7 @@ mod sharing;
 
 use std::collections::BTreeMap;
 
+use dm_ddl::SqlMode;
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
 
@@ -21,8 +22,10 @@ use super::{
     reader::{Ddl, DdlEvent, Flow, Part, Reader, Work},
 };
 use crate::{
-    batch::StoredStructure,
+    batch::{DdlSession, StoredStructure},
+    ddl_scope::DdlScope,
     graph::{Access, Resource},
+    literal::Dialect,
     structures::Runs,
 };
 
@@ -50,6 +53,7 @@ impl Reader {
             return Ok(Flow::Done);
         }
         let ddl = Ddl {
+            scope: self.scope(&decision.parts, &event.text.session),
             pieces: decision.parts,
             origin_sql: event.text.sql.clone(),
             session: event.text.session.clone(),
@@ -109,13 +113,22 @@ impl Reader {
         newest.into_values().collect()
     }
 
+    fn scope(&self, parts: &[Part], session: &DdlSession) -> DdlScope {
+        if self.config.dialect != Dialect::TiDb {
+            return DdlScope::AllDdls;
+        }
+        let sql_mode = SqlMode(session.sql_mode.unwrap_or_default());
+        parts.iter().map(|part| DdlScope::on_tidb(&part.sql, sql_mode)).max().unwrap_or(DdlScope::AllDdls)
+    }
+
     /// Uses the tables that it changes exclusively and their schemas shared; uses schemas that it changes exclusively.
     fn resources(&mut self, ddl: &Ddl) -> Vec<(Resource, Access)> {
         let mut uses = Vec::new();
+        let access = if ddl.scope == DdlScope::Index { Access::Shared } else { Access::Exclusive };
         for part in &ddl.pieces {
             for table in &part.targets {
                 uses.push((self.catalog.schema_resource(&table.schema), Access::Shared));
-                uses.push((self.catalog.table_resource(table), Access::Exclusive));
+                uses.push((self.catalog.table_resource(table), access));
             }
             for schema in &part.target_schemas {
                 uses.push((self.catalog.schema_resource(schema), Access::Exclusive));

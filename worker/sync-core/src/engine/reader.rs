@@ -42,6 +42,7 @@ use crate::{
     as_of::LaterStatement,
     batch::{DdlSession, StoredStructure},
     catalog::Catalog,
+    ddl_scope::DdlScope,
     error_op::{Operator, Operators},
     graph::{Access, Resource},
     overlap_filter::OverlapFilter,
@@ -104,6 +105,7 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
+    pub(super) scope: DdlScope,
     pub(super) origin_sql: String,
     pub(super) session: DdlSession,
     pub(super) span: Span,

@@ -126,6 +126,9 @@ impl<'a> World<'a> {
         config.limits.memory_bytes = plan.memory_bytes;
         config.slicing.slice_rows = plan.slice_rows;
         config.mode = plan.mode;
+        if plan.is_tidb {
+            config.dialect = crate::literal::Dialect::TiDb;
+        }
         let rules: Vec<route::Rule> =
             plan.tables.iter().filter(|source| source.name != source.target).map(rule).collect();
         config.router = route::Router::compile(&rules, CaseSensitivity::Sensitive).expect("routes");

@@ -24,6 +24,7 @@ use crate::{
 
 mod ddl;
 mod merged;
+mod tidb;
 mod xa;
 
 /// An engine with a driver that answers everything at once and records the commands.

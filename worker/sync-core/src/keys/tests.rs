@@ -65,6 +65,8 @@ fn rows_with_keys_of_any_script_share_statements() {
                 .enumerate()
                 .map(|(id, name)| mapping.change(None, Some(&[int(id as i64), text(&name)])).expect("change"))
                 .collect();
+            let keys: std::collections::BTreeSet<_> = changes.iter().flat_map(|change| change.keys()).collect();
+            assert_eq!(keys.len(), 2 * changes.len(), "{collation} {first}: no two rows conflict");
             let statements = statements(&changes.iter().collect::<Vec<_>>(), Mode::NORMAL);
             assert_eq!(statements.len(), 1, "{collation} {first}: {} rows", changes.len());
         }

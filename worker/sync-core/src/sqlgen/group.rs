@@ -44,9 +44,11 @@ pub(super) fn group<'a, 's>(steps: &'s [Step<'a>], mode: Mode) -> Vec<Group<'a, 
         let n_bytes = n_bytes(step);
         let slot = (std::ptr::from_ref(step.mapping), shape);
         let floor = step.keys.iter().filter_map(|key| last.get(key)).max();
+        // A server inserts the rows of an INSERT in their order, so these may have common keys (a table without a key).
+        let keeps_order = shape == Shape::Insert && !mode.safe;
         let fits = |at: &usize| {
-            // Rows of one statement must not depend on each other, so the group must be later than the last conflict.
-            floor.is_none_or(|floor| floor < at)
+            // Other rows of one statement must not depend on each other, so the group must be later than the last conflict.
+            floor.is_none_or(|floor| floor < at || (keeps_order && floor == at))
                 && groups.get(*at).is_some_and(|group| {
                     group.steps.len() < MAX_ROWS && group.n_bytes.saturating_add(n_bytes) <= MAX_BYTES
                 })

@@ -177,6 +177,26 @@ fn composite_keys_are_deleted_together() {
 }
 
 #[test]
+fn tidb_gets_composite_keys_as_a_list() {
+    let mapping = mapping(Dialect::TiDb, "CREATE TABLE t (id INT, u INT, v INT, PRIMARY KEY (id, u))");
+    expect![[r"
+        DELETE FROM `dst`.`t` WHERE (`id`,`u`) IN ((1,2),(3,4))  -- 2 rows, affects 2..=2
+    "]]
+    .assert_eq(&print(&[[1, 2, 3], [3, 4, 5]].map(|row| change(&mapping, Some(row), None)), Mode::NORMAL));
+}
+
+#[test]
+fn keyless_inserts_share_a_statement_and_never_pass_a_delete() {
+    let (insert, delete) = ((None, Some([1, 1, 1])), (Some([1, 1, 1]), None));
+    expect![[r"
+        INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1),(1,1,1)  -- 2 rows, affects 2..=2
+        DELETE FROM `dst`.`t` WHERE `id`=1 AND `u`=1 AND `v`=1 LIMIT 1  -- 1 rows, affects 1..=1
+        INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1)  -- 1 rows, affects 1..=1
+    "]]
+    .assert_eq(&written("CREATE TABLE t (id INT, u INT, v INT)", Mode::NORMAL, &[insert, insert, delete, insert]));
+}
+
+#[test]
 fn statements_are_bounded() {
     let mapping = mapping(Dialect::MySql, ONE_KEY);
     let changes: Vec<RowChange> =

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     change::{Identity, LiteralRow, RowKey},
-    literal::write_to,
+    literal::{Dialect, write_to},
     mapping::Mapping,
 };
 
@@ -79,6 +79,16 @@ fn delete_by_key(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize, mode: Mo
         [column] if steps.len() > 1 => {
             write_to(&mut sql, format_args!("{column} IN ("));
             push_joined(&mut sql, keys().map(|key| key.literals.get(0)));
+            sql.push(b')');
+        }
+        _ if steps.len() > 1 && mapping.dialect() == Dialect::TiDb => {
+            // TiDB plans this form several times faster than OR.
+            write_to(&mut sql, format_args!("({}) IN (", columns.join(",")));
+            for (index, key) in keys().enumerate() {
+                sql.extend_from_slice(if index == 0 { b"(" } else { b",(" });
+                push_joined(&mut sql, key.literals.iter());
+                sql.push(b')');
+            }
             sql.push(b')');
         }
         _ if steps.len() > 1 => {

@@ -8,6 +8,7 @@ use crate::{
     appliers::{SentBatch, Work},
     batch::Limit,
     batch::{Batch, DdlCommand, Run, SkipDdl},
+    literal::Dialect,
     sqlgen::Mode,
     transaction::Transaction,
 };
@@ -36,7 +37,7 @@ impl Committer {
     }
 
     fn start_ddl(&mut self, now: UnixMillis) -> bool {
-        let Some(applier) = self.appliers.free() else { return false };
+        let Some(applier) = self.appliers.free().filter(|_| self.appliers.has_room_for_ddl()) else { return false };
         let Some(transaction) = self.graph.take_solo() else { return false };
         self.clock.progress_at = Some(now);
         self.start_piece(applier, transaction, 0);
@@ -166,7 +167,9 @@ impl Committer {
         }
         let n_waiting = self.graph.n_ready_rows();
         let is_kept_waiting = n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
-        if is_kept_waiting || n_waiting >= self.config.limits.batch_rows.max(1) {
+        let ddl_waits =
+            self.config.dialect == Dialect::TiDb && self.graph.has_ready_solo() && self.appliers.has_room_for_ddl();
+        if is_kept_waiting || ddl_waits || n_waiting >= self.config.limits.batch_rows.max(1) {
             self.open_applier();
         }
     }

@@ -90,6 +90,8 @@ pub(super) struct Plan {
     pub(super) mode: Mode,
     /// The tables are copied first.
     pub(super) copied: bool,
+    /// The target is TiDB, where inserts and DDLs may pass each other.
+    pub(super) is_tidb: bool,
 }
 
 impl Plan {
@@ -125,6 +127,7 @@ impl Plan {
             mode: [Mode::NORMAL, Mode::NORMAL, Mode::NORMAL, Mode::SINGLE, Mode::SAFE][dice.roll(5)],
             tables,
             copied: false,
+            is_tidb: seed % 3 == 2,
         }
     }
 

@@ -201,6 +201,9 @@ enum Test {
     Same(Datum),
 }
 
+/// Tests of columns that must all be met.
+type Conjunction = Vec<(usize, Test)>;
+
 impl Parser {
     fn next(&mut self) -> Option<Token> {
         self.at += 1;
@@ -251,7 +254,10 @@ impl Parser {
     /// `WHERE … [LIMIT 1]`: the rows it finds, ascending.
     fn rows(&mut self, table: &ServerTable) -> Result<Vec<usize>, String> {
         self.expect("WHERE")?;
-        let mut any = vec![self.conjunction(table)?];
+        let mut any = match self.rows_in_list(table)? {
+            Some(any) => any,
+            None => vec![self.conjunction(table)?],
+        };
         while self.takes("OR") {
             any.push(self.conjunction(table)?);
         }
@@ -273,7 +279,21 @@ impl Parser {
         Ok(found)
     }
 
-    fn conjunction(&mut self, table: &ServerTable) -> Result<Vec<(usize, Test)>, String> {
+    /// `(a,b) IN ((1,2),(3,4))`; `None` if something else follows.
+    fn rows_in_list(&mut self, table: &ServerTable) -> Result<Option<Vec<Conjunction>>, String> {
+        let start = self.at;
+        let Ok(names) = self.list(Self::ident) else {
+            self.at = start;
+            return Ok(None);
+        };
+        let columns = names.iter().map(|name| table.column(name)).collect::<Result<Vec<_>, _>>()?;
+        self.expect("IN")?;
+        let tests =
+            |row: Vec<Datum>| columns.iter().zip(row).map(|(at, value)| (*at, Test::Equal(vec![value]))).collect();
+        Ok(Some(self.list(|parser| parser.list(Self::literal))?.into_iter().map(tests).collect()))
+    }
+
+    fn conjunction(&mut self, table: &ServerTable) -> Result<Conjunction, String> {
         let nested = self.takes("(");
         let mut all = vec![self.test(table)?];
         while self.takes("AND") {
