@@ -30,13 +30,13 @@ pub struct Denied {
 pub async fn denied(conn: &mut Conn) -> Result<Denied> {
     let mut denied = Denied::default();
     for (found, tables) in [
-        (&mut denied.jobs, ["mysql.tidb_ddl_job", "mysql.tidb_ddl_history"]),
-        (&mut denied.blockers, ["mysql.tidb_mdl_view", "mysql.tidb_mdl_info"]),
+        (&mut denied.jobs, vec!["mysql.tidb_ddl_job", "mysql.tidb_ddl_history"]),
+        (&mut denied.blockers, vec!["mysql.tidb_mdl_info"]),
     ] {
         for table in tables {
             match conn.query_drop(format!("SELECT job_id FROM {table} LIMIT 0")).await {
                 Ok(()) => {}
-                Err(error) if matches!(error_number::number(&error), Some(1044 | 1142 | 1356)) => found.push(table),
+                Err(error) if matches!(error_number::number(&error), Some(1044 | 1142)) => found.push(table),
                 Err(error) => return Err(Error::query(DOING)(error)),
             }
         }

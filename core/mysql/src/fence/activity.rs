@@ -9,6 +9,7 @@ use mysql_async::{
     prelude::{FromRow, Queryable},
 };
 
+use super::session::cluster_prefix;
 use crate::{Product, text::literal};
 
 /// See the module.
@@ -65,11 +66,11 @@ pub(super) async fn of_connection(conn: &mut Conn, product: Product, id: u64) ->
     let percent = first(conn, sql).await;
     let mut older = Vec::new();
     if state.contains("metadata lock") {
-        // `trx_started` is in the time zone of the server's machine.
+        // `trx_started` is in the time zone of the server's machine. Both times are rounded to seconds.
         let sql = format!(
             "SELECT id, CONCAT(user, '@', host) FROM information_schema.processlist \
              JOIN information_schema.innodb_trx ON trx_mysql_thread_id = id WHERE id <> {id} \
-             AND trx_started <= CONVERT_TZ(NOW(), '+00:00', 'SYSTEM') - INTERVAL {seconds} SECOND ORDER BY trx_started"
+             AND trx_started <= CONVERT_TZ(NOW(), '+00:00', 'SYSTEM') - INTERVAL {seconds} - 1 SECOND ORDER BY trx_started"
         );
         older = clients(conn, sql).await.unwrap_or_default();
     }
@@ -95,17 +96,20 @@ pub(super) async fn of_job(conn: &mut Conn, job: &Job, table: &TableName) -> Act
         );
         n_table_rows = first(conn, sql).await.unwrap_or_default();
     }
-    let blockers = clients(conn, blockers_sql(behind.map_or(id, |(id, _)| id))).await;
+    let prefix = cluster_prefix(conn).await;
+    let blockers = clients(conn, blockers_sql(behind.map_or(id, |(id, _)| id), prefix)).await;
     Activity::Job { id, state, is_stopped_by_system, n_rows, n_table_rows, behind, blockers }
 }
 
 /// The query for the connections that block a job of TiDB. Short transactions come and go, and are not named.
-pub fn blockers_sql(job: u64) -> String {
+/// `prefix` is `cluster_` to ask all servers, or empty.
+pub fn blockers_sql(job: u64, prefix: &str) -> String {
     format!(
-        "SELECT /*+ MAX_EXECUTION_TIME(5000) */ DISTINCT p.id, CONCAT(p.user, '@', p.host) FROM mysql.tidb_mdl_view v \
-         JOIN information_schema.cluster_processlist p ON p.id = v.session_id \
-         JOIN information_schema.cluster_tidb_trx t ON t.session_id = v.session_id \
-         WHERE v.job_id = {job} AND (t.id >> 18) < (UNIX_TIMESTAMP() - 1) * 1000 ORDER BY p.id"
+        "SELECT /*+ MAX_EXECUTION_TIME(2000) */ DISTINCT p.id, CONCAT(p.user, '@', p.host) FROM mysql.tidb_mdl_info m \
+         JOIN information_schema.{prefix}tidb_trx t \
+         ON JSON_OVERLAPS(CONCAT('[', m.table_ids, ']'), CONCAT('[', t.related_table_ids, ']')) \
+         JOIN information_schema.{prefix}processlist p ON p.id = t.session_id \
+         WHERE m.job_id = {job} AND TIDB_PARSE_TSO(t.id) < NOW(3) - INTERVAL 1 SECOND ORDER BY p.id"
     )
 }
 

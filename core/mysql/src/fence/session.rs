@@ -129,12 +129,22 @@ pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &Session
     }
 }
 
+/// TiDB: the prefix of the lists in `information_schema` that cover all servers. These ask each server's status port and
+/// wait 40 s if it is closed. So a single server is asked directly, and queries need a time limit.
+pub(super) async fn cluster_prefix(conn: &mut Conn) -> &'static str {
+    match conn.query_first::<u64, _>("SELECT COUNT(*) FROM information_schema.tidb_servers_info").await {
+        Ok(Some(1)) => "",
+        Ok(_) | Err(_) => "cluster_",
+    }
+}
+
 /// TiDB. A connection without an alias is left to its timeouts, because its id may be somebody else's by now. One that
 /// executes a DDL holds no row locks and is left alone, because some releases would cancel its job.
 async fn kill_by_alias(conn: &mut Conn, session: &Session) -> Result<()> {
     let Some(alias) = &session.alias else { return Ok(()) };
+    let prefix = cluster_prefix(conn).await;
     let sql = format!(
-        "SELECT /*+ MAX_EXECUTION_TIME(2000) */ id FROM information_schema.cluster_processlist \
+        "SELECT /*+ MAX_EXECUTION_TIME(500) */ id FROM information_schema.{prefix}processlist \
          WHERE session_alias = {} AND COALESCE(info, '') NOT LIKE '%/* dm:%'",
         literal(alias)
     );
