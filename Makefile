@@ -19,7 +19,7 @@ build: setup
 # A three-master cluster migrates sharded MariaDB data while writers write, and survives the loss of its leader and a worker.
 # KEEP=1 leaves the cluster running and prints commands to play with.
 demo: build
-	@$(BIN)/dm-demo $(if $(KEEP),--keep) $(DEMO_ARGS)
+	@$(BIN)/dm-demo $(if $(KEEP),--keep) $(if $(TARGET),--target $(TARGET)) $(DEMO_ARGS)
 
 # Fault runs: PROFILE=smoke (2 minutes), ci (15) or soak (TIME=seconds); SEED chooses another plan. jepsen/README.md says how to read them.
 PROFILE ?= smoke
@@ -76,7 +76,7 @@ fuzz: setup
 # its own, for which RocksDB is not needed.
 bench: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-bench --bin dm-bench
-	@$(CACHE)/target-release/release/dm-bench $(BENCH_ARGS)
+	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
 # How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/operations/failover.md. The
 # programs are built as for production, except that RocksDB is the library in the cache.

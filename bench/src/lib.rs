@@ -3,3 +3,4 @@
 
 pub mod ha;
 pub mod ratios;
+pub mod tidb;

@@ -41,6 +41,8 @@ struct Flags {
 
 #[derive(Debug, Subcommand)]
 enum Inner {
+    /// Measures with TiDB as the target (TIDB_SERVER or TIDB_ADDR), beside plain clients.
+    Tidb(dm_bench::tidb::Options),
     /// Runs one subtask without masters, for the measurements.
     #[command(hide = true)]
     Subtask { file: PathBuf },
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
     let ended = runtime.block_on(async {
         match flags.inner {
             Some(Inner::Subtask { file }) => subtask::run(&file).await,
+            Some(Inner::Tidb(options)) => Box::pin(dm_bench::tidb::run(&options, &mut std::io::stdout())).await,
             None => {
                 let options = Options {
                     quick: flags.quick,

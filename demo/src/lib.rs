@@ -16,7 +16,7 @@ pub mod writer;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use dm_tests::rows::Differences;
+use dm_tests::{Version, rows::Differences};
 
 use dm_tests::probe::{self, Prober};
 
@@ -40,9 +40,9 @@ pub struct Options {
 }
 
 /// How long the snapshot may take.
-const SNAPSHOT_LIMIT: Duration = Duration::from_secs(180);
+const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
 /// How long the target may need for the last changes.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(300);
 /// How long a subtask may stay paused.
 const PAUSE_LIMIT: Duration = Duration::from_secs(12);
 const POLL: Duration = Duration::from_millis(250);
@@ -90,9 +90,11 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     let compare_begun = Instant::now();
     let found = compare(place).await?;
     phase.done(&format!("{} rows, {:.1} s", found.n_sources, compare_begun.elapsed().as_secs_f64()));
-    let phase = console.phase("proof: reading all binlogs with the servers' own tools");
-    let proof = place.prove().await?;
-    phase.done(&proof.to_string());
+    let mut proof = None;
+    if place.target().version() != Version::TIDB {
+        let phase = console.phase("proof: reading all binlogs with the servers' own tools");
+        phase.done(&proof.insert(place.prove().await?).to_string());
+    }
     Ok(Report {
         n_snapshot_rows: snapshot.n_rows,
         snapshot: snapshot.duration,

@@ -3,8 +3,9 @@
 use std::{io::IsTerminal, process::ExitCode, time::Instant};
 
 use anyhow::{Context, Result, bail};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use dm_demo::{place::Place, progress::Console, report::Report};
+use dm_tests::{Version, server::tidb};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Merges two sharded MariaDB sources into one target with a cluster of three masters and two workers, while writers
@@ -24,6 +25,15 @@ struct Flags {
     /// seed of the writers
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// the target; for tidb, TIDB_SERVER names a tidb-server program or TIDB_ADDR an empty, running TiDB
+    #[arg(long, value_enum, default_value_t = Target::Mariadb)]
+    target: Target,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Target {
+    Mariadb,
+    Tidb,
 }
 
 fn main() -> ExitCode {
@@ -49,10 +59,17 @@ fn main() -> ExitCode {
 }
 
 async fn demo(flags: &Flags) -> Result<bool> {
+    let is_external = matches!((flags.target, tidb::origin()), (Target::Tidb, Some(tidb::Origin::Address(_))));
+    if flags.keep && is_external {
+        bail!("--keep needs TIDB_SERVER: the workers reach TIDB_ADDR through this process");
+    }
     let begun = Instant::now();
     let console = Console::default();
-    let phase = console.phase("starting three MariaDB servers");
-    let mut place = Place::start().await?;
+    let (phase, target) = match flags.target {
+        Target::Mariadb => (console.phase("starting three MariaDB servers"), Version::MARIADB_10_11),
+        Target::Tidb => (console.phase("starting two MariaDB servers and TiDB"), Version::TIDB),
+    };
+    let mut place = Place::start(target).await?;
     phase.done(&place.folder().display().to_string());
     let options = dm_demo::Options { n_shard_rows: flags.rows, tx_per_second: flags.tx_rate, seed: flags.seed };
     let outcome = tokio::select! {

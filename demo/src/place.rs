@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_tests::{
-    Server, ServerKind, ServerOptions,
+    Server, ServerKind, ServerOptions, Version,
     binlog_text::{self, Tail, Verdict},
     cluster::{self, Cluster, Dmctl},
     process,
@@ -52,7 +52,7 @@ impl Place {
     ///
     /// # Errors
     /// A server does not start.
-    pub async fn start() -> Result<Self> {
+    pub async fn start(target: Version) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-demo-").tempdir().context("make a folder")?;
         let start = |server_id: u32, pool: &str| {
             let options = ServerOptions::default()
@@ -62,7 +62,14 @@ impl Place {
                 .with("--max-connections=200");
             Server::start(ServerKind::MariaDb, options)
         };
-        let (first, second, target) = tokio::try_join!(start(11, "256M"), start(12, "256M"), start(13, "512M"))?;
+        let target = async {
+            if target == Version::TIDB {
+                Server::start(target, ServerOptions::default()).await
+            } else {
+                start(13, "512M").await
+            }
+        };
+        let (first, second, target) = tokio::try_join!(start(11, "256M"), start(12, "256M"), target)?;
         Ok(Self { folder: Some(folder), sources: vec![first, second], target: Some(target), cluster: None })
     }
 
@@ -201,7 +208,7 @@ impl Place {
     /// A log cannot be copied.
     pub fn keep_folder(mut self) -> Result<PathBuf> {
         let folder = self.folder().to_owned();
-        for (name, server) in self.servers() {
+        for (name, server) in self.servers().into_iter().filter(|(_, server)| server.pid().is_some()) {
             let log = folder.join(format!("{name}.error.log"));
             fs::copy(server.dir().join("error.log"), log).with_context(|| format!("keep the log of {name}"))?;
         }

@@ -19,13 +19,13 @@ pub struct Report {
     pub n_probes: usize,
     pub faults: Faults,
     pub found: Differences,
-    /// What the binlogs say.
-    pub proof: Verdict,
+    /// What the binlogs say; `None` for TiDB, which has none.
+    pub proof: Option<Verdict>,
 }
 
 impl Report {
     pub fn is_success(&self) -> bool {
-        self.found.is_equal() && self.found.n_sources > 0 && self.proof.is_proven()
+        self.found.is_equal() && self.found.n_sources > 0 && self.proof.as_ref().is_none_or(Verdict::is_proven)
     }
 }
 
@@ -54,8 +54,13 @@ impl fmt::Display for Report {
         for sample in &found.samples {
             writeln!(f, "  {}", sample.replace('\n', "\n  "))?;
         }
-        let word = if proof.is_proven() { "proven" } else { "NOT PROVEN" };
-        writeln!(f, "{word:<9} from the binlogs: {proof}")?;
+        match proof {
+            Some(proof) => {
+                let word = if proof.is_proven() { "proven" } else { "NOT PROVEN" };
+                writeln!(f, "{word:<9} from the binlogs: {proof}")?;
+            }
+            None => writeln!(f, "          no proof from binlogs: TiDB writes none")?,
+        }
         writeln!(f, "lost: {}", found.n_lost())?;
         write!(f, "doubled: {}", found.n_doubled)
     }
@@ -74,7 +79,7 @@ mod tests {
             n_probes: 0,
             faults: Faults::default(),
             found,
-            proof: Verdict { n_fenced: 1, ..Verdict::default() },
+            proof: Some(Verdict { n_fenced: 1, ..Verdict::default() }),
         }
     }
 
@@ -90,7 +95,7 @@ mod tests {
         ] {
             assert!(!report(different).is_success());
         }
-        let unproven = Report { proof: Verdict::default(), ..report(equal.clone()) };
+        let unproven = Report { proof: Some(Verdict::default()), ..report(equal.clone()) };
         assert!(!unproven.is_success());
         let text = report(equal).to_string();
         assert!(text.ends_with("lost: 0\ndoubled: 0"), "{text}");

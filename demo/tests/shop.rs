@@ -42,7 +42,7 @@ fn value_literal(value: &Value) -> String {
 
 #[tokio::test]
 async fn an_exact_copy_is_equal_and_every_difference_is_found() {
-    let place = Place::start().await.unwrap();
+    let place = Place::start(dm_tests::Version::MARIADB_10_11).await.unwrap();
     let n_rows = place.fill(N_SHARD_ROWS).await.unwrap();
     let mut writers = Vec::new();
     for (shop, seed) in SHOPS.iter().zip(1..) {

@@ -4,8 +4,18 @@ use std::process::Command;
 
 #[test]
 fn the_demo_ends_well() {
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_dm-demo")).args(["--rows", "20000", "--tx-rate", "100"]).output().unwrap();
+    run(&["--rows", "20000", "--tx-rate", "100"]);
+}
+
+#[test]
+fn the_demo_ends_well_in_tidb() -> anyhow::Result<()> {
+    dm_tests::require_tidb!();
+    run(&["--target", "tidb", "--rows", "3000", "--tx-rate", "20"]);
+    Ok(())
+}
+
+fn run(args: &[&str]) {
+    let output = Command::new(env!("CARGO_BIN_EXE_dm-demo")).args(args).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     assert!(said.contains("lost: 0\ndoubled: 0"), "{said}");

@@ -22,7 +22,7 @@ use dm_mysql::{
     },
 };
 use dm_tests::{
-    Server, ServerKind, ServerOptions,
+    Server, ServerKind, ServerOptions, Version,
     server::{Loss, LossyProxy},
 };
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
@@ -44,8 +44,22 @@ macro_rules! on_both_servers {
     };
 }
 
+macro_rules! on_tidb {
+    ($($name:ident),* $(,)?) => {
+        mod real_tidb {
+            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $name() -> anyhow::Result<()> {
+                dm_tests::require_tidb!();
+                super::$name(dm_tests::Version::TIDB).await
+            })*
+        }
+    };
+}
+
 #[path = "fence/ddl.rs"]
 mod ddl;
+#[path = "fence/tidb.rs"]
+mod tidb;
 
 const SLICING: Slicing = Slicing { consistency: Consistency::Transaction, slice_rows: 10_000 };
 const OPTIONS: TakeoverOptions =
@@ -57,8 +71,8 @@ struct Bench {
 }
 
 impl Bench {
-    async fn start(kind: ServerKind) -> Result<Self> {
-        let server = Server::start(kind, ServerOptions::default()).await?;
+    async fn start(version: impl Into<Version>) -> Result<Self> {
+        let server = Server::start(version, ServerOptions::default()).await?;
         let mut conn = server.connect().await?;
         conn.query_drop("CREATE DATABASE app").await?;
         conn.query_drop("CREATE TABLE app.t (id INT PRIMARY KEY, v INT)").await?;

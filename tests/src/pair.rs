@@ -73,6 +73,9 @@ impl Pair {
         (source, options): (impl Into<Version>, ServerOptions),
         (target, target_options): (impl Into<Version>, ServerOptions),
     ) -> Result<Self> {
+        // `DM_TARGET=tidb` runs a case that was written for another target into TiDB.
+        let target =
+            if std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb") { Version::TIDB } else { target.into() };
         let target_options = target_options.with_server_id(2);
         let (source, target) = tokio::try_join!(Server::start(source, options), Server::start(target, target_options))?;
         Ok(Self::between(source, target))

@@ -7,6 +7,7 @@
 pub mod lossy_proxy;
 pub mod options;
 pub mod process;
+pub mod stand_in;
 pub mod tidb;
 pub mod version;
 

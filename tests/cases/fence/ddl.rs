@@ -1,8 +1,10 @@
 //! DDLs under the fence on real servers: each is executed once, even if an owner dies or freezes, or an answer is lost.
 
+use dm_mysql::fence::activity::Activity;
+
 use super::*;
 
-fn piece_of(transaction: u64, statement: &str, table: &str, effect: DdlEffect) -> DdlPiece {
+pub(super) fn piece_of(transaction: u64, statement: &str, table: &str, effect: DdlEffect) -> DdlPiece {
     DdlPiece {
         transaction: SequenceNumber(transaction),
         piece: 0,
@@ -15,8 +17,8 @@ fn piece_of(transaction: u64, statement: &str, table: &str, effect: DdlEffect) -
     }
 }
 
-async fn ddl_is_executed_once_whichever_answer_is_lost(kind: ServerKind) -> Result<()> {
-    let bench = Bench::start(kind).await?;
+async fn ddl_is_executed_once_whichever_answer_is_lost(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     let mut conn = bench.server.connect().await?;
@@ -44,8 +46,8 @@ async fn ddl_is_executed_once_whichever_answer_is_lost(kind: ServerKind) -> Resu
 }
 
 /// If one of these statements ran twice, this could be seen: the rows would be back, or there would be another index.
-async fn ddl_that_has_run_is_only_completed_again(kind: ServerKind) -> Result<()> {
-    let bench = Bench::start(kind).await?;
+async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     let mut conn = bench.server.connect().await?;
@@ -88,8 +90,8 @@ async fn ddl_that_has_run_is_only_completed_again(kind: ServerKind) -> Result<()
     Ok(())
 }
 
-async fn a_refused_ddl_is_executed_once_its_table_is_mended(kind: ServerKind) -> Result<()> {
-    let bench = Bench::start(kind).await?;
+async fn a_refused_ddl_is_executed_once_its_table_is_mended(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
     let mut owner = bench.own(1).await?;
     let piece = piece_of(1, "ALTER TABLE t ADD COLUMN c INT AFTER b", "t", DdlEffect::Structure);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
@@ -118,8 +120,8 @@ async fn reaches(conn: &mut Conn, sql: &str, n: u64) -> Result<()> {
 }
 
 /// Whatever is lost, each of these statements takes effect once. The table's structure cannot show this.
-async fn swaps_take_effect_once_whichever_answer_is_lost(kind: ServerKind) -> Result<()> {
-    let bench = Bench::start(kind).await?;
+async fn swaps_take_effect_once_whichever_answer_is_lost(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
     let mut conn = bench.server.connect().await?;
@@ -137,7 +139,7 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(kind: ServerKind) -> Re
             ("TRUNCATE TABLE app.t", "t", DdlEffect::Repeatable),
         ] {
             transaction += 1;
-            proxy.play("/* dm:", [fate]);
+            proxy.play(";/* dm:", [fate]);
             let piece = piece_of(transaction, statement, table, effect);
             let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
             let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
@@ -157,14 +159,17 @@ async fn swaps_take_effect_once_whichever_answer_is_lost(kind: ServerKind) -> Re
 
 /// The first owner freezes before it sends TRUNCATE. The second owner is another user, who can neither see nor end the
 /// first owner's connections.
-async fn a_truncate_that_arrives_late_does_nothing(kind: ServerKind) -> Result<()> {
-    let bench = Bench::start(kind).await?;
+async fn a_truncate_that_arrives_late_does_nothing(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let mut conn = bench.server.connect().await?;
     let mut root = Conn::from_url(bench.server.root_dsn()).await?;
-    for sql in
-        ["CREATE USER later IDENTIFIED BY 'secret'", "GRANT ALL ON app.* TO later", "GRANT ALL ON dm_meta.* TO later"]
-    {
+    for sql in [
+        "CREATE USER IF NOT EXISTS later IDENTIFIED BY 'secret'",
+        "GRANT SELECT ON mysql.* TO later",
+        "GRANT ALL ON app.* TO later",
+        "GRANT ALL ON dm_meta.* TO later",
+    ] {
         root.query_drop(sql).await?;
     }
     let truncate = piece_of(1, "TRUNCATE TABLE app.t", "t", DdlEffect::Repeatable);
@@ -255,6 +260,25 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     Ok(())
 }
 
+async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Result<()> {
+    let bench = Bench::start(kind).await?;
+    let mut reader = bench.server.connect().await?;
+    reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
+    let mut owner = bench.own(1).await?;
+    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::Structure);
+    let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
+    let (mut run, (told, mut heard)) = (DdlRun::new(None), tokio::sync::watch::channel(Activity::Unknown));
+    let tell = |ddl: RunningDdl| drop(told.send_replace(ddl.activity));
+    let named = heard.wait_for(|activity| {
+        matches!(activity, Activity::Statement { older, .. } if older.iter().any(|it| it.connection == u64::from(reader.id())))
+    });
+    tokio::select! {
+        named = tokio::time::timeout(Duration::from_secs(60), named) => ensure!(named.is_ok(), "{told:?}"),
+        outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell) => panic!("{outcome:?}"),
+    }
+    Ok(())
+}
+
 /// If someone ends a DDL, it is not started again automatically.
 async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
@@ -288,5 +312,14 @@ on_both_servers!(
     swaps_take_effect_once_whichever_answer_is_lost,
     a_truncate_that_arrives_late_does_nothing,
     a_running_ddl_is_adopted_and_not_begun_anew,
+    a_blocked_ddl_names_the_transaction_before_it,
     an_interrupted_ddl_waits_for_a_person,
+);
+
+on_tidb!(
+    ddl_is_executed_once_whichever_answer_is_lost,
+    ddl_that_has_run_is_only_completed_again,
+    a_refused_ddl_is_executed_once_its_table_is_mended,
+    swaps_take_effect_once_whichever_answer_is_lost,
+    a_truncate_that_arrives_late_does_nothing,
 );

@@ -195,7 +195,7 @@ async fn relay(
 }
 
 /// The first whole packet: three bytes of length, one of sequence, the body.
-fn take_packet(pending: &mut Vec<u8>) -> Option<Vec<u8>> {
+pub(super) fn take_packet(pending: &mut Vec<u8>) -> Option<Vec<u8>> {
     let [a, b, c, ..] = pending[..] else {
         return None;
     };

@@ -1,0 +1,54 @@
+//! The full copy beside plain clients with as many connections, whose statements are ready in memory.
+//!
+//! Our time is that of the whole task, with its takeover, its plan and the reading of the source.
+
+use std::{io::Write, time::Instant};
+
+use anyhow::{Result, ensure};
+use dm_tests::Pair;
+use dm_worker::unit::UnitEnd;
+
+use super::workload::{PRIMARY_KEY, bulk, clients, compare, create, new_task};
+use crate::ratios::figures::{Goal, Series, Verdicts};
+
+/// The copy's default. Each connection has a table.
+const N_CONNECTIONS: u64 = 4;
+
+pub(super) async fn run(
+    pair: &mut Pair,
+    (n_rounds, n_rows): (u64, u64),
+    out: &mut dyn Write,
+    verdicts: &mut Verdicts,
+) -> Result<()> {
+    writeln!(out, "copy: {n_rows} rows, {N_CONNECTIONS} connections")?;
+    let mut lists: Vec<Vec<String>> =
+        (0..N_CONNECTIONS).map(|table| bulk(table, n_rows / N_CONNECTIONS).collect()).collect();
+    // The copy writes with REPLACE by default (`on-duplicate-logical`).
+    for sql in lists.iter_mut().flatten() {
+        *sql = sql.replacen("INSERT", "REPLACE", 1);
+    }
+    create(&pair.source, N_CONNECTIONS, PRIMARY_KEY).await?;
+    clients(&pair.source, &lists).await?;
+    let mut ratios = Series::default();
+    for round in 1..=n_rounds {
+        let (mut ours, mut plain) = (0.0, 0.0);
+        for is_ours in [round % 2 == 0, round % 2 == 1] {
+            create(&pair.target, N_CONNECTIONS, PRIMARY_KEY).await?;
+            if is_ours {
+                new_task(pair, "full").await?;
+                let begun = Instant::now();
+                let mut run = pair.spawn().await?;
+                let end = (&mut run.ended).await?;
+                ensure!(matches!(end, UnitEnd::Finished), "the copy ended as {end:?}");
+                ours = n_rows as f64 / begun.elapsed().as_secs_f64();
+            } else {
+                plain = n_rows as f64 / clients(&pair.target, &lists).await?;
+            }
+            compare(pair, 0..N_CONNECTIONS).await?;
+        }
+        writeln!(out, "  round {round}: worker {ours:.0} rows/s, plain clients {plain:.0} rows/s")?;
+        ratios.push(ours / plain);
+    }
+    verdicts.add("copy: speed over plain clients", Goal::AtLeast(0.9), "×", ratios);
+    Ok(())
+}

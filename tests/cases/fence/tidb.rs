@@ -1,0 +1,99 @@
+//! What the fence does only on TiDB, against a real one and against the stand-in.
+
+use dm_tests::server::stand_in::{Answer, StandIn};
+
+use super::{ddl::piece_of, *};
+
+/// The target loses a commit of applier 1 while all connections stay open. The row of applier 0 is as it expects.
+async fn lose_a_commit(bench: &Bench, target: FenceTarget) -> Result<()> {
+    let mut idle = Owner::take(target.clone()).await?;
+    assert!(idle.insert(1).await.is_committed());
+    let mut busy = Applier::new(Arc::new(target), StreamId::MAIN, 1, &idle.report);
+    assert!(busy.execute(&idle.report.taken.rows[1].touch(), &[]).await.is_committed());
+    bench
+        .server
+        .execute(&["UPDATE dm_meta.dm_applier_progress SET row_version = row_version - 1 WHERE applier = 1"])
+        .await?;
+    let outcome = idle.insert(2).await;
+    assert!(matches!(outcome, ApplierOutcome::CommitLost(_)), "{outcome:?}");
+    assert_eq!(bench.count().await?, 1);
+    Ok(())
+}
+
+async fn a_flashback_stops_an_applier_that_lost_nothing_itself(version: Version) -> Result<()> {
+    let bench = Bench::start(version).await?;
+    lose_a_commit(&bench, bench.target(1)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<()> {
+    let bench = Bench::start(ServerKind::MySql).await?;
+    let tidb = StandIn::start(bench.server.port()).await?;
+    lose_a_commit(&bench, bench.target_at(tidb.port(), 1, "cluster-a")).await?;
+    // As the meta tables of an earlier version.
+    bench
+        .server
+        .execute(&[
+            "ALTER TABLE dm_meta.dm_fence_session DROP alias",
+            "ALTER TABLE dm_meta.dm_ddl_intent DROP job_floor",
+        ])
+        .await?;
+    let mut owner = Owner::take(bench.target_at(tidb.port(), 2, "cluster-a")).await?;
+    assert!(owner.insert(2).await.is_committed());
+    tidb.answer("COMMIT", &Answer::recorded("duplicate at commit")?, 1);
+    let outcome = owner.insert(3).await;
+    assert!(matches!(outcome, ApplierOutcome::Data { number: 1062, .. }), "{outcome:?}");
+    assert!(owner.insert(3).await.is_committed());
+    Ok(())
+}
+
+/// The registered id belongs to somebody else by now, as after a restart.
+async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version) -> Result<()> {
+    let bench = Bench::start(version).await?;
+    let mut old = bench.own(1).await?;
+    assert!(old.insert(1).await.is_committed());
+    let mut innocent = bench.server.connect().await?;
+    innocent.query_drop("UPDATE dm_meta.dm_fence_session SET conn_id = CONNECTION_ID()").await?;
+    bench.own(2).await?;
+    innocent.ping().await?;
+    assert!(matches!(old.insert(2).await, ApplierOutcome::NotCommitted { .. }), "its connection is gone");
+    assert!(matches!(old.insert(2).await, ApplierOutcome::Fenced { .. }));
+    Ok(())
+}
+
+/// The sender has committed the fence, and submits its job only after the successor has looked for it.
+async fn a_job_that_is_submitted_late_is_waited_for(version: Version) -> Result<()> {
+    let bench = Bench::start(version).await?;
+    bench.own(1).await?;
+    let mut sender = bench.server.connect().await?;
+    sender
+        .query_drop(
+            "DO GET_LOCK('dm:late', 0); INSERT INTO dm_meta.dm_ddl_intent SET task = 'task', source = 'source', \
+             sequence_number = 1, piece = 0, stream = 0, epoch = 1, uuid = 'late', state = 'sent', stmt = '', \
+             target_schema = 'app', target_table = 't', effect = 'repeatable', \
+             job_floor = (SELECT MAX(job_id) FROM mysql.tidb_ddl_history)",
+        )
+        .await?;
+    let mut next = bench.own(2).await?;
+    // If the successor executed this text, it would be refused.
+    let piece = piece_of(1, "TRUNCATE nonsense nonsense", "t", DdlEffect::Repeatable);
+    let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
+    let (mut run, waits) = (DdlRun::new(next.report.taken.intents.first().cloned()), tokio::sync::Notify::new());
+    let tell = |_| waits.notify_one();
+    let (outcome, sent) = tokio::join!(next.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell), async {
+        tokio::time::timeout(Duration::from_secs(60), waits.notified()).await?;
+        anyhow::Ok(sender.query_drop("/* dm:late */ TRUNCATE app.t").await?)
+    });
+    sent?;
+    let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{outcome:?}") };
+    next.row.apply(&finish, Some(batch_crc));
+    let outcome = next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &next.row.touch(), &[], &tell).await;
+    assert!(matches!(outcome, ApplierOutcome::Data { number: 1064, .. }), "{outcome:?}");
+    Ok(())
+}
+
+on_tidb!(
+    a_flashback_stops_an_applier_that_lost_nothing_itself,
+    a_connection_is_killed_by_its_alias_and_not_by_its_id,
+    a_job_that_is_submitted_late_is_waited_for,
+);

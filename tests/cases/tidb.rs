@@ -1,0 +1,15 @@
+//! TiDB as the target. [`replayed`] runs everywhere, against recorded answers. The other cases need a real TiDB, and are
+//! skipped by name without one.
+
+#[path = "tidb/cluster.rs"]
+mod cluster;
+#[path = "tidb/jobs.rs"]
+mod jobs;
+#[path = "tidb/recording.rs"]
+mod recording;
+#[path = "tidb/replayed.rs"]
+mod replayed;
+#[path = "tidb/rows.rs"]
+mod rows;
+#[path = "tidb/setup.rs"]
+mod setup;

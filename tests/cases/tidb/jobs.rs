@@ -1,0 +1,68 @@
+//! DDL jobs that wait, fail, or lose their client or their server.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Version, require_tidb};
+use mysql_async::prelude::Queryable;
+
+use super::setup::{blocker, job, n_finished, nonzero, pair, shows, stops_with};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    let run = pair.begin().await?;
+    let blocker = blocker(&pair.target).await?;
+    let mut user = pair.target.root().await?;
+    let foreign = tokio::spawn(async move { user.query_drop("ALTER TABLE app.t ADD INDEX theirs (v)").await });
+    let theirs = job(&pair.target, "INDEX theirs").await?;
+    pair.on_source(&[
+        "ALTER TABLE app.t ADD COLUMN ours INT, ADD COLUMN more INT",
+        "INSERT INTO app.t VALUES (3, 3, 3, 3)",
+        "ALTER TABLE app.other ADD COLUMN w INT",
+        "INSERT INTO app.other VALUES (1, 1, 1)",
+    ])
+    .await?;
+    let ours = job(&pair.target, "COLUMN ours").await?;
+    let kill = format!("KILL {}", blocker.id());
+    shows(&run, &format!("job {ours} is queued behind job {theirs}")).await?;
+    shows(&run, &kill).await?;
+    nonzero(&pair.target, "SELECT COUNT(w) FROM app.other").await?;
+
+    pair.on_target(&[&format!("ADMIN PAUSE DDL JOBS {ours}")]).await?;
+    let resume = format!("ADMIN RESUME DDL JOBS {ours}");
+    shows(&run, &format!("paused by a user: `{resume}`")).await?;
+    pair.on_target(&[&kill]).await?;
+    foreign.await??;
+    nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'").await?;
+    pair.on_target(&[&resume]).await?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    pair.on_target(&["INSERT INTO app.t VALUES (8, 424242), (9, 424242)"]).await?;
+    pair.begin().await?.drain().await?;
+    pair.on_source(&["ALTER TABLE app.t ADD UNIQUE by_v (v)"]).await?;
+    for number in [8214, 1062] {
+        let mut blocker = blocker(&pair.target).await?;
+        let run = pair.begin().await?;
+        let cancel = format!("ADMIN CANCEL DDL JOBS {}", job(&pair.target, "UNIQUE by_v").await?);
+        run.abort().await;
+        let run = pair.begin().await?;
+        shows(&run, &cancel).await?;
+        if number == 8214 {
+            pair.on_target(&[&cancel]).await?;
+        }
+        blocker.query_drop("COMMIT").await?;
+        let report = stops_with(run, number).await?;
+        ensure!(!format!("{report:?}").contains("424242"), "{report:?}");
+    }
+    pair.on_target(&["DELETE FROM app.t WHERE id > 2"]).await?;
+    let run = pair.begin().await?;
+    pair.settle_same(&run, &["app"]).await?;
+    assert_eq!(n_finished(&pair.target, "UNIQUE by_v").await?, 3);
+    run.drain().await
+}
