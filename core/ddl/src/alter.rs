@@ -160,7 +160,7 @@ impl Parser<'_> {
         }
         let if_exists = self.if_exists();
         self.table(TableRole::Target)?;
-        let _ = (self.take(&["WAIT"]) && self.skip_one().is_ok()) || self.take(&["NOWAIT"]);
+        self.skip_lock_wait()?;
         let mut clauses = Vec::new();
         while !self.ended() && !self.is_symbol(0, ';') {
             if self.take_symbol(',') {
@@ -288,13 +288,16 @@ impl Parser<'_> {
 
     fn change_add(&mut self) -> Result<Change, Error> {
         self.at += 1;
-        if self.is_any(0, &["SYSTEM", "PERIOD"]) && self.is_any(1, &["VERSIONING", "FOR"])
+        if self.is_any(0, &["SYSTEM", "PERIOD"]) && self.is_any(1, &["VERSIONING", "FOR", "IF"])
             || self.is_any(0, &["VECTOR", "COLUMNAR"]) && self.is_any(1, &["INDEX", "KEY"])
         {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
-        if self.is_word(0, "STATS_EXTENDED") {
+        // In MySQL this word of TiDB can be the name of a column.
+        if self.is_word(0, "STATS_EXTENDED")
+            && (self.is_word(1, "IF") || self.is_any(2, &["CARDINALITY", "DEPENDENCY", "CORRELATION"]))
+        {
             self.skip_item()?;
             return Ok(Change::Inert);
         }
@@ -327,11 +330,11 @@ impl Parser<'_> {
         }
         if self.take(&["FOREIGN", "KEY"]) {
             self.if_exists();
-            return Ok(Change::DropForeignKey { name: self.name()? });
+            return Ok(Change::DropForeignKey { name: self.column_name()? });
         }
         if self.take_any(&["INDEX", "KEY"]) {
             let if_exists = self.if_exists();
-            return Ok(Change::DropIndex { name: self.name()?, if_exists });
+            return Ok(Change::DropIndex { name: self.column_name()?, if_exists });
         }
         if self.take(&["CHECK"]) {
             self.name()?;
@@ -341,11 +344,11 @@ impl Parser<'_> {
             self.if_exists();
             return Ok(Change::DropConstraint { name: self.name()? });
         }
-        if self.take(&["SYSTEM", "VERSIONING"]) || (self.are_words(&["PERIOD", "FOR"])) {
+        if self.take(&["SYSTEM", "VERSIONING"]) || (self.is_word(0, "PERIOD") && self.is_any(1, &["FOR", "IF"])) {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
-        if self.is_word(0, "STATS_EXTENDED") {
+        if self.is_word(0, "STATS_EXTENDED") && self.is_name(1) && !self.is_any(1, &["RESTRICT", "CASCADE"]) {
             self.skip_item()?;
             return Ok(Change::Inert);
         }

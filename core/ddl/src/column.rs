@@ -234,7 +234,7 @@ impl Parser<'_> {
         loop {
             let previous = self.source.lexed.tokens.get(self.at.saturating_sub(1)).map(|t| t.kind);
             let after_operator = matches!(previous, Some(TokenKind::Symbol(c)) if c != ')');
-            if self.at_item_end() || (!after_operator && self.is_any(0, ATTRIBUTES)) {
+            if self.at_item_end() || self.at_partitioning() || (!after_operator && self.is_any(0, ATTRIBUTES)) {
                 break;
             }
             self.skip_one()?;

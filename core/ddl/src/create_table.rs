@@ -87,6 +87,10 @@ impl Parser<'_> {
     }
 
     fn at_query(&self, ahead: usize) -> bool {
+        // MySQL 5.7 has `(PARTITION BY … SELECT …)`.
+        if self.is_symbol(0, '(') && self.is_word(1, "PARTITION") && self.is_word(2, "BY") {
+            return true;
+        }
         let mut ahead = ahead;
         while self.is_symbol(ahead, '(') {
             ahead += 1;
@@ -137,7 +141,8 @@ impl Parser<'_> {
     /// `PARTITION BY …` up to its definitions; a query or the end stops it.
     pub(crate) fn partition_by(&mut self) -> Result<(), Error> {
         while !self.ended() && !self.is_symbol(0, ';') && !self.is_symbol(0, ',') {
-            if self.is_any(0, &["IGNORE", "REPLACE", "AS", "SELECT"])
+            if self.is_any(0, &["IGNORE", "REPLACE", "AS"])
+                || self.at_query(0)
                 || (self.is_word(0, "START") && self.is_word(1, "TRANSACTION"))
             {
                 break;
@@ -172,6 +177,7 @@ impl Parser<'_> {
         }
         if self.take(&["AUTO_INCREMENT"]) {
             self.take_symbol('=');
+            self.take_symbol('+');
             self.skip_one()?;
             return Ok(TableOption::AutoIncrement);
         }
@@ -194,7 +200,7 @@ impl Parser<'_> {
             self.at += 1;
         }
         self.take_symbol('=');
-        if self.take_symbol('-') || self.take_symbol('@') {
+        if self.take_symbol('-') || self.take_symbol('+') || self.take_symbol('@') {
             return self.skip_one();
         }
         // TTL = `col` + INTERVAL 1 DAY and the like: an option's value runs over operators.

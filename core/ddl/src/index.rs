@@ -44,7 +44,7 @@ impl Parser<'_> {
         if self.take(&["CONSTRAINT"]) {
             self.if_not_exists();
             if !self.is_any(0, &["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]) {
-                symbol = Some(self.name()?);
+                symbol = Some(self.column_name()?);
             }
         }
         if self.take(&["PRIMARY", "KEY"]) {
@@ -102,7 +102,7 @@ impl Parser<'_> {
         let at_type =
             self.is_any(0, &["USING", "TYPE"]) && !self.is_symbol(1, '(') && !self.is_any(1, &["USING", "TYPE"]);
         if !self.is_symbol(0, '(') && !at_type {
-            name = self.name()?;
+            name = self.column_name()?;
         }
         if self.take_any(&["USING", "TYPE"]) {
             self.skip_one()?;

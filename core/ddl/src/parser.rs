@@ -231,7 +231,8 @@ impl<'a> Parser<'a> {
     }
 
     pub(crate) fn number(&mut self) -> Result<u32, Error> {
-        match self.raw(0).parse::<u32>() {
+        // Servers ignore the fraction of a length.
+        match self.raw(0).split('.').next().unwrap_or_default().parse::<u32>() {
             Ok(n) => {
                 self.at += 1;
                 Ok(n)
@@ -298,6 +299,16 @@ impl<'a> Parser<'a> {
     /// A clause about partitions follows the last other clause of an ALTER without a comma.
     pub(crate) fn at_partitioning(&self) -> bool {
         self.are_words(&["PARTITION", "BY"]) || self.are_words(&["REMOVE", "PARTITIONING"])
+    }
+
+    /// MariaDB's `WAIT n` or `NOWAIT`.
+    pub(crate) fn skip_lock_wait(&mut self) -> Result<(), Error> {
+        if self.take(&["WAIT"]) {
+            self.take_symbol('+');
+            return self.skip_one();
+        }
+        self.take(&["NOWAIT"]);
+        Ok(())
     }
 
     /// `name`, `schema.name` or `.name`, noted under its role; returns its index in `tables`.

@@ -23,7 +23,7 @@ impl Parser<'_> {
                 self.at += 1;
                 self.take(&["TABLE"]);
                 self.table(TableRole::Target)?;
-                let _ = self.take(&["WAIT"]) && self.skip_one().is_ok() || self.take(&["NOWAIT"]);
+                self.skip_lock_wait()?;
                 return Ok((Kind::TruncateTable, Body::TruncateTable));
             }
             "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "IMPORT" | "SELECT" | "WITH" | "DO" | "CALL" => {
@@ -104,7 +104,7 @@ impl Parser<'_> {
     fn maintained_tables(&mut self) -> Result<(), Error> {
         self.at += 1;
         self.take_any(&["NO_WRITE_TO_BINLOG", "LOCAL", "INCREMENTAL"]);
-        if !self.take_any(&["TABLE", "TABLES"]) {
+        if !self.take_any(&["TABLE", "TABLES", "VIEW"]) {
             self.skip_rest();
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `DEFINER = …`, `ALGORITHM = …`, `SQL SECURITY …` and `AGGREGATE` before the noun.
+    /// `DEFINER = …`, `ALGORITHM = …`, `SQL SECURITY …` and adjectives such as `AGGREGATE` before the noun.
     fn skip_definition_prefix(&mut self) -> Result<(), Error> {
         loop {
             if self.take(&["SQL", "SECURITY"]) {
@@ -131,8 +131,12 @@ impl Parser<'_> {
                 }
                 if self.take_symbol('@') {
                     self.skip_one()?;
+                    // A host without quotes is several tokens.
+                    while self.raw(0).starts_with('.') || self.source.text[..self.position()].ends_with('.') {
+                        self.skip_one()?;
+                    }
                 }
-            } else if !self.take(&["AGGREGATE"]) {
+            } else if !self.take_any(&["AGGREGATE", "MATERIALIZED", "JSON", "RELATIONAL", "DUALITY", "EXTERNAL"]) {
                 return Ok(());
             }
         }
@@ -214,7 +218,7 @@ impl Parser<'_> {
         if self.take_any(&["USING", "TYPE"]) {
             self.skip_one()?;
         }
-        let _ = (self.take(&["WAIT"]) && self.skip_one().is_ok()) || self.take(&["NOWAIT"]);
+        self.skip_lock_wait()?;
         if !self.take(&["ON"]) {
             return self.expected("ON");
         }
@@ -260,7 +264,7 @@ impl Parser<'_> {
         if self.take_any(&["TABLE", "TABLES"]) {
             let if_exists = self.if_exists();
             self.dropped_names()?;
-            let _ = (self.take(&["WAIT"]) && self.skip_one().is_ok()) || self.take(&["NOWAIT"]);
+            self.skip_lock_wait()?;
             self.take_any(&["RESTRICT", "CASCADE"]);
             let kind = if temporary { Kind::DropTemporaryTable } else { Kind::DropTable };
             return Ok((kind, Body::DropTable { if_exists }));
@@ -313,7 +317,7 @@ impl Parser<'_> {
         let if_exists = self.if_exists();
         loop {
             self.table(TableRole::RenameFrom)?;
-            let _ = (self.take(&["WAIT"]) && self.skip_one().is_ok()) || self.take(&["NOWAIT"]);
+            self.skip_lock_wait()?;
             if !self.take(&["TO"]) {
                 return self.expected("TO");
             }
@@ -322,6 +326,18 @@ impl Parser<'_> {
                 return Ok((Kind::RenameTable, Body::RenameTable { if_exists }));
             }
         }
+    }
+
+    /// ALTER DATABASE may leave out the name. Some words of its options are not reserved, so they can also be the name.
+    fn at_database_option(&self) -> bool {
+        const RESERVED: [&str; 6] = ["CHARACTER", "CHAR", "COLLATE", "DEFAULT", "READ", "SET"];
+        let is_option_next =
+            self.is_any(1, &RESERVED) || self.is_any(1, &["CHARSET", "ENCRYPTION", "COMMENT", "UPGRADE"]);
+        self.is_any(0, &RESERVED)
+            || self.is_symbol(1, '=')
+            || self.is_text(1)
+            || self.are_words(&["PLACEMENT", "POLICY"])
+            || (self.is_word(0, "CHARSET") && !is_option_next)
     }
 
     /// From the name on.
@@ -335,16 +351,7 @@ impl Parser<'_> {
             collation: None,
             name_span: Span { start: here, end: here },
         };
-        let at_option = self.is_symbol(1, '=')
-            || self.is_any(0, &["CHARSET", "CHARACTER", "CHAR", "COLLATE", "DEFAULT", "ENCRYPTION", "COMMENT"])
-                && kind == Kind::AlterDatabase
-                && (self.is_any(1, &["SET", "CHARACTER", "CHARSET", "CHAR", "COLLATE", "ENCRYPTION", "PLACEMENT"])
-                    || (self.is_name(1) || self.is_text(1)) && self.token(2).is_none());
-        let at_option = at_option
-            || kind == Kind::AlterDatabase
-                && (self.are_words(&["READ", "ONLY"]) || self.are_words(&["SET", "TIFLASH"]))
-            || kind == Kind::AlterDatabase && self.are_words(&["PLACEMENT", "POLICY"]);
-        if !at_option {
+        if kind != Kind::AlterDatabase || !self.at_database_option() {
             let at = self.at;
             database.name = Some(self.name()?);
             if let Some(token) = self.source.lexed.tokens.get(at) {

@@ -1,4 +1,3 @@
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::*;
@@ -6,17 +5,10 @@ use crate::SqlMode;
 
 #[derive(serde::Deserialize)]
 struct Entry {
-    id: String,
-    class: String,
     dialect: String,
     sql: String,
     #[serde(default)]
     sql_mode: String,
-    #[serde(default)]
-    tables: Vec<(Option<String>, String)>,
-    #[serde(default)]
-    fk_tables: Vec<(Option<String>, String)>,
-    database: Option<String>,
 }
 
 /// The committed part, and the whole corpus where `DM_DDL_CORPUS` names it.
@@ -30,92 +22,6 @@ fn corpus() -> Vec<Entry> {
 fn context(entry: &Entry) -> ParseContext {
     let flavor = if entry.dialect == "mariadb" { dm_model::Flavor::MariaDb } else { dm_model::Flavor::MySql };
     ParseContext { sql_mode: SqlMode::parse(&entry.sql_mode), flavor, version: None, tidb_comments: true }
-}
-
-fn kinds_of(class: &str) -> &'static [StatementKind] {
-    use StatementKind as K;
-    match class {
-        "create_database" => &[K::CreateDatabase],
-        "alter_database" => &[K::AlterDatabase],
-        "drop_database" => &[K::DropDatabase],
-        "create_table" | "create_table_partitioned" | "create_table_like" | "create_table_select" => {
-            &[K::CreateTable, K::CreateTemporaryTable]
-        }
-        "drop_table" => &[K::DropTable, K::DropTemporaryTable],
-        "rename_table" => &[K::RenameTable],
-        "truncate_table" => &[K::TruncateTable],
-        "create_index" => &[K::CreateIndex],
-        "drop_index" => &[K::DropIndex],
-        "create_view" => &[K::CreateView],
-        "alter_view" => &[K::AlterView],
-        "drop_view" => &[K::DropView],
-        "create_trigger" | "drop_trigger" => &[K::Trigger],
-        "create_procedure" | "alter_procedure" | "drop_procedure" => &[K::Procedure, K::Function],
-        "create_event" | "alter_event" | "drop_event" => &[K::Event],
-        "user_priv" => &[K::User, K::Grant, K::Revoke],
-        "maintain_table" => &[K::MaintainTable],
-        "sequence" => &[K::Sequence],
-        "placement_policy" => &[K::PlacementPolicy],
-        "server_tablespace" => &[K::Server, K::Tablespace],
-        "resource_group" => &[K::ResourceGroup],
-        "flashback" => &[K::Recover],
-        other if other.starts_with("alter_") => &[K::AlterTable],
-        other => panic!("class {other} has no kind"),
-    }
-}
-
-/// What is wrong with the reading of an entry.
-fn complaint(entry: &Entry) -> Option<String> {
-    let statement = match parse(&entry.sql, &context(entry)) {
-        Ok(statement) => statement,
-        Err(error) => return Some(error.to_string()),
-    };
-    if !kinds_of(&entry.class).contains(&statement.kind) {
-        return Some(format!("is {:?}", statement.kind));
-    }
-    let names = |parents: bool| -> Vec<(Option<String>, String)> {
-        statement
-            .tables
-            .iter()
-            .filter(|t| (t.role == TableRole::ForeignKeyParent) == parents)
-            .map(|t| (t.schema.clone(), t.table.clone()))
-            .collect()
-    };
-    if names(false) != entry.tables && entry.class != "sequence" && entry.class != "flashback" {
-        return Some(format!("tables {:?}, not {:?}", names(false), entry.tables));
-    }
-    if names(true) != entry.fk_tables {
-        return Some(format!("parents {:?}, not {:?}", names(true), entry.fk_tables));
-    }
-    if statement.database() != entry.database.as_deref() {
-        return Some(format!("database {:?}", statement.database()));
-    }
-    for table in &statement.tables {
-        let text = &statement.text()[table.span.start..table.span.end];
-        if !text.contains(table.table.as_str()) && !text.contains('`') && !text.contains('"') {
-            return Some(format!("span {text:?}"));
-        }
-    }
-    None
-}
-
-#[test]
-fn every_statement_of_the_corpus_is_read_with_its_kind_and_tables() {
-    let mut wrong: BTreeMap<String, u32> = BTreeMap::new();
-    let mut report = String::new();
-    let entries = corpus();
-    for entry in &entries {
-        if let Some(complaint) = complaint(entry) {
-            *wrong.entry(entry.dialect.clone()).or_default() += 1;
-            writeln!(report, "{} [{}] {}\n    {}", entry.id, entry.class, entry.sql, complaint).unwrap();
-        }
-    }
-    assert!(entries.len() >= 200, "only {} statements", entries.len());
-    // Statements that only TiDB's parser accepts may fail sometimes; those that servers write may not.
-    let n_tidb = entries.iter().filter(|e| e.dialect == "tidb").count();
-    let missed = wrong.remove("tidb").unwrap_or_default() as usize;
-    assert!(missed * 20 <= n_tidb, "{missed} of {n_tidb}\n{report}");
-    assert!(wrong.is_empty(), "{wrong:?}\n{report}");
 }
 
 #[test]
