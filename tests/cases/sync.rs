@@ -31,6 +31,8 @@ mod lenient;
 mod middleman;
 #[path = "sync/names.rs"]
 mod names;
+#[path = "sync/online_ddl.rs"]
+mod online_ddl;
 #[path = "sync/other_sources.rs"]
 mod other_sources;
 #[path = "sync/refused.rs"]

@@ -166,6 +166,18 @@ impl Piece {
         self.edited(&edits)
     }
 
+    /// The same change for another table: every mention of its [`target`](Self::target) is replaced.
+    ///
+    /// # Errors
+    /// As [`parse`]; it does not fail for a statement that was parsed before.
+    pub fn with_target(&self, table: &TableName) -> Result<Self, Error> {
+        let target = self.target();
+        let mentions =
+            self.statement.tables.iter().zip(self.tables()).filter(|(_, (_, name))| Some(name) == target.as_ref());
+        let edits: Vec<(Span, String)> = mentions.map(|(place, _)| (place.span, table.to_string())).collect();
+        Ok(Self { statement: parse(&self.edited(&edits), &self.statement.source.context)? })
+    }
+
     /// The text with the database's name replaced; unchanged for statements about tables.
     pub fn rename_database(&self, to: &dyn Fn(&str) -> String) -> String {
         match &self.statement.body {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 mod altered;
 mod build;
 mod charset;
+mod difference;
 mod identity;
 mod parse;
 mod print;
@@ -16,6 +17,7 @@ mod tests;
 pub(crate) use altered::Setting;
 pub use build::Unknown;
 pub use charset::{max_bytes_per_char, of_collation};
+pub use difference::AmbiguousColumns;
 pub use parse::parse_create;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

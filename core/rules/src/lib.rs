@@ -8,6 +8,7 @@
 pub mod block_allow;
 pub mod event_filter;
 pub mod event_name;
+pub mod online_ddl;
 pub mod other_sources;
 pub mod pattern;
 pub mod route;

@@ -159,20 +159,6 @@ on_pairs!(operators_replace_or_skip_what_fails:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-async fn a_ghost_table_waits_for_a_person(mut bench: Bench) -> Result<()> {
-    bench.sections = "online-ddl: true\n".to_owned();
-    let run = bench.begin().await?;
-    bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
-    bench.settle(&run).await?;
-    bench.on_source(&["CREATE TABLE app._t_gho LIKE app.t"]).await?;
-    let failure = run.failure().await?;
-    ensure!(failure.ddl_at.is_some(), "{failure:#?}");
-    ensure!(matches!(bench.source.kind(), ServerKind::MariaDb | ServerKind::MySql));
-    Ok(())
-}
-
-on_pairs!(a_ghost_table_waits_for_a_person: mariadb_to_mariadb = (MariaDb, MariaDb, true));
-
 /// If one of these statements ran twice, this could be seen: the rows would be exchanged again, or there would be
 /// another index.
 async fn a_ddl_runs_once_though_its_completion_is_lost(mut bench: Bench) -> Result<()> {

@@ -6,7 +6,7 @@ use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret, subtask::Rules,
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_rules::OtherSources;
-use dm_sync_core::online_ddl::OnlineDdl;
+use dm_rules::online_ddl::OnlineDdl;
 
 use crate::assignment::{Assignment, PasswordKey};
 

@@ -16,7 +16,8 @@ use dm_mysql::{
     fence::{Applier, Contents, FenceTarget, TakeoverOptions, TakeoverReport, appliers_present, fact, take_over},
 };
 use dm_rules::OtherSources;
-use dm_sync_core::{online_ddl::OnlineDdl, overlap_filter::Copied};
+use dm_rules::online_ddl::OnlineDdl;
+use dm_sync_core::overlap_filter::Copied;
 use tracing::info;
 
 use super::{

@@ -32,6 +32,8 @@ pub struct StoredStructure {
     pub from_sequence_number: SequenceNumber,
     /// `None`: the table does not exist from this transaction on.
     pub structure: Option<Arc<Table>>,
+    /// Set instead of the structure for a table of an online schema change tool.
+    pub tool_table: Option<crate::tool_table::ToolTable>,
 }
 
 /// Stored structures of a table that no successor needs: those of transactions before `before`. What the full copy stored is

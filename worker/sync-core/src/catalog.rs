@@ -13,19 +13,19 @@ use std::{
 
 use dm_ddl::table::Table;
 use dm_model::{Flavor, TableName};
+use dm_rules::online_ddl::TableKind;
 
 use crate::{
     config::Config,
     graph::Resource,
     mapping::{Mapping, Spec},
-    online_ddl::TableKind,
     stop::Error,
 };
 
 /// The result of the rules for a source table.
 #[derive(Debug, Clone)]
 pub enum Route {
-    /// Not in the block-allow list.
+    /// Not in the block-allow list, or a table of an online schema change tool.
     Ignored,
     To(Arc<Routed>),
 }
@@ -36,7 +36,6 @@ pub struct Routed {
     pub source: TableName,
     pub target: TableName,
     pub extracted: Vec<(String, String)>,
-    pub kind: TableKind,
     /// The target's schema and the target table.
     pub uses: [Resource; 2],
 }
@@ -74,12 +73,10 @@ impl Catalog {
         if let Some(route) = self.routes.get(source) {
             return Ok(route.clone());
         }
-        let route = if config.block_allow.allows_table(source) {
+        let route = if is_replicated(config, source) {
             let target = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
-            let kind = config.online_ddl.as_ref().map_or(TableKind::Real, |rules| rules.kind(&source.table));
             let uses = [self.schema_resource(&target.table.schema), self.table_resource(&target.table)];
-            let routed =
-                Routed { source: source.clone(), target: target.table, extracted: target.extracted, kind, uses };
+            let routed = Routed { source: source.clone(), target: target.table, extracted: target.extracted, uses };
             Route::To(Arc::new(routed))
         } else {
             Route::Ignored
@@ -93,7 +90,7 @@ impl Catalog {
         match self.routes.get(source) {
             Some(Route::Ignored) => Ok(None),
             Some(Route::To(routed)) => Ok(Some(routed.target.clone())),
-            None if !config.block_allow.allows_table(source) => Ok(None),
+            None if !is_replicated(config, source) => Ok(None),
             None => {
                 let routed = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
                 Ok(Some(routed.table))
@@ -219,6 +216,11 @@ impl Catalog {
         let next = Resource(self.resources.len() as u32);
         *self.resources.entry(name).or_insert(next)
     }
+}
+
+fn is_replicated(config: &Config, source: &TableName) -> bool {
+    config.block_allow.allows_table(source)
+        && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
 }
 
 /// How rows with one structure are written to a table with another one.

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::{Timestamps, tracker::SchemaDefaults};
 use dm_fence::{ProgressRow, Resume, Slicing};
 use dm_model::{Flavor, SourceId, TableName};
-use dm_rules::{OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
+use dm_rules::{
+    OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
+};
 
 use crate::{
-    batch::StoredStructure, error_op::Operator, literal::Dialect, online_ddl::OnlineDdl, overlap_filter::Copied,
-    safe_mode::Holder, sqlgen::Mode, views::Views, xa::Xid,
+    batch::StoredStructure, error_op::Operator, literal::Dialect, overlap_filter::Copied, safe_mode::Holder,
+    sqlgen::Mode, views::Views, xa::Xid,
 };
 
 /// The rules of a subtask.

@@ -36,6 +36,7 @@ pub mod stop;
 pub mod stored;
 pub mod stream;
 pub mod structures;
+pub mod tool_table;
 pub mod transaction;
 mod views;
 pub mod watermark;

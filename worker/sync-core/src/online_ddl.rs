@@ -1,72 +1,269 @@
-//! Recognizes tables of online schema change tools by their names.
+//! Turns the statements of gh-ost, pt-online-schema-change and similar tools into ordinary DDL on the real table.
 //!
-//! Statements about a ghost or trash table stop the task unless a rule filters them.
+//! A tool creates a ghost table, alters it, copies the rows into it, and swaps it with the real table. Rows of its tables
+//! are never replicated. The DDL on the ghost is saved, and at the swap it is applied to the real table. The swap may take
+//! two statements, so a real table that is renamed or dropped for it stays in the target until its fate is known.
+//!
+//! A [`Rewriter`] handles one statement and changes nothing itself. docs/operations/online-ddl.md lists the cases.
 
-use regex::Regex;
+mod derived;
+mod equivalence;
+mod problem;
+mod saved;
 
-/// The kind of a table, by its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TableKind {
-    Real,
-    /// The copy that is being built (`_t_gho`, `_t_new`).
-    Ghost,
-    /// What is left over (`_t_ghc`, `_t_del`, `_t_old`).
-    Trash,
-}
+use std::collections::BTreeMap;
 
-/// The patterns of `shadow-table-rules` and `trash-table-rules`.
+use dm_ddl::{ParseContext, Piece, StatementKind, alter::Change, statement::Body, table::Table};
+use dm_model::TableName;
+use dm_rules::{
+    block_allow::BlockAllowList,
+    online_ddl::{OnlineDdl, TableKind},
+};
+
+pub(crate) use self::derived::Structures as SwapStructures;
+pub use self::problem::Problem;
+use crate::{
+    changed_tables::changed_tables,
+    structures::Structures,
+    tool_table::{Ghost, Statement, ToolTable},
+};
+
+/// A swap that can be undone without losing a value, because nothing was written since. It is not stored: a new owner
+/// has not seen all writes.
 #[derive(Debug, Clone)]
-pub struct OnlineDdl {
-    ghost: Vec<Regex>,
-    trash: Vec<Regex>,
+pub(crate) struct Undo {
+    pub(crate) real: TableName,
+    pub(crate) original: TableName,
+    structure: Table,
 }
 
-impl OnlineDdl {
-    /// DM's default patterns.
-    pub const GHOST: &'static str = "^_(.+)_(?:new|gho)$";
-    pub const TRASH: &'static str = "^_(.+)_(?:ghc|del|old)$";
+/// What a statement means.
+#[derive(Debug, Default)]
+pub(crate) struct Rewritten {
+    /// The DDL that takes its place.
+    pub(crate) pieces: Vec<Piece>,
+    /// The tool tables that it changes. `None`: the table is gone.
+    pub(crate) tool_tables: BTreeMap<TableName, Option<ToolTable>>,
+    pub(crate) undos: Vec<Undo>,
+    /// An operator has to say what the target executes. The pieces are then only good for following structures.
+    pub(crate) problem: Option<(TableName, Problem)>,
+    /// The result is not valid: the statement must be rewritten again with the structures of this table.
+    pub(crate) needs: Option<TableName>,
+}
 
-    /// Compiles patterns; an empty list means DM's default pattern.
-    pub fn compile(ghost: &[String], trash: &[String]) -> Result<Self, regex::Error> {
-        let compile = |patterns: &[String], default: &str| -> Result<Vec<Regex>, regex::Error> {
-            if patterns.is_empty() {
-                return Ok(vec![Regex::new(default)?]);
+pub(crate) struct Rewriter<'a> {
+    pub(crate) patterns: &'a OnlineDdl,
+    pub(crate) block_allow: &'a BlockAllowList,
+    /// Whether the full copy read the table after this statement.
+    pub(crate) is_copied_later: &'a dyn Fn(&TableName) -> bool,
+    pub(crate) structures: &'a Structures,
+    pub(crate) looked_up: &'a BTreeMap<TableName, SwapStructures>,
+    pub(crate) undos: &'a [Undo],
+    pub(crate) context: ParseContext,
+    pub(crate) result: Rewritten,
+}
+
+impl Rewriter<'_> {
+    pub(crate) fn rewrite(mut self, pieces: &[Piece]) -> Result<Rewritten, dm_ddl::Error> {
+        for piece in pieces {
+            match changed_tables(piece).as_slice() {
+                [from, to] if is_rename(piece) && (self.is_tools(from) || self.is_tools(to)) => {
+                    self.rename(from, to)?
+                }
+                [table] if self.is_tools(table) => self.on_tool_table(table, piece)?,
+                tables => self.on_real_tables(tables, piece)?,
             }
-            patterns.iter().map(|pattern| Regex::new(pattern)).collect()
-        };
-        Ok(Self { ghost: compile(ghost, Self::GHOST)?, trash: compile(trash, Self::TRASH)? })
+        }
+        Ok(self.result)
     }
 
-    pub fn kind(&self, table: &str) -> TableKind {
-        if self.ghost.iter().any(|pattern| pattern.is_match(table)) {
-            TableKind::Ghost
-        } else if self.trash.iter().any(|pattern| pattern.is_match(table)) {
-            TableKind::Trash
-        } else {
-            TableKind::Real
+    fn on_tool_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), dm_ddl::Error> {
+        let statement = Statement { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
+        let is_ghost =
+            self.patterns.kind(&table.table) == TableKind::Ghost && self.block_allow.allows_schema(&table.schema);
+        match (piece.kind(), self.get(table)) {
+            (StatementKind::DropTable, Some(known)) => {
+                if let Some(real) = known.keeps() {
+                    self.emit(&format!("DROP TABLE {real}"))?;
+                }
+                self.result.tool_tables.insert(table.clone(), None);
+            }
+            (StatementKind::CreateTable, None) if is_ghost => {
+                self.put(table, ToolTable::Ghost(Ghost { statements: vec![statement], dropped: None }));
+            }
+            (_, Some(ToolTable::Original { of, .. })) => self.put(table, ToolTable::Original { of, is_changed: true }),
+            (StatementKind::CreateTable | StatementKind::TruncateTable, _) => {}
+            (_, Some(ToolTable::Ghost(mut ghost))) if !ghost.statements.is_empty() => {
+                ghost.statements.push(statement);
+                self.put(table, ToolTable::Ghost(ghost));
+            }
+            (_, Some(ToolTable::Ghost(_) | ToolTable::Replaced) | None) => {}
+        }
+        Ok(())
+    }
+
+    fn on_real_tables(&mut self, tables: &[TableName], piece: &Piece) -> Result<(), dm_ddl::Error> {
+        if piece.kind() == StatementKind::DropDatabase {
+            let gone = self.all().into_keys().filter(|name| Some(name.schema.as_str()) == piece.database());
+            self.result.tool_tables.extend(gone.map(|name| (name, None)));
+        }
+        for table in tables {
+            self.drop_if_kept(table)?;
+            let ghosts = self.ghosts_of(table);
+            if let (StatementKind::DropTable, Some((name, ghost))) = (piece.kind(), ghosts.first())
+                && self.is_replicated(table)
+            {
+                self.put(name, ToolTable::Ghost(Ghost { dropped: Some(table.clone()), ..ghost.clone() }));
+                return Ok(());
+            }
+            self.outdate_ghosts_of(table);
+        }
+        self.result.pieces.push(piece.clone());
+        Ok(())
+    }
+
+    fn rename(&mut self, from: &TableName, to: &TableName) -> Result<(), dm_ddl::Error> {
+        if !self.is_tools(from) {
+            if self.is_replicated(from) {
+                self.put(to, ToolTable::Original { of: from.clone(), is_changed: false });
+            }
+            return Ok(());
+        }
+        let known = self.get(from);
+        if known.is_some() {
+            self.result.tool_tables.insert(from.clone(), None);
+        }
+        match known {
+            Some(known) if self.is_tools(to) => self.put(to, known),
+            None if self.is_tools(to) => {}
+            Some(ToolTable::Original { of, is_changed: false }) if of == *to => {}
+            Some(ToolTable::Original { of, is_changed: false }) => {
+                self.drop_if_kept(to)?;
+                self.emit(&format!("RENAME TABLE {of} TO {to}"))?;
+            }
+            known if self.is_replicated(to) => self.swap(from, to, known)?,
+            _ => drop(self.release(to)),
+        }
+        Ok(())
+    }
+
+    /// A tool's table gets the name of a replicated table.
+    fn swap(&mut self, from: &TableName, real: &TableName, known: Option<ToolTable>) -> Result<(), dm_ddl::Error> {
+        let original = self.release(real);
+        let is_in_target = original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
+        let before = self.structures.table(real);
+        let is_named_ghost = self.patterns.kind(&from.table) == TableKind::Ghost;
+        let pieces = match known {
+            _ if !is_in_target => Err(Problem::NoOriginal),
+            Some(ToolTable::Ghost(ghost)) if !ghost.statements.is_empty() => {
+                saved::pieces(&ghost.statements, real, before, &self.context)
+            }
+            Some(ToolTable::Ghost(_)) => self.derive(real),
+            None if is_named_ghost => self.derive(real),
+            Some(ToolTable::Original { .. } | ToolTable::Replaced) | None => self.undo(from, real),
+        };
+        self.outdate_ghosts_of(real);
+        let problem = match pieces {
+            Ok(pieces) => {
+                if let Some((original, before)) =
+                    original.zip(before).filter(|(_, it)| equivalence::can_undo(it, &pieces))
+                {
+                    self.result.undos.push(Undo { real: real.clone(), original, structure: before.clone() });
+                }
+                let problem = equivalence::check(&pieces).err();
+                self.result.pieces.extend(pieces);
+                problem
+            }
+            Err(problem) => {
+                // This is never executed. It makes the structure unknown, so that the source is asked for it.
+                self.emit(&format!("DROP TABLE {real}"))?;
+                Some(problem)
+            }
+        };
+        self.result.problem = self.result.problem.take().or(problem.map(|problem| (real.clone(), problem)));
+        Ok(())
+    }
+
+    fn derive(&mut self, real: &TableName) -> Result<Vec<Piece>, Problem> {
+        let Some(structures) = self.looked_up.get(real) else {
+            self.result.needs = Some(real.clone());
+            return Ok(Vec::new());
+        };
+        structures.pieces(real, self.structures.table(real), &self.context)
+    }
+
+    fn undo(&self, original: &TableName, real: &TableName) -> Result<Vec<Piece>, Problem> {
+        let undo = self.undos.iter().find(|undo| undo.original == *original && undo.real == *real);
+        let (undo, now) = undo.zip(self.structures.table(real)).ok_or(Problem::OldRows)?;
+        derived::alter(real, &now.clauses_to(&undo.structure)?, &self.context)
+    }
+
+    /// An ordinary table takes the name, so the table that the target has kept is really gone.
+    fn drop_if_kept(&mut self, real: &TableName) -> Result<(), dm_ddl::Error> {
+        self.release(real).map_or(Ok(()), |_| self.emit(&format!("DROP TABLE {real}")))
+    }
+
+    /// Ends the wait for the fate of a real table. Returns the tool table because of which the target has kept it.
+    fn release(&mut self, real: &TableName) -> Option<TableName> {
+        let (name, known) = self.all().into_iter().find(|(_, known)| known.keeps() == Some(real))?;
+        let released = match known {
+            ToolTable::Ghost(ghost) => ToolTable::Ghost(Ghost { dropped: None, ..ghost }),
+            ToolTable::Original { .. } | ToolTable::Replaced => ToolTable::Replaced,
+        };
+        self.put(&name, released);
+        Some(name)
+    }
+
+    /// The real table changes, so the saved statements no longer lead from it to its ghosts.
+    fn outdate_ghosts_of(&mut self, real: &TableName) {
+        for (name, ghost) in self.ghosts_of(real).into_iter().filter(|(_, ghost)| !ghost.statements.is_empty()) {
+            self.put(&name, ToolTable::Ghost(Ghost { statements: Vec::new(), ..ghost }));
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn default_patterns_know_the_names_of_gh_ost_and_pt_osc() {
-        let rules = OnlineDdl::compile(&[], &[]).unwrap();
-        assert_eq!(rules.kind("_orders_gho"), TableKind::Ghost);
-        assert_eq!(rules.kind("_orders_new"), TableKind::Ghost);
-        assert_eq!(rules.kind("_orders_ghc"), TableKind::Trash);
-        assert_eq!(rules.kind("_orders_old"), TableKind::Trash);
-        assert_eq!(rules.kind("orders_new"), TableKind::Real);
-        assert_eq!(rules.kind("__new"), TableKind::Real);
+    fn ghosts_of(&self, real: &TableName) -> Vec<(TableName, Ghost)> {
+        let is_named =
+            |name: &TableName| name.schema == real.schema && self.patterns.is_ghost_of(&name.table, &real.table);
+        let ghosts = self.all().into_iter().filter_map(|(name, known)| match known {
+            ToolTable::Ghost(ghost) => is_named(&name).then_some((name, ghost)),
+            ToolTable::Original { .. } | ToolTable::Replaced => None,
+        });
+        ghosts.collect()
     }
 
-    #[test]
-    fn own_patterns_replace_the_default() {
-        let rules = OnlineDdl::compile(&["^_(.+)_shadow$".into()], &[]).unwrap();
-        assert_eq!(rules.kind("_orders_shadow"), TableKind::Ghost);
-        assert_eq!(rules.kind("_orders_gho"), TableKind::Real);
+    fn is_tools(&self, table: &TableName) -> bool {
+        self.patterns.kind(&table.table) != TableKind::Real
+    }
+
+    fn is_replicated(&self, real: &TableName) -> bool {
+        self.block_allow.allows_table(real) && !(self.is_copied_later)(real)
+    }
+
+    fn get(&self, table: &TableName) -> Option<ToolTable> {
+        self.result.tool_tables.get(table).cloned().unwrap_or_else(|| self.structures.tool_tables().get(table).cloned())
+    }
+
+    fn all(&self) -> BTreeMap<TableName, ToolTable> {
+        let names = self.structures.tool_tables().keys().chain(self.result.tool_tables.keys());
+        names.filter_map(|name| Some((name.clone(), self.get(name)?))).collect()
+    }
+
+    fn put(&mut self, table: &TableName, known: ToolTable) {
+        self.result.tool_tables.insert(table.clone(), Some(known));
+    }
+
+    fn emit(&mut self, sql: &str) -> Result<(), dm_ddl::Error> {
+        self.result.pieces.extend(dm_ddl::pieces(sql, &self.context, "")?);
+        Ok(())
+    }
+}
+
+/// Whether the piece renames a table and does nothing else.
+fn is_rename(piece: &Piece) -> bool {
+    match &piece.statement().body {
+        Body::AlterTable(alter) => {
+            alter.clauses.iter().all(|clause| matches!(clause.change, Change::RenameTable { .. }))
+        }
+        body => matches!(body, Body::RenameTable { .. }),
     }
 }

@@ -87,8 +87,10 @@ pub enum Error {
     Unreadable { charset: &'static str },
     #[error("{table} is replicated and {filtered} is not: the statement moves rows or names between them")]
     HalfFiltered { table: TableName, filtered: TableName },
-    #[error("table {table} belongs to an online schema change")]
+    #[error("table {table} belongs to an online schema change tool, so the target does not have it")]
     OnlineDdl { table: TableName },
+    #[error("cannot replicate the online schema change of {table}: {problem}")]
+    OnlineSwap { table: TableName, problem: crate::online_ddl::Problem },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error("the source is another server ({found}, was {expected}) and has no GTIDs to go on by")]
@@ -222,8 +224,16 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "online schema changes are not replicated yet: filter the tool's tables with a block-allow-list, and where the \
-                 finished change renames them into place use `binlog replace` with the ALTER TABLE that the tool applied",
+                "use `binlog replace` with a statement that does not need this table. If the table belongs to no such tool, change \
+                 `shadow-table-rules` and `trash-table-rules` or set `online-ddl: false`, and copy the table",
+            ),
+            Self::OnlineSwap { .. } => Code::new(
+                60550,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "use `binlog replace` with the ALTER TABLE that the target shall execute, or `binlog skip` if it needs none. If the \
+                 message says that rows or values differ, correct them in the target; `cutover --dry-run` compares them",
             ),
             Self::Merged { .. } => Code::new(
                 60021,

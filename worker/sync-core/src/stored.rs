@@ -83,7 +83,7 @@ impl Stored {
     }
 
     fn add(&mut self, row: &StoredStructure) {
-        let says = if row.structure.is_some() { Says::Here } else { Says::Gone };
+        let says = if row.structure.is_some() || row.tool_table.is_some() { Says::Here } else { Says::Gone };
         self.rows.entry(row.table.clone()).or_default().insert(row.from_sequence_number, says);
         self.judge(&row.table);
     }
@@ -127,6 +127,7 @@ mod tests {
             table: TableName::new("s", table),
             from_sequence_number: SequenceNumber(from_sequence_number),
             structure,
+            tool_table: None,
         }
     }
 

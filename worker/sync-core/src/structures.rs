@@ -20,6 +20,7 @@ use dm_model::{Flavor, TableName};
 use crate::{
     as_of::{Known, LaterStatement, Since, foreign_keys::KeysThen},
     batch::StoredStructure,
+    tool_table::ToolTable,
 };
 
 /// The state of a table's structure.
@@ -58,6 +59,7 @@ impl Answer {
 #[derive(Debug)]
 pub struct Structures {
     tracker: Tracker,
+    tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<Answer>>,
     asked: BTreeSet<TableName>,
     /// Stored structures that begin at a transaction that is still to be read.
@@ -117,6 +119,7 @@ impl Structures {
     pub fn new(mut stored: Vec<StoredStructure>, low_watermark: SequenceNumber, case_sensitive: bool) -> Self {
         let mut structures = Self {
             tracker: Tracker::new(case_sensitive),
+            tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
             later: BTreeMap::new(),
@@ -127,7 +130,7 @@ impl Structures {
         stored.sort_by_key(|entry| entry.from_sequence_number);
         for entry in stored {
             if entry.from_sequence_number <= low_watermark {
-                structures.set(entry.table, entry.structure.as_deref());
+                structures.set(entry);
             } else {
                 structures.later.entry(entry.from_sequence_number).or_default().push(entry);
             }
@@ -149,7 +152,7 @@ impl Structures {
             self.taken_for = Some(*first.key());
             for entry in first.remove() {
                 tables.push(entry.table.clone());
-                self.set(entry.table, entry.structure.as_deref());
+                self.set(entry);
             }
         }
         tables
@@ -169,7 +172,7 @@ impl Structures {
         let stored = |table: TableName| {
             self.answers.remove(&table);
             let structure = self.tracker.table(&table).cloned().map(Arc::new);
-            StoredStructure { table, from_sequence_number: transaction, structure }
+            StoredStructure { table, from_sequence_number: transaction, structure, tool_table: None }
         };
         changed.into_iter().map(stored).collect()
     }
@@ -241,7 +244,12 @@ impl Structures {
         self.version += 1;
         self.answers.remove(table);
         self.tracker.put(table.clone(), (*structure).clone());
-        self.unsaved.push(StoredStructure { table: table.clone(), from_sequence_number, structure: Some(structure) });
+        self.unsaved.push(StoredStructure {
+            table: table.clone(),
+            from_sequence_number,
+            structure: Some(structure),
+            tool_table: None,
+        });
     }
 
     /// The known structure is not that of the rows: the source has to say.
@@ -260,9 +268,49 @@ impl Structures {
         !self.unsaved.is_empty()
     }
 
-    fn set(&mut self, table: TableName, structure: Option<&Table>) {
+    /// Whether a former owner has stored the result of this transaction.
+    pub(crate) fn is_stored(&self, transaction: SequenceNumber) -> bool {
+        self.taken_for == Some(transaction)
+    }
+
+    /// The source's answer, also for a table whose structure is known.
+    pub(crate) fn answer_of(&self, table: &TableName) -> Option<&Answer> {
+        self.answers.get(table).map(Arc::as_ref)
+    }
+
+    pub(crate) fn forget_answer(&mut self, table: &TableName) {
+        self.answers.remove(table);
+    }
+
+    pub(crate) fn tool_tables(&self) -> &BTreeMap<TableName, ToolTable> {
+        &self.tool_tables
+    }
+
+    /// Changes a table of an online schema change tool. Returns what has to be stored.
+    pub(crate) fn set_tool_table(
+        &mut self,
+        table: TableName,
+        known: Option<ToolTable>,
+        from: SequenceNumber,
+    ) -> StoredStructure {
+        let entry = StoredStructure { table, from_sequence_number: from, structure: None, tool_table: known };
+        self.set(entry.clone());
+        entry
+    }
+
+    /// As [`set_tool_table`](Self::set_tool_table), outside a DDL: the next transaction stores it.
+    pub(crate) fn learn_tool_table(&mut self, table: TableName, known: ToolTable, from: SequenceNumber) {
+        let entry = self.set_tool_table(table, Some(known), from);
+        self.unsaved.push(entry);
+    }
+
+    fn set(&mut self, StoredStructure { table, structure, tool_table, .. }: StoredStructure) {
         self.version += 1;
-        match structure {
+        match tool_table {
+            Some(known) => self.tool_tables.insert(table.clone(), known),
+            None => self.tool_tables.remove(&table),
+        };
+        match structure.as_deref() {
             Some(structure) => self.tracker.put(table, structure.clone()),
             None => self.tracker.remove(&table),
         }
@@ -279,7 +327,12 @@ mod tests {
 
     fn stored(from: u64, comment: &str) -> StoredStructure {
         let structure = Some(Arc::new(table(comment)));
-        StoredStructure { table: TableName::new("s", "t"), from_sequence_number: SequenceNumber(from), structure }
+        StoredStructure {
+            table: TableName::new("s", "t"),
+            from_sequence_number: SequenceNumber(from),
+            structure,
+            tool_table: None,
+        }
     }
 
     fn comment(structures: &Structures) -> Option<String> {

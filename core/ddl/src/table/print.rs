@@ -37,11 +37,11 @@ impl Table {
 }
 
 /// A string literal for a session without NO_BACKSLASH_ESCAPES.
-fn quote_text(text: &str) -> String {
+pub(crate) fn quote_text(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
-fn column(column: &Column) -> String {
+pub(crate) fn column(column: &Column) -> String {
     let mut out = format!("{} {}", quote_identifier(&column.name), data_type(&column.data_type));
     let mut put = |text: &str| {
         out.push(' ');
@@ -93,7 +93,7 @@ fn column(column: &Column) -> String {
     out
 }
 
-fn index(index: &Index) -> String {
+pub(crate) fn index(index: &Index) -> String {
     let kind = match index.kind {
         IndexKind::Primary => "PRIMARY KEY".to_owned(),
         IndexKind::Unique => format!("UNIQUE KEY {}", quote_identifier(&index.name)),
@@ -117,7 +117,7 @@ fn index(index: &Index) -> String {
     format!("{kind} ({}){invisible}", parts.join(","))
 }
 
-fn foreign_key(key: &ForeignKey) -> String {
+pub(crate) fn foreign_key(key: &ForeignKey) -> String {
     let names = |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(",");
     let symbol = key.name.as_deref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
     let parent = match &key.parent_schema {

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The structure of a source table from a transaction on; `create_sql` is empty when the table does not exist from
-/// there on.
+/// there on. For a table of an online schema change tool it is a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StructureRow {
     pub table: TableName,

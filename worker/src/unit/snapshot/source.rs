@@ -10,13 +10,11 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 use dm_mysql::schema::{self, TableEntry};
-use dm_sync_core::{
-    chunk::{
-        Chunk, ChunkKey, Estimate, Order, from_bounds,
-        probe::Probes,
-        ranges::{Question, Ranges},
-    },
-    online_ddl::{OnlineDdl, TableKind},
+use dm_rules::online_ddl::{OnlineDdl, TableKind};
+use dm_sync_core::chunk::{
+    Chunk, ChunkKey, Estimate, Order, from_bounds,
+    probe::Probes,
+    ranges::{Question, Ranges},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use tracing::warn;

@@ -177,11 +177,19 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
     let rows = structure::load(conn, target).await?;
     rows.into_iter()
         .map(|row| {
+            // A table of an online schema change tool has JSON in place of a structure.
+            let tool_table = serde_json::from_str(&row.create_sql).ok();
             let structure = match row.create_sql.as_str() {
+                _ if tool_table.is_some() => None,
                 "" => None,
                 text => Some(Arc::new(parse(&row.table, text).map_err(Failure::new)?)),
             };
-            Ok(StoredStructure { table: row.table, from_sequence_number: row.from_sequence_number, structure })
+            Ok(StoredStructure {
+                table: row.table,
+                from_sequence_number: row.from_sequence_number,
+                structure,
+                tool_table,
+            })
         })
         .collect()
 }
@@ -198,7 +206,10 @@ pub(super) fn put(
         let row = structure::StructureRow {
             table: stored.table.clone(),
             from_sequence_number: stored.from_sequence_number,
-            create_sql: stored.structure.as_ref().map(|s| s.to_create_sql(&stored.table)).unwrap_or_default(),
+            create_sql: match &stored.tool_table {
+                Some(known) => serde_json::to_string(known).expect("invariant: it has only texts and numbers"),
+                None => stored.structure.as_ref().map(|s| s.to_create_sql(&stored.table)).unwrap_or_default(),
+            },
             copied: None,
         };
         statements.push(structure::put(target, &row));

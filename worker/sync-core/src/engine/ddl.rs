@@ -19,7 +19,7 @@ use dm_model::{TableName, UnixMillis};
 use self::decision::{Decision, Judge, Refusal};
 use super::{
     Blocked, RunError,
-    reader::{Ddl, DdlEvent, Flow, Part, Reader, Work},
+    reader::{Ddl, DdlEvent, Flow, Need, Part, Reader, Work},
 };
 use crate::{
     batch::{DdlSession, StoredStructure},
@@ -30,7 +30,7 @@ use crate::{
 };
 
 impl Reader {
-    pub(super) fn ddl_event(&mut self, event: &DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<Flow, RunError> {
+    pub(super) fn ddl_event(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<Flow, RunError> {
         if self.stream.is_open() && self.intake.has_rows() {
             self.cut_slice(src_ts)?;
         }
@@ -40,13 +40,19 @@ impl Reader {
             return Ok(Flow::Done);
         }
         self.take_stored_structures();
+        let online = match self.online_change(&event)? {
+            Need::Here(online) => online,
+            Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
+        };
+        let event = &DdlEvent { rewritten: online.pieces(), ..event };
         if let Some(object) = self.unknown_sharing(event) {
             return Ok(Flow::Wait(Blocked::OtherSources(object)));
         }
         let decision = self.decide(event)?;
         self.sharing.forget();
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
-        let structures = self.follow(&decision, transaction, runs);
+        let mut structures = self.follow(&decision, transaction, runs);
+        structures.extend(self.follow_online_change(&online));
         if self.numbering.was_committed(transaction) || (decision.parts.is_empty() && structures.is_empty()) {
             self.counters.n_ddls_skipped += 1;
             self.end_ddl(Work::Nothing, src_ts);

@@ -11,6 +11,7 @@ mod dml_target;
 mod events;
 mod foreign_keys;
 mod numbering;
+mod online_ddl;
 mod postponing;
 mod query;
 mod rollback;
@@ -45,6 +46,7 @@ use crate::{
     ddl_scope::DdlScope,
     error_op::{Operator, Operators},
     graph::{Access, Resource},
+    online_ddl::Undo,
     overlap_filter::OverlapFilter,
     postponed::PostponedTransactions,
     safe_mode::SafeMode,
@@ -133,7 +135,7 @@ pub(super) enum Server {
 }
 
 /// A value that may not be available yet.
-enum Need<T> {
+pub(super) enum Need<T> {
     Here(T),
     Wait(Blocked),
 }
@@ -166,6 +168,7 @@ pub(super) struct Reader {
     xa: Option<StoredEvents>,
     pub(super) catalog: Catalog,
     pub(super) structures: Structures,
+    undos: Vec<Undo>,
     safe_mode: SafeMode,
     pub(super) sharing: Sharing,
     pub(super) views: Views,
@@ -206,6 +209,7 @@ impl Reader {
             catalog: Catalog::default(),
             structures,
             numbering: Numbering::new(resume),
+            undos: Vec::new(),
             safe_mode: SafeMode::new(config.safe_mode.clone()),
             sharing: Sharing::default(),
             overlap,

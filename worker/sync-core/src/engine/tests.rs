@@ -18,12 +18,12 @@ use crate::{
         timeline::{Rank, SnapshotPosition, Timeline},
     },
     error_op::{Action, Operator},
-    online_ddl::OnlineDdl,
     xa::StoredEvents,
 };
 
 mod ddl;
 mod merged;
+mod online_ddl;
 mod tidb;
 mod xa;
 

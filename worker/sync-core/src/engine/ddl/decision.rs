@@ -3,7 +3,7 @@
 //! The decision depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
 //! earlier piece of the same statement are evaluated on a copy of the structures.
 
-use dm_ddl::{Piece, Treatment, as_given, split};
+use dm_ddl::{Piece, Treatment, as_given};
 use dm_model::{Flavor, TableName};
 
 use super::{DdlEvent, Part, renames::together};
@@ -56,7 +56,7 @@ impl Judge<'_> {
         for sql in event.before {
             decision.parts.extend(self.given_parts(sql, event.text)?);
         }
-        self.source_pieces(event, &mut decision).map_err(|error| Refusal { error, sql: event.text.sql.clone() })?;
+        self.source_pieces(event, &mut decision).map_err(|error| Refusal { error, sql: event.shown() })?;
         if event.instead.is_some() {
             for sql in event.text.statements(event.instead) {
                 decision.parts.extend(self.given_parts(sql, event.text)?);
@@ -83,7 +83,7 @@ impl Judge<'_> {
                 return Err(Error::StatementFormat);
             }
         }
-        let pieces = split(statement, &event.text.schema).map_err(Error::ParseDdl)?;
+        let pieces = event.pieces(statement).map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
         let n_before = decision.parts.len();
         for piece in pieces {
@@ -98,7 +98,8 @@ impl Judge<'_> {
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             let piece = if self.config.dialect == Dialect::TiDb { piece } else { written_out.clone() };
             if event.instead.is_none() {
-                let parts = self.parts(&piece, &named, &event.text.sql)?;
+                let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
+                let parts = self.parts(&piece, &named, sql)?;
                 if let (Some(charset), false) = (event.text.unreadable, parts.is_empty()) {
                     return Err(Error::Unreadable { charset });
                 }

@@ -9,10 +9,10 @@ use dm_ddl::{
 };
 use dm_fence::DdlEffect;
 use dm_model::TableName;
-use dm_rules::{EventName, event_filter::Verdict};
+use dm_rules::{EventName, event_filter::Verdict, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
-use crate::{changed_tables::changed_tables, engine::Error, online_ddl::TableKind, sharing::TargetObject};
+use crate::{changed_tables::changed_tables, engine::Error, sharing::TargetObject};
 
 /// What happens to a piece in the target.
 enum Fate {

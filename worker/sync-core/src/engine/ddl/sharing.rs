@@ -1,6 +1,6 @@
 //! What a DDL needs to know of the task's other sources before it is decided.
 
-use dm_ddl::{Piece, StatementKind, Treatment, split};
+use dm_ddl::{Piece, StatementKind, Treatment};
 
 use super::DdlEvent;
 use crate::{
@@ -17,7 +17,7 @@ impl Reader {
         if event.instead.is_some() || statement.treatment() != Treatment::Ddl {
             return None;
         }
-        let pieces = split(statement, &event.text.schema).ok()?;
+        let pieces = event.pieces(statement).ok()?;
         let mut objects = pieces.iter().filter(|piece| !is_creation(piece)).flat_map(|piece| self.changes(piece));
         let unknown = objects.find(|object| self.sharing.is_unknown(&self.config.merges.others, object))?;
         if self.sharing.ask(&unknown) {

@@ -23,7 +23,6 @@ use crate::{
     },
     cascade::{Cascades, Link},
     catalog::{Route, Routed},
-    online_ddl::TableKind,
     sharing::TargetObject,
     structures::{Answer, Knowledge},
 };
@@ -45,6 +44,12 @@ pub(super) struct ForeignKeys {
 impl ForeignKeys {
     pub(super) fn new(children: Vec<TableName>) -> Self {
         Self { children: children.into_iter().collect(), ..Self::default() }
+    }
+
+    /// The table may have foreign keys, and its structure may be unknown.
+    pub(super) fn look_up_again(&mut self, table: TableName) {
+        self.dropped.insert(table);
+        self.version = None;
     }
 
     /// Later statements show tables that have foreign keys here, but not in the source as it is now.
@@ -170,8 +175,8 @@ impl Reader {
 
     fn replicated(&mut self, table: &TableName) -> Result<Option<Arc<Routed>>, RunError> {
         Ok(match self.catalog.route(&self.config, table).map_err(|error| self.error(&error))? {
-            Route::To(routed) if routed.kind == TableKind::Real => Some(routed),
-            Route::To(_) | Route::Ignored => None,
+            Route::To(routed) => Some(routed),
+            Route::Ignored => None,
         })
     }
 

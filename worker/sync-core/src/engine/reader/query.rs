@@ -6,7 +6,7 @@ use dm_binlog::{
     Header,
     event::{Query, StatusVars},
 };
-use dm_ddl::{CharsetDefaults, ParseContext, SqlMode, Statement, StatementKind, Timestamps, Treatment};
+use dm_ddl::{CharsetDefaults, ParseContext, Piece, SqlMode, Statement, StatementKind, Timestamps, Treatment};
 use dm_model::{Flavor, TableName};
 use dm_rules::event_filter::Verdict;
 
@@ -44,6 +44,25 @@ pub(in crate::engine) struct DdlEvent<'a> {
     pub(in crate::engine) before: &'a [String],
     /// `binlog skip` and `binlog replace`.
     pub(in crate::engine) instead: Option<&'a Instead>,
+    /// The DDL on real tables that takes the place of a statement of an online schema change tool.
+    pub(in crate::engine) rewritten: Option<&'a [Piece]>,
+}
+
+impl DdlEvent<'_> {
+    /// The pieces of the event's statement.
+    pub(in crate::engine) fn pieces(&self, statement: &Statement) -> Result<Vec<Piece>, dm_ddl::Error> {
+        self.rewritten.map_or_else(|| dm_ddl::split(statement, &self.text.schema), |pieces| Ok(pieces.to_vec()))
+    }
+
+    /// The text for messages: the statement, and what takes its place.
+    pub(in crate::engine) fn shown(&self) -> String {
+        let texts: Vec<&str> = self.rewritten.into_iter().flatten().map(Piece::text).collect();
+        if texts.is_empty() {
+            self.text.sql.clone()
+        } else {
+            format!("{} (replicated as: {})", self.text.sql, texts.join("; "))
+        }
+    }
 }
 
 impl Reader {
@@ -68,8 +87,8 @@ impl Reader {
         let parsed = text.parse(&text.sql, &self.config);
         let is_ddl = parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
         if is_ddl || instead.is_some() || !before.is_empty() {
-            let event = DdlEvent { text: &text, parsed, before: &before, instead: instead.as_ref() };
-            return self.ddl_event(&event, src_ts);
+            let event = DdlEvent { text: &text, parsed, before: &before, instead: instead.as_ref(), rewritten: None };
+            return self.ddl_event(event, src_ts);
         }
         match parsed {
             Ok(statement) => self.other_statement(&statement, &text, header),

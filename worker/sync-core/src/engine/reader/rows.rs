@@ -12,7 +12,6 @@ use crate::{
     change::Children,
     fits::fits,
     mapping::Mapping,
-    online_ddl::TableKind,
     postponed_row::PostponedRow,
     structures::Knowledge,
 };
@@ -97,6 +96,7 @@ impl Reader {
     /// Block-allow list, then event filter, then route. `None`: not replicated.
     fn keeps(&mut self, source: &TableName, kind: RowsKind) -> Result<Option<Arc<Routed>>, RunError> {
         let route = self.catalog.route(&self.config, source).map_err(|error| self.error(&error))?;
+        self.note_rows(source, &route);
         let Route::To(routed) = route else { return Ok(None) };
         let event = match kind {
             RowsKind::Insert => EventName::Insert,
@@ -108,10 +108,7 @@ impl Reader {
             Verdict::Drop => return Ok(None),
             Verdict::Error(rule) => return Err(self.error(&Error::Filter { rule: rule.to_owned() })),
         }
-        match routed.kind {
-            TableKind::Real => Ok(Some(routed)),
-            TableKind::Ghost | TableKind::Trash => Err(self.error(&Error::OnlineDdl { table: source.clone() })),
-        }
+        Ok(Some(routed))
     }
 
     fn kept_rows(

@@ -59,6 +59,7 @@ impl Target {
             if plan.wide_target {
                 let stored = Some(Arc::new(structure(&source.table.create(&source.name.table, usize::MAX))));
                 target.structures.push(StoredStructure {
+                    tool_table: None,
                     table: source.name.clone(),
                     from_sequence_number: SequenceNumber(0),
                     structure: stored,

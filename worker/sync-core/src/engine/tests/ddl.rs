@@ -110,35 +110,6 @@ fn a_skipped_ddl_still_changes_the_structure_of_later_rows() {
 }
 
 #[test]
-fn ghost_tables_stop_the_run_for_rows_and_for_ddl() {
-    let online_ddl = Some(OnlineDdl::compile(&[], &[]).unwrap());
-    let mut rows = Binlog::new(Shape::MariaDb);
-    one_insert(&mut rows, &TableName::new("s", "_t_gho"), 1);
-    check(
-        Config { online_ddl: online_ddl.clone(), ..config(Shape::MariaDb) },
-        &rows,
-        expect![[r#"
-        open applier 0
-        report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        stop [code=60020:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 85), gtid-set: ], endLocation: [position: (mysql-bin.000001, 121), gtid-set: 0-1-1]: table `s`.`_t_gho` belongs to an online schema change, Workaround: online schema changes are not replicated yet: filter the tool's tables with a block-allow-list, and where the finished change renames them into place use `binlog replace` with the ALTER TABLE that the tool applied
-    "#]],
-    );
-    let mut ddl = Binlog::new(Shape::MariaDb);
-    ddl.statement("s", "RENAME TABLE t TO _t_del, _t_gho TO t");
-    check(
-        Config { online_ddl, ..config(Shape::MariaDb) },
-        &ddl,
-        expect![[r#"
-        open applier 0
-        report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        stop [code=60020:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 42), gtid-set: ], endLocation: [position: (mysql-bin.000001, 113), gtid-set: 0-1-1], origin SQL: [RENAME TABLE t TO _t_del, _t_gho TO t]: table `s`.`_t_del` belongs to an online schema change, Workaround: online schema changes are not replicated yet: filter the tool's tables with a block-allow-list, and where the finished change renames them into place use `binlog replace` with the ALTER TABLE that the tool applied
-    "#]],
-    );
-}
-
-#[test]
 fn a_merged_target_is_created_and_never_dropped_and_other_ddl_stops() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "CREATE TABLE t (id INT NOT NULL, v INT, PRIMARY KEY (id))");
@@ -199,6 +170,7 @@ fn a_ddl_before_the_copy_of_its_table_is_in_the_copy() {
     start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
     let structure = Some(std::sync::Arc::new(structure(CREATE)));
     start.structures = vec![crate::batch::StoredStructure {
+        tool_table: None,
         table: t(),
         from_sequence_number: dm_fence::SequenceNumber(0),
         structure,
@@ -242,8 +214,12 @@ fn changed_between_moments(sql: &str, shards: &[&str]) -> (Result<(), super::Run
     let tests = shards.iter().map(|shard| (TableName::new("s", *shard), test())).collect();
     start.copied = copied("", &[oldest, newest], tests);
     let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures =
-        vec![crate::batch::StoredStructure { table: s1, from_sequence_number: dm_fence::SequenceNumber(0), structure }];
+    start.structures = vec![crate::batch::StoredStructure {
+        tool_table: None,
+        table: s1,
+        from_sequence_number: dm_fence::SequenceNumber(0),
+        structure,
+    }];
     let mut script = Script::new(config, start, CREATE);
     let end = script.run(&binlog).map(drop);
     (end, script.log)
@@ -280,6 +256,7 @@ fn a_ddl_that_only_looks_at_a_copied_table_is_replicated() {
     start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
     let structure = Some(std::sync::Arc::new(structure(CREATE)));
     start.structures = vec![crate::batch::StoredStructure {
+        tool_table: None,
         table: t(),
         from_sequence_number: dm_fence::SequenceNumber(0),
         structure,

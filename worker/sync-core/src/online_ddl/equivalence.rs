@@ -1,0 +1,107 @@
+//! Whether an ALTER of the real table gives the same rows as a tool gets: it alters an empty table, and then copies the
+//! rows into it by the names of their columns.
+
+use dm_ddl::{
+    Piece,
+    alter::{Change, PartitionChange},
+    create_table::Element,
+    index::Constraint,
+    statement::Body,
+    table::{Column, Table},
+};
+
+use super::problem::Problem;
+
+/// Functions whose result depends on when they are called.
+const VOLATILE: [&str; 24] = [
+    "connection_id",
+    "curdate",
+    "current_date",
+    "current_time",
+    "current_timestamp",
+    "current_user",
+    "curtime",
+    "localtime",
+    "localtimestamp",
+    "next",
+    "nextval",
+    "now",
+    "rand",
+    "random_bytes",
+    "sys_guid",
+    "sysdate",
+    "unix_timestamp",
+    "utc_date",
+    "utc_time",
+    "utc_timestamp",
+    "uuid",
+    "uuid_short",
+    "uuid_v4",
+    "uuid_v7",
+];
+
+pub(super) fn check(pieces: &[Piece]) -> Result<(), Problem> {
+    let is_dropped = |column: &Column| {
+        let mut all = pieces.iter().flat_map(changes);
+        all.any(|change| matches!(change, Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(&column.name)))
+    };
+    for piece in pieces {
+        let added = || changes(piece).flat_map(added_columns).filter(|column| column.generated.is_none());
+        let why = if added().any(is_volatile) {
+            "each row got the value of a new column when the tool copied it"
+        } else if added().any(is_dropped) {
+            "a tool may copy the values of a column that is dropped and added again"
+        } else if changes(piece).any(deletes_rows) {
+            "the tool copied the rows after the partition was emptied"
+        } else {
+            continue;
+        };
+        return Err(Problem::OtherValues { why, sql: piece.text().to_owned() });
+    }
+    Ok(())
+}
+
+/// Whether the difference of the structures leads back to `before` with all its values.
+pub(super) fn can_undo(before: &Table, pieces: &[Piece]) -> bool {
+    let keeps_values = |change: &Change| {
+        matches!(
+            change,
+            Change::AddColumn { .. }
+                | Change::AddConstraint(Constraint::Index(_))
+                | Change::DropIndex { .. }
+                | Change::SetDefault { .. }
+        )
+    };
+    // Foreign keys change rows without a trace in the binlog.
+    before.foreign_keys.is_empty() && pieces.iter().flat_map(changes).all(keeps_values)
+}
+
+pub(super) fn changes(piece: &Piece) -> impl Iterator<Item = &Change> {
+    let alter = if let Body::AlterTable(alter) = &piece.statement().body { Some(alter) } else { None };
+    alter.into_iter().flat_map(|alter| &alter.clauses).map(|clause| &clause.change)
+}
+
+fn added_columns(change: &Change) -> Vec<&Column> {
+    match change {
+        Change::AddColumn { def, .. } => vec![&def.column],
+        Change::AddList { elements, .. } => {
+            let columns = elements.iter().filter_map(|listed| match &listed.element {
+                Element::Column(def) => Some(&def.column),
+                Element::Constraint(_) => None,
+            });
+            columns.collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn is_volatile(column: &Column) -> bool {
+    let default =
+        column.default.as_deref().filter(|text| !text.ends_with(['\'', '"'])).unwrap_or_default().to_lowercase();
+    column.auto_increment
+        || default.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| VOLATILE.contains(&word))
+}
+
+fn deletes_rows(change: &Change) -> bool {
+    matches!(change, Change::Partition(PartitionChange::Drop { .. } | PartitionChange::Truncate))
+}

@@ -1,0 +1,67 @@
+//! Turns the saved statements of a ghost table into DDL on the real table.
+
+use dm_ddl::{
+    ParseContext, Piece, SqlMode,
+    alter::Change,
+    create_table::TableOption,
+    statement::TableRole,
+    table::{Table, parse_create},
+};
+use dm_model::TableName;
+
+use super::{derived, equivalence::changes, problem::Problem};
+use crate::tool_table::Statement;
+
+/// `statements` begin with the CREATE TABLE. `before` is the real table's structure, if it is known.
+pub(super) fn pieces(
+    statements: &[Statement],
+    real: &TableName,
+    before: Option<&Table>,
+    context: &ParseContext,
+) -> Result<Vec<Piece>, Problem> {
+    let mut saved = Vec::new();
+    for Statement { sql, sql_mode } in statements {
+        for piece in derived::parse(sql, SqlMode(*sql_mode), context)? {
+            saved.push(piece.with_target(real)?);
+        }
+    }
+    let [create, first, later @ ..] = saved.as_slice() else { return Err(Problem::NoChange) };
+    let mut pieces = match (create.tables().find(|(role, _)| *role == TableRole::LikeSource), before) {
+        (Some((_, model)), _) if model == *real => Vec::new(),
+        (Some(_), _) => return Err(Problem::NoCopy),
+        (None, Some(before)) => renamed_foreign_keys(create, real, before, context)?,
+        (None, None) => match saved.iter().find(|piece| changes(piece).any(drops_constraint)) {
+            // The key has another name in the target.
+            Some(piece) => return Err(Problem::Unsure { clauses: piece.text().to_owned() }),
+            None => Vec::new(),
+        },
+    };
+    pieces.push(first.clone());
+    // After the user's ALTER, gh-ost gives the ghost the counter that the real table has anyway.
+    pieces.extend(later.iter().filter(|piece| !only_sets_counter(piece)).cloned());
+    Ok(pieces)
+}
+
+/// pt-online-schema-change creates the ghost from the text of the real table, with new names for its foreign keys. Later
+/// DDL uses these names, so the target needs them, too.
+fn renamed_foreign_keys(
+    create: &Piece,
+    real: &TableName,
+    before: &Table,
+    context: &ParseContext,
+) -> Result<Vec<Piece>, Problem> {
+    let (_, _, ghost) = parse_create(create.text(), context.sql_mode)?;
+    let names = |table: &Table| table.columns.iter().map(|column| column.name.to_lowercase()).collect::<Vec<_>>();
+    if names(&ghost) != names(before) {
+        return Err(Problem::NoCopy);
+    }
+    derived::alter(real, &before.clauses_to(&Table { foreign_keys: ghost.foreign_keys, ..before.clone() })?, context)
+}
+
+fn drops_constraint(change: &Change) -> bool {
+    matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. })
+}
+
+fn only_sets_counter(piece: &Piece) -> bool {
+    changes(piece).eq([&Change::Options(vec![TableOption::AutoIncrement])])
+}

@@ -1,0 +1,46 @@
+//! What is known about a table of an online schema change tool. The target never has such a table.
+//!
+//! It is stored as JSON in `dm_table_structure`, in place of a structure. So names of fields must not change.
+
+use dm_model::TableName;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum ToolTable {
+    /// The copy that the tool alters and fills.
+    Ghost(Ghost),
+    /// A replicated table that was renamed out of the way. The target still has it under the name `of`.
+    Original {
+        of: TableName,
+        /// It was changed under its new name, and the target's table was not.
+        is_changed: bool,
+    },
+    /// An original whose place another table has taken.
+    Replaced,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ghost {
+    /// Its CREATE TABLE and all later DDL. Empty if they do not show how it differs from the real table.
+    pub statements: Vec<Statement>,
+    /// The real table, if the source has dropped it to make room. The target still has it.
+    pub dropped: Option<TableName>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statement {
+    pub sql: String,
+    pub sql_mode: u64,
+}
+
+impl ToolTable {
+    /// The table that is gone in the source and is kept in the target because of this one.
+    pub(crate) fn keeps(&self) -> Option<&TableName> {
+        match self {
+            Self::Ghost(ghost) => ghost.dropped.as_ref(),
+            Self::Original { of, .. } => Some(of),
+            Self::Replaced => None,
+        }
+    }
+}
