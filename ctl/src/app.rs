@@ -73,6 +73,11 @@ struct App {
     command: Option<Command>,
 }
 
+/// All commands and options.
+pub(crate) fn definition() -> clap::Command {
+    App::command()
+}
+
 /// Long options of all commands, and of these the switches, which take no value.
 fn long_options(command: &clap::Command) -> (BTreeSet<String>, BTreeSet<String>) {
     let (mut all, mut switches) = (BTreeSet::new(), BTreeSet::new());
@@ -151,7 +156,9 @@ fn refused(error: &clap::Error) -> Parsed {
 fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Result<Globals, String> {
     let sources = app.source.clone();
     let strict_exit = inherited.strict_exit || app.strict_exit;
-    if matches!(&app.command, Some(Command::OperateSource(args)) if args.print_sample_config) {
+    if matches!(&app.command, Some(Command::OperateSource(args)) if args.print_sample_config)
+        || matches!(&app.command, Some(Command::Completion { .. } | Command::Man { .. } | Command::Other(_)))
+    {
         // needs no master
         return Ok(Globals { sources, strict_exit, ..Globals::default() });
     }

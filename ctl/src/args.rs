@@ -1,8 +1,9 @@
 //! The commands and their arguments, as DM names them. The comments are what `--help` prints.
 
-use std::path::PathBuf;
+use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
+use dm_config::duration::GoDuration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -56,6 +57,12 @@ pub(crate) enum Command {
     TransferLeader { name: String },
     /// Writes everything the masters agree on into one file, for `dm-master restore`
     Backup(Backup),
+    /// Checks that the application can move to the target, prepares the target and pauses the task
+    Cutover(Cutover),
+    /// Prints the script that completes commands and options in a shell
+    Completion { shell: clap_complete::Shell },
+    /// Writes a man page for each command into a folder
+    Man { folder: PathBuf },
     /// `binlog skip|replace|revert` as DM 2.0 spelled it
     #[command(hide = true)]
     HandleError(HandleError),
@@ -120,6 +127,8 @@ pub(crate) struct CheckTask {
     /// max count of warns to display
     #[arg(short = 'w', long = "warn", default_value_t = 10)]
     pub(crate) warns: i64,
+    #[command(flatten)]
+    pub(crate) output: Output,
     #[arg(long, default_value = "")]
     pub(crate) start_time: String,
     pub(crate) config_file: String,
@@ -137,9 +146,14 @@ pub(crate) struct UpdateTask {
 pub(crate) struct QueryStatus {
     /// task name or task file
     pub(crate) task: Option<String>,
-    /// whether to print the detailed task information
+    /// whether to print the detailed task information, which is always JSON
     #[arg(long)]
     pub(crate) more: bool,
+    /// asks again every second, until Ctrl-C
+    #[arg(short = 'w', long)]
+    pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) output: Output,
 }
 
 #[derive(Debug, Args)]
@@ -180,6 +194,8 @@ pub(crate) struct ListMember {
     /// where sources are, and why
     #[arg(long)]
     pub(crate) why: bool,
+    #[command(flatten)]
+    pub(crate) output: Output,
 }
 
 #[derive(Debug, Args)]
@@ -278,4 +294,53 @@ pub(crate) struct Backup {
     /// where the backup goes; a file that is there is replaced
     #[arg(short = 'o', long)]
     pub(crate) output: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Cutover {
+    /// task name or task file
+    pub(crate) task: String,
+    /// runs all checks and changes nothing; the application may go on writing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// goes on although some tables were not compared
+    #[arg(long)]
+    pub(crate) accept_incomplete: bool,
+    /// target tables that are not compared, e.g. 'shop.log_*'; may be repeated or comma separated
+    #[arg(long, value_delimiter = ',', value_name = "SCHEMA.TABLE")]
+    pub(crate) skip: Vec<String>,
+    /// how long nobody must have written to the source's tables
+    #[arg(long, default_value = "5s", value_parser = duration)]
+    pub(crate) quiet_time: Duration,
+    /// longest wait for the writes to end, and for the target to catch up [default: 10m, in a dry run 10s]
+    #[arg(long, value_parser = duration)]
+    pub(crate) timeout: Option<Duration>,
+    /// how many tables are compared at a time
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub(crate) threads: u32,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Output {
+    /// how the answer is printed [default: table on a terminal, else json]
+    #[arg(long = "output", env = "DMCTL_OUTPUT")]
+    format: Option<Format>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Table,
+    Json,
+}
+
+impl Output {
+    pub(crate) fn is_table(&self) -> bool {
+        self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == Format::Table)
+    }
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    GoDuration::parse(text).map(|duration| duration.0).ok_or("expected a duration such as 30s or 10m")
 }

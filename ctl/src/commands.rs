@@ -4,8 +4,10 @@ mod backup;
 mod binlog;
 mod check_task;
 mod config;
+mod cutover;
 mod encrypt;
 mod list_member;
+mod manual;
 mod offline_member;
 mod operate_leader;
 mod operate_source;
@@ -21,7 +23,12 @@ use dm_proto::pb::{TaskOp, master_client::MasterClient};
 use prost::Message;
 use tonic::transport::Channel;
 
-use crate::{app::Globals, args::Command, client, json, precheck};
+use crate::{
+    app::{self, Globals},
+    args::Command,
+    client, json, precheck,
+    suggestion::did_you_mean,
+};
 
 /// The output of a command.
 #[derive(Debug)]
@@ -87,6 +94,9 @@ pub(crate) async fn run(globals: &Globals, command: Command) -> Result<Answer> {
         Command::Encrypt { plaintext } => encrypt::run(globals, plaintext).await,
         Command::OperateLeader(command) => operate_leader::run(globals, command).await,
         Command::Backup(args) => backup::run(globals, args).await,
+        Command::Cutover(args) => cutover::run(globals, args).await,
+        Command::Completion { shell } => Ok(manual::completion(shell)),
+        Command::Man { folder } => manual::man_pages(&folder),
         Command::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
         Command::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
         Command::Rebalance { operation } => placement::rebalance(globals, &operation).await,
@@ -100,7 +110,8 @@ fn refuse(words: &[String]) -> Result<Answer> {
     if NOT_BUILT.contains(&name) {
         bail!("command `{name}` is not built yet in this version");
     }
-    bail!("unknown command \"{name}\" for \"dmctl\"\nRun 'dmctl --help' for usage.")
+    let suggestion = did_you_mean(name, app::definition().get_subcommands().map(clap::Command::get_name));
+    bail!("unknown command \"{name}\" for \"dmctl\"{suggestion}\nRun 'dmctl --help' for usage.")
 }
 
 async fn connect(globals: &Globals) -> Result<MasterClient<Channel>> {

@@ -5,6 +5,7 @@
 
 pub mod binlog;
 pub mod config;
+mod cutover;
 pub mod encrypt;
 pub mod leader;
 pub mod member;

@@ -11,6 +11,7 @@ pub mod boot;
 pub mod cluster;
 pub mod cluster_version;
 pub mod context;
+mod cutover;
 pub mod error;
 pub mod evict;
 pub mod flags;

@@ -14,6 +14,8 @@ mod bench;
 mod cases;
 #[path = "cluster/commands.rs"]
 mod commands;
+#[path = "cluster/cutover.rs"]
+mod cutover;
 #[path = "cluster/durability.rs"]
 mod durability;
 #[path = "cluster/gauges.rs"]

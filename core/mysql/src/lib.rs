@@ -12,6 +12,7 @@ pub mod facts;
 pub mod fail_point;
 pub mod fence;
 pub mod foreign_keys;
+pub mod inspector;
 pub mod packet;
 pub mod privileges;
 pub mod redact;

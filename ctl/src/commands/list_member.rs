@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_proto::pb::ListMemberRequest;
 
 use super::{Answer, connect, rpc};
-use crate::{app::Globals, args::ListMember};
+use crate::{app::Globals, args::ListMember, view};
 
 pub(super) async fn run(globals: &Globals, args: ListMember) -> Result<Answer> {
     let all = !args.leader && !args.master && !args.worker && !args.why;
@@ -16,5 +16,8 @@ pub(super) async fn run(globals: &Globals, args: ListMember) -> Result<Answer> {
         why: args.why,
     };
     let response = rpc(connect(globals).await?.list_member(request).await)?;
+    if args.output.is_table() {
+        return Ok(Answer { ok: response.result, text: view::members::render(&response) });
+    }
     Answer::json(&response, "pb.ListMemberResponse", response.result)
 }

@@ -1,19 +1,57 @@
-//! `query-status`: a summary of all tasks, or everything about one.
+//! `query-status`: a summary of all tasks, or everything about one; once, or again and again with `--watch`.
+
+use std::time::Duration;
 
 use anyhow::Result;
-use dm_proto::pb::QueryStatusListRequest;
+use console::Term;
+use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
 
 use super::{Answer, connect, rpc};
-use crate::{app::Globals, args::QueryStatus, files, summary};
+use crate::{app::Globals, args::QueryStatus, files, out, suggestion::did_you_mean, summary, view};
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<Answer> {
     let name = match &args.task {
         Some(task) => files::task_name(task)?,
         None => String::new(),
     };
+    if !args.watch {
+        return once(globals, &args, &name).await;
+    }
+    // It ends with Ctrl-C, or when nobody reads. After an error it goes on: another master may answer the next time.
+    loop {
+        let answer = once(globals, &args, &name).await;
+        if Term::stdout().is_term() {
+            Term::stdout().clear_screen()?;
+        }
+        let text = answer.map(|answer| answer.text).unwrap_or_else(|error| {
+            out::complain(&format!("Error: {error:#}\n"));
+            String::new()
+        });
+        if Term::stdout().write_line(&text).is_err() {
+            return Ok(Answer::text(""));
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Answer> {
     let short = name.is_empty() && globals.sources.is_empty() && !args.more;
-    let request = QueryStatusListRequest { name, sources: globals.sources.clone() };
-    let response = rpc(connect(globals).await?.query_status(request).await)?;
+    let request = QueryStatusListRequest { name: name.to_owned(), sources: globals.sources.clone() };
+    let mut master = connect(globals).await?;
+    let response = rpc(master.query_status(request).await)?;
+    if args.output.is_table() && !args.more {
+        let mut text = view::status::render(&response);
+        if !response.result {
+            text += &suggestions(
+                name,
+                &globals.sources,
+                &rpc(master.query_status(QueryStatusListRequest::default()).await)?,
+            );
+        }
+        return Ok(Answer { ok: response.result, text });
+    }
     if short
         && response.result
         && let Some(summary) = summary::of(&response)
@@ -21,4 +59,10 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<Answer> 
         return Ok(Answer { ok: true, text: summary::render(&summary)? });
     }
     Answer::json(&response, "pb.QueryStatusListResponse", response.result)
+}
+
+fn suggestions(task: &str, sources: &[String], all: &QueryStatusListResponse) -> String {
+    let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
+    let known = || all.sources.iter().filter_map(|source| Some(source.source_status.as_ref()?.source.as_str()));
+    sources.iter().map(|source| did_you_mean(source, known())).chain([did_you_mean(task, tasks)]).collect()
 }

@@ -4,6 +4,7 @@
 use dm_proto::pb;
 use tonic::{Request, Response, Status};
 
+use super::cutover::{self, CutoverStream};
 use super::{Found, READ_LIMIT, Service, check_size, is_unreachable, marked, no_leader};
 use super::{binlog, config, encrypt, leader, member, placement, source, start_task, status, task, update_task};
 use crate::{
@@ -61,6 +62,7 @@ commands! {
         // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
         Encrypt       Operator;
         Backup        Operator;
+        Cutover       Operator;
         MetaPut       Operator;
         MetaCas       Operator;
         MetaGet       Reader;
@@ -92,6 +94,14 @@ commands! {
                 request.get_mut().name = self.context.name.to_string();
             }
             write!(self, request, Rpc::OperateLeader, operate_leader, leader::operate)
+        }
+
+        type CutoverStream = CutoverStream;
+
+        async fn cutover(&self, request: Request<pb::CutoverRequest>) -> Result<Response<CutoverStream>, Status> {
+            self.admit(request.extensions(), Rpc::Cutover)?;
+            check_size(request.get_ref())?;
+            cutover::run(self.clone(), request).await
         }
 
         type BackupStream = BackupStream;

@@ -30,6 +30,7 @@ pub const LAWS: &[Law] = &[
     law("dm-config", Pure, &["dm-model", "dm-rules"]),
     law("dm-ddl", Pure, &["dm-model", "dm-rules"]),
     law("dm-fence", Pure, &["dm-model"]),
+    law("dm-validation", Pure, &["dm-model", "dm-ddl"]),
     law("dm-proto", Io, &["dm-model"]),
     law("dm-mysql", Io, &["dm-model", "dm-config", "dm-ddl", "dm-fence", "dm-runtime"]),
     law("dm-runtime", Io, &["dm-model"]),
@@ -51,6 +52,7 @@ pub const LAWS: &[Law] = &[
             "dm-runtime",
             "dm-state",
             "dm-raft",
+            "dm-validation",
         ],
     ),
     law(

@@ -1,0 +1,106 @@
+//! A connection that reads whole tables and the state of a server, for comparisons and the cutover.
+//!
+//! A result is complete or an error: settings that would cut it short are overridden. Errors of queries that read rows
+//! contain neither the query nor values. After an error the connection must not be used again.
+
+mod activity;
+mod objects;
+
+use std::time::Duration;
+
+use dm_config::db::DbConfig;
+use dm_model::TableName;
+use mysql_async::{
+    Conn, Value,
+    prelude::{FromRow, Queryable},
+};
+
+use crate::{
+    Connector, Error, Purpose, Result, ServerFacts, facts,
+    schema::{self, TableEntry},
+};
+
+/// The longest wait for one answer or one row.
+const SILENCE_LIMIT: Duration = Duration::from_secs(300);
+/// After so many rows other tasks of the process get their turn.
+const ROWS_PER_TURN: u64 = 128;
+/// The warning that a function returned NULL, because its result is larger than `max_allowed_packet`.
+const RESULT_TOO_LARGE: u16 = 1301;
+
+#[derive(Debug)]
+pub struct Inspector {
+    conn: Conn,
+    facts: ServerFacts,
+}
+
+impl Inspector {
+    pub async fn connect(config: &DbConfig) -> Result<Self> {
+        let mut conn = Connector::new(config, Purpose::Check).connect().await?;
+        let facts = limited(facts(&mut conn)).await?;
+        let time_limit = match facts.flavor {
+            dm_model::Flavor::MariaDb => "max_statement_time",
+            dm_model::Flavor::MySql => "max_execution_time",
+        };
+        let mut inspector = Self { conn, facts };
+        inspector.execute("SET NAMES utf8mb4").await?;
+        inspector.execute(&format!("SET sql_select_limit = {}, lock_wait_timeout = 30", u64::MAX)).await?;
+        if inspector.facts.is_at_least(5, 7) {
+            inspector.execute(&format!("SET {time_limit} = 0")).await?;
+        }
+        Ok(inspector)
+    }
+
+    pub fn facts(&self) -> &ServerFacts {
+        &self.facts
+    }
+
+    pub async fn tables(&mut self) -> Result<Vec<TableEntry>> {
+        limited(schema::tables(&mut self.conn, None)).await
+    }
+
+    pub async fn create_table(&mut self, table: &TableName) -> Result<Option<String>> {
+        limited(schema::create_table(&mut self.conn, table)).await
+    }
+
+    /// Executes a statement that contains no row values.
+    pub async fn execute(&mut self, sql: &str) -> Result<()> {
+        limited(async { self.conn.query_drop(sql).await.map_err(Error::execute(sql)) }).await
+    }
+
+    /// Passes each row of a query to `take`, as the server's text, and returns their number. Only one row is in memory.
+    pub async fn read_rows(&mut self, sql: &str, mut take: impl FnMut(&[Option<&[u8]>])) -> Result<u64> {
+        const DOING: &str = "read rows";
+        let conn = &mut self.conn;
+        let mut result = limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) }).await?;
+        let mut n_rows = 0_u64;
+        while let Some(row) = limited(async { result.next().await.map_err(Error::transaction(DOING)) }).await? {
+            // The text protocol has only bytes and NULL.
+            let text = |at| if let Some(Value::Bytes(bytes)) = row.as_ref(at) { Some(bytes.as_slice()) } else { None };
+            take(&(0..row.len()).map(text).collect::<Vec<_>>());
+            n_rows += 1;
+            if n_rows.is_multiple_of(ROWS_PER_TURN) {
+                tokio::task::yield_now().await;
+            }
+        }
+        if result.warnings() > 0 {
+            let warnings: Vec<(Value, u16, Value)> = self.query("SHOW WARNINGS").await?;
+            if warnings.iter().any(|(_, number, _)| *number == RESULT_TOO_LARGE) {
+                let source = mysql_async::Error::Other("a value is larger than `max_allowed_packet`".into());
+                return Err(Error::Query { doing: DOING, source });
+            }
+        }
+        Ok(n_rows)
+    }
+
+    async fn query<T: FromRow>(&mut self, sql: &str) -> Result<Vec<T>> {
+        let rows = limited(async { self.conn.query(sql).await.map_err(Error::execute(sql)) }).await?;
+        let unexpected = |_| Error::execute(sql)(mysql_async::Error::Other("the answer has unexpected columns".into()));
+        rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
+    }
+}
+
+async fn limited<T>(answer: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(SILENCE_LIMIT, answer)
+        .await
+        .map_err(|_| Error::Timeout { seconds: SILENCE_LIMIT.as_secs() })?
+}

@@ -1,0 +1,166 @@
+//! Which columns of a target table and of its source tables are compared, and how each server is asked for them.
+//!
+//! Columns are matched by name, as in replication. If a migrated column cannot be compared, the table is never equal.
+
+use dm_ddl::table::{Column, DataType, Table};
+use dm_model::{TableName, name::quote_identifier};
+
+use crate::{
+    checksum::Checksums,
+    normal_form::{Form, is_integer},
+    scan::{Scan, text_literal},
+    verdict::Verdict,
+};
+
+/// A verdict names at most so many ranges of keys.
+const SHOWN_RANGES: usize = 10;
+
+/// A table in a source or in the target.
+#[derive(Debug, Clone)]
+pub struct Side {
+    pub name: TableName,
+    pub structure: Table,
+    /// The columns that the route of a source table fills in the target, with their values.
+    pub extracted: Vec<(String, String)>,
+    pub is_tidb: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// In the order of the source tables. All of them add to the same checksums.
+    pub sources: Vec<Scan>,
+    pub target: Scan,
+    /// Columns whose values are not migrated: generated ones, and those that only the target has.
+    pub ignored_columns: Vec<String>,
+    /// Columns of a source table that the target or another source table lacks.
+    unmatched_columns: Vec<String>,
+    range_column: Option<String>,
+}
+
+impl Plan {
+    /// `None`: the tables have no column in common.
+    pub fn new(sources: &[Side], target: &Side) -> Option<Self> {
+        let sides = || sources.iter().chain([target]);
+        let mut names: Vec<&str> = Vec::new();
+        for name in sides().flat_map(Side::column_names) {
+            if !names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+                names.push(name);
+            }
+        }
+        let (mut compared, mut ignored_columns, mut unmatched_columns) = (Vec::new(), Vec::new(), Vec::new());
+        for name in names {
+            if sides().all(|side| side.has(name)) && sides().any(|side| side.stores(name)) {
+                compared.push(name);
+            } else if sources.iter().any(|side| side.stores(name)) {
+                unmatched_columns.push(name.to_owned());
+            } else {
+                ignored_columns.push(name.to_owned());
+            }
+        }
+        compared.first()?;
+        let is_integer =
+            |name: &&str| sides().all(|side| side.column(name).is_some_and(|it| is_integer(&it.data_type)));
+        let range_column = sides().flat_map(Side::key_names).find(is_integer);
+        let range_field = range_column.and_then(|key| compared.iter().position(|name| name.eq_ignore_ascii_case(key)));
+        // MariaDB's JSON is text. It is compared by value as soon as one side has a real JSON column.
+        let is_json =
+            |name: &&str| sides().any(|side| side.column(name).is_some_and(|it| it.data_type == DataType::Json));
+        let json_columns: Vec<&str> = compared.iter().copied().filter(is_json).collect();
+        let scan = |side: &Side| {
+            let fields = compared.iter().map(|name| {
+                let (expression, form) = side.field(name, &target.column(name)?.data_type)?;
+                Some((expression, if json_columns.contains(name) { Form::Json } else { form }))
+            });
+            Some(Scan::new(&side.name, &side.structure, fields.collect::<Option<_>>()?, range_field))
+        };
+        Some(Self {
+            sources: sources.iter().map(scan).collect::<Option<_>>()?,
+            target: scan(target)?,
+            ignored_columns,
+            unmatched_columns,
+            range_column: range_field.and(range_column).map(quote_identifier),
+        })
+    }
+
+    /// Judges the checksums of complete scans.
+    pub fn verdict(&self, sources: Checksums, target: Checksums) -> Verdict {
+        let ranges = sources.differences(target);
+        if ranges.is_empty() {
+            return match self.unmatched_columns.as_slice() {
+                [] => Verdict::Equal,
+                columns => Verdict::NotCompared(format!(
+                    "the target or a shard lacks these columns: {}; the other columns are equal",
+                    columns.join(", ")
+                )),
+            };
+        }
+        let Some(column) = &self.range_column else { return Verdict::Different("the checksums differ".to_owned()) };
+        let mut shown: Vec<String> =
+            ranges.iter().take(SHOWN_RANGES).map(|range| format!("{} to {}", range.start(), range.end())).collect();
+        if ranges.len() > SHOWN_RANGES {
+            shown.push(format!("and in {} more ranges", ranges.len() - SHOWN_RANGES));
+        }
+        Verdict::Different(format!("the checksums differ where {column} is {}", shown.join(", ")))
+    }
+}
+
+impl Side {
+    fn column(&self, name: &str) -> Option<&Column> {
+        self.structure.column(name).map(|(_, column)| column)
+    }
+
+    fn extracted_value(&self, name: &str) -> Option<&str> {
+        self.extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    }
+
+    fn column_names(&self) -> impl Iterator<Item = &str> {
+        let own = self.structure.columns.iter().map(|column| column.name.as_str());
+        own.chain(self.extracted.iter().map(|(name, _)| name.as_str()))
+    }
+
+    fn key_names(&self) -> impl Iterator<Item = &str> {
+        self.structure.identity().into_iter().flatten().map(|at| self.structure.columns[at].name.as_str())
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.column(name).is_some() || self.extracted_value(name).is_some()
+    }
+
+    fn stores(&self, name: &str) -> bool {
+        self.column(name).is_some_and(|column| column.generated.is_none()) || self.extracted_value(name).is_some()
+    }
+
+    /// The expression that reads a column without loss, and the form of its result.
+    fn field(&self, name: &str, in_target: &DataType) -> Option<(String, Form)> {
+        if let Some(value) = self.extracted_value(name) {
+            return Some((text_literal(value), Form::of(in_target)));
+        }
+        let (at, column) = self.structure.column(name)?;
+        let name = quote_identifier(&column.name);
+        let expression = match (&column.data_type, self.structure.column_charset(at)) {
+            // The text of a FLOAT has only six digits.
+            (DataType::Float | DataType::Double, _) => format!("{name} + 0e0"),
+            (DataType::Vector { .. }, _) if self.is_tidb => return Some((name, Form::VectorText)),
+            (DataType::Uuid | DataType::Inet4 | DataType::Inet6, _)
+                if matches!(in_target, DataType::Binary { .. } | DataType::VarBinary { .. }) =>
+            {
+                format!("UNHEX(HEX({name}))")
+            }
+            // A byte without a Unicode character would arrive as `?`. Such text is read as its own bytes.
+            (_, Some(charset)) if !self.is_tidb && !is_part_of_unicode(charset) => {
+                let (utf8, own) = (format!("CONVERT({name} USING utf8mb4)"), format!("CAST({name} AS BINARY)"));
+                let is_exact = format!("CAST(CONVERT({utf8} USING {charset}) AS BINARY) = {own}");
+                format!("IF({is_exact}, CAST({utf8} AS BINARY), CONCAT(x'ff', {own}))")
+            }
+            _ => name,
+        };
+        Some((expression, Form::of(&column.data_type)))
+    }
+}
+
+fn is_part_of_unicode(charset: &str) -> bool {
+    charset.starts_with("utf") || matches!(charset, "latin1" | "ucs2" | "binary")
+}
+
+#[cfg(test)]
+mod tests;

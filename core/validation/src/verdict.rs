@@ -1,0 +1,20 @@
+//! The result of comparing a target table with its source tables. It contains no row values.
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    Equal,
+    /// The text says where.
+    Different(String),
+    /// It is not known whether the table is right. The text says why.
+    NotCompared(String),
+}
+
+impl Verdict {
+    /// A difference proves no error if there is another reason for it, such as a filter or a running application.
+    pub fn explained_by(self, reason: Option<&str>) -> Self {
+        match (self, reason) {
+            (Self::Different(place), Some(reason)) => Self::NotCompared(format!("{reason}; {place}")),
+            (verdict, _) => verdict,
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The report of `cutover`. The verdict comes last, where it stays on the screen.
+
+use dm_proto::pb::{ComparedTable, CutoverReport, TableResult};
+use indicatif::HumanCount;
+
+use super::layout::{bad, good, list, notable, page, table};
+
+pub(crate) fn render(report: &CutoverReport) -> String {
+    let way_back = report.way_back.clone().unwrap_or_default();
+    let sources = report.sources.iter().map(|it| format!("source {}: {} {}", it.source, it.binlog, it.binlog_gtid));
+    let target = Some(&way_back.target_position).filter(|it| !it.is_empty()).map(|it| format!("target: {it}"));
+    let duration = format!("The comparison took {} s.", report.comparison_seconds);
+    page([
+        table(["TABLE", "RESULT", "SOURCE ROWS", "TARGET ROWS", "NOTE"], report.tables.iter().map(row)),
+        if report.tables.is_empty() { String::new() } else { duration },
+        list("Positions", sources.chain(target)),
+        list(if report.dry_run { "Counters to raise" } else { "Counters raised" }, &report.counters),
+        list("Missing objects", &report.missing_objects),
+        list("Warnings", report.warnings.iter().map(notable)),
+        list("Next steps", &report.next_steps),
+        list("Way back", &way_back.steps),
+        way_back.task_file.clone(),
+        list(
+            "Obstacles",
+            report.obstacles.iter().map(|it| format!("{} ({})\n{}", bad(&it.msg), it.code, it.workaround)),
+        ),
+        if report.result { good(&report.msg) } else { String::new() },
+    ])
+}
+
+fn row(table: &ComparedTable) -> [String; 5] {
+    let result = match table.result() {
+        TableResult::Equal => good("equal"),
+        TableResult::Different => bad("different"),
+        TableResult::NotCompared => notable("not compared"),
+    };
+    let notes = [
+        (!table.msg.is_empty()).then(|| table.msg.clone()),
+        (table.source_tables.len() > 1).then(|| format!("{} shards", table.source_tables.len())),
+        (!table.ignored_columns.is_empty()).then(|| format!("ignored columns: {}", table.ignored_columns.join(", "))),
+    ];
+    let notes = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    [
+        table.table.clone(),
+        result,
+        HumanCount(table.source_rows).to_string(),
+        HumanCount(table.target_rows).to_string(),
+        notes,
+    ]
+}

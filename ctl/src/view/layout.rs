@@ -1,0 +1,47 @@
+//! Tables, lists and colours. `console` uses colours only on a terminal, and not if `NO_COLOR` is set.
+
+use std::fmt::Display;
+
+use console::{Alignment, measure_text_width, pad_str, style};
+
+/// Columns are as wide as their widest cell. Without rows the text is empty.
+pub(super) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(header.map(bold)).chain(rows).collect();
+    if rows.len() == 1 {
+        return String::new();
+    }
+    let widths: [usize; N] =
+        std::array::from_fn(|at| rows.iter().map(|row| measure_text_width(&row[at])).fold(0, usize::max));
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths).map(|(cell, width)| pad_str(cell, width, Alignment::Left, None));
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// Without items the text is empty.
+pub(super) fn list(title: &str, items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.as_ref().trim_end().replace('\n', "\n    ")).collect();
+    if items.is_empty() { String::new() } else { format!("{}\n  - {}", bold(title), items.join("\n  - ")) }
+}
+
+/// The parts that are not empty, with empty lines between them.
+pub(super) fn page(parts: impl IntoIterator<Item = String>) -> String {
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
+}
+
+pub(super) fn good(text: impl Display) -> String {
+    style(text).green().to_string()
+}
+
+pub(super) fn notable(text: impl Display) -> String {
+    style(text).yellow().to_string()
+}
+
+pub(super) fn bad(text: impl Display) -> String {
+    style(text).red().to_string()
+}
+
+fn bold(text: &str) -> String {
+    style(text).bold().to_string()
+}

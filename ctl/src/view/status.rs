@@ -1,0 +1,146 @@
+//! The answer of `query-status`: one line for each subtask, and below them the errors and what a subtask waits for.
+
+use std::time::Duration;
+
+use dm_proto::pb::{
+    ProcessResult, QueryStatusListResponse, SourceStatus, Stage, SubTaskStatus, sub_task_status::Status,
+};
+use indicatif::{HumanBytes, HumanCount, HumanDuration};
+
+use super::layout::{bad, good, list, notable, page, table};
+
+pub(crate) fn render(response: &QueryStatusListResponse) -> String {
+    if response.sources.is_empty() && response.msg.is_empty() {
+        return "There are no sources yet; `operate-source create` adds one.".to_owned();
+    }
+    let (mut rows, mut errors, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    for one in &response.sources {
+        let source = one.source_status.clone().unwrap_or_default();
+        errors.extend(errors_of(&source.source, source.result.as_ref()));
+        notes.extend((!one.msg.is_empty()).then(|| format!("{}: {}", source.source, one.msg)));
+        for subtask in &one.sub_task_status {
+            let name = format!("{} on {}", subtask.name, source.source);
+            rows.push(row(&source, subtask));
+            errors.extend(errors_of(&name, subtask.result.as_ref()));
+            notes.extend(notes_of(subtask).into_iter().map(|note| format!("{name}: {note}")));
+        }
+    }
+    rows.sort();
+    let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "LAG", "PROGRESS"], rows);
+    page([rows, list("Errors", errors), list("Notes", notes), response.msg.clone()])
+}
+
+fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
+    let name = subtask.stage().as_str_name();
+    let stage = match subtask.stage() {
+        _ if subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty()) => bad(name),
+        Stage::Running | Stage::Finished => good(name),
+        _ => notable(name),
+    };
+    let (lag, progress) = match &subtask.status {
+        Some(Status::Sync(sync)) => {
+            let left = if sync.synced { "synced".to_owned() } else { format!("{} left", bytes(sync.remaining_bytes)) };
+            (
+                seconds(sync.seconds_behind_master),
+                format!("{left}, {} rows/s, at {}", count(sync.recent_rps), sync.syncer_binlog),
+            )
+        }
+        Some(Status::Load(load)) => {
+            let tables = format!("{} of {} tables", load.completed_tables, load.total_tables);
+            (
+                String::new(),
+                format!("{}, {tables}, {}/s, {} left", load.progress, bytes(load.bps), seconds(load.eta_seconds)),
+            )
+        }
+        Some(Status::Dump(dump)) => (String::new(), dump.progress.clone()),
+        Some(Status::Msg(text)) => (String::new(), text.clone()),
+        Some(Status::Check(_)) | None => Default::default(),
+    };
+    let unit = subtask.unit().as_str_name().replace("InvalidUnit", "");
+    [subtask.name.clone(), source.source.clone(), source.worker.clone(), stage, unit, lag, progress]
+}
+
+fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {
+    let errors = result.into_iter().flat_map(|result| &result.errors).map(|error| {
+        let first = format!("{whose}: {} ({})", bad(&error.message), error.err_code);
+        let lines = [first.as_str(), &error.raw_cause, &error.workaround];
+        lines.into_iter().filter(|line| !line.is_empty()).collect::<Vec<_>>().join("\n")
+    });
+    errors.collect()
+}
+
+fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
+    let mut notes = Vec::new();
+    if subtask.resumes_in_seconds > 0 {
+        notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
+    }
+    if let Some(Status::Sync(sync)) = &subtask.status {
+        notes.extend((!sync.blocked_on.is_empty()).then(|| format!("waits for {}", sync.blocked_on)));
+        notes.extend(sync.blocking_dd_ls.iter().map(|ddl| format!("DDL under way: {ddl}")));
+        notes.extend(sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")));
+        notes.extend(
+            (sync.diverged_rows > 0).then(|| bad(format!("{} rows differed in the target", count(sync.diverged_rows)))),
+        );
+    }
+    notes
+}
+
+/// A negative number means that the value is not known.
+fn known(value: i64, show: impl Fn(u64) -> String) -> String {
+    u64::try_from(value).map_or_else(|_| "?".to_owned(), show)
+}
+
+fn seconds(value: i64) -> String {
+    known(value, |seconds| format!("{:#}", HumanDuration(Duration::from_secs(seconds))))
+}
+
+fn bytes(value: i64) -> String {
+    known(value, |n_bytes| HumanBytes(n_bytes).to_string())
+}
+
+fn count(value: i64) -> String {
+    known(value, |count| HumanCount(count).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::pb::{ProcessError, QueryStatusResponse, SyncStatus, UnitType};
+    use expect_test::expect;
+
+    use super::*;
+
+    #[test]
+    fn a_subtask_is_one_line_with_units_and_its_error_is_below() {
+        let sync = SyncStatus {
+            seconds_behind_master: 600,
+            remaining_bytes: 3 << 20,
+            recent_rps: 12_000,
+            syncer_binlog: "(bin.000001, 4)".into(),
+            ..SyncStatus::default()
+        };
+        let error = ProcessError {
+            err_code: 7,
+            message: "it broke".into(),
+            workaround: "Repair it.".into(),
+            ..Default::default()
+        };
+        let subtask = SubTaskStatus {
+            name: "shop".into(),
+            stage: Stage::Paused.into(),
+            unit: UnitType::Sync.into(),
+            result: Some(ProcessResult { errors: vec![error], ..Default::default() }),
+            status: Some(Status::Sync(sync)),
+            ..Default::default()
+        };
+        let source_status = Some(SourceStatus { source: "mysql-01".into(), worker: "w1".into(), ..Default::default() });
+        let sources = vec![QueryStatusResponse { source_status, sub_task_status: vec![subtask], ..Default::default() }];
+        expect![[r#"
+            TASK  SOURCE    WORKER  STAGE   UNIT  LAG  PROGRESS
+            shop  mysql-01  w1      Paused  Sync  10m  3.00 MiB left, 12,000 rows/s, at (bin.000001, 4)
+
+            Errors
+              - shop on mysql-01: it broke (7)
+                Repair it."#]]
+        .assert_eq(&console::strip_ansi_codes(&render(&QueryStatusListResponse { sources, ..Default::default() })));
+    }
+}

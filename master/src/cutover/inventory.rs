@@ -1,0 +1,131 @@
+//! What the sources and the target contain: each target table with the source tables that are routed to it, and the
+//! objects that no migration brings. It only sees what the users of the task may see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::TableName;
+use dm_mysql::inspector::Inspector;
+use dm_rules::{online_ddl::TableKind, route::Target};
+
+use super::job::{Job, Source};
+use crate::error::Error;
+
+#[derive(Debug, Default)]
+pub(super) struct Inventory {
+    /// By name, in lower case if the target ignores case.
+    pub(super) tables: BTreeMap<TableName, TargetTable>,
+    /// Tables in the same schemas of the target that have no source table.
+    pub(super) foreign_tables: Vec<TableName>,
+    /// Sequences of the target with their values in the source.
+    pub(super) sequences: Vec<(TableName, i128)>,
+    pub(super) missing_objects: Vec<String>,
+    tool_tables: Vec<TableName>,
+    ignores_case: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct TargetTable {
+    pub(super) name: TableName,
+    /// `None`: the target lacks the table.
+    pub(super) create_sql: Option<String>,
+    /// In the order of the job's sources.
+    pub(super) shards: Vec<SourceTable>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct SourceTable {
+    pub(super) source_idx: usize,
+    pub(super) name: TableName,
+    pub(super) create_sql: String,
+    pub(super) extracted: Vec<(String, String)>,
+}
+
+impl Inventory {
+    pub(super) async fn read(job: &Job) -> Result<Self, Error> {
+        job.say("reading the structures of the tables");
+        let mut target = job.connect_target().await?;
+        let mut inventory = Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
+        let objects = target.objects().await?.into_iter().map(|(kind, name)| (kind, inventory.key(&name))).collect();
+        for (source_idx, source) in job.sources.iter().enumerate() {
+            let mut server = source.connect().await?;
+            inventory.add_tables(source_idx, source, &mut server).await?;
+            inventory.add_objects(source, &mut server, &objects).await?;
+        }
+        let schemas: BTreeSet<String> = inventory.tables.keys().map(|name| name.schema.clone()).collect();
+        for entry in target.tables().await? {
+            let key = inventory.key(&entry.name);
+            match inventory.tables.get_mut(&key) {
+                Some(table) => table.create_sql = target.create_table(&entry.name).await?,
+                None if entry.is_table() && schemas.contains(&key.schema) => inventory.foreign_tables.push(entry.name),
+                None => {}
+            }
+        }
+        Ok(inventory)
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let line = |what: &str, tables: &[TableName]| {
+            let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
+            (!names.is_empty()).then(|| format!("{what}: {}", names.join(", ")))
+        };
+        let lines = [
+            line("these target tables have no source table in the task and were not compared", &self.foreign_tables),
+            line(
+                "these source tables are named like those of an online schema change and are not migrated",
+                &self.tool_tables,
+            ),
+        ];
+        lines.into_iter().flatten().collect()
+    }
+
+    async fn add_tables(&mut self, source_idx: usize, source: &Source, server: &mut Inspector) -> Result<(), Error> {
+        for entry in server.tables().await? {
+            if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {
+                continue;
+            }
+            if source.kind(&entry.name) != TableKind::Real {
+                self.tool_tables.push(entry.name);
+                continue;
+            }
+            // Without a text the table is reported as not compared.
+            let create_sql = server.create_table(&entry.name).await?.unwrap_or_default();
+            let Target { table: name, extracted } = route(source, &entry.name)?;
+            let table = self.tables.entry(self.key(&name));
+            let table = table.or_insert(TargetTable { name, create_sql: None, shards: Vec::new() });
+            table.shards.push(SourceTable { source_idx, name: entry.name, create_sql, extracted });
+        }
+        Ok(())
+    }
+
+    async fn add_objects(
+        &mut self,
+        source: &Source,
+        server: &mut Inspector,
+        in_target: &BTreeSet<(String, TableName)>,
+    ) -> Result<(), Error> {
+        for (kind, name) in server.objects().await? {
+            if !source.rules.block_allow.allows_schema(&name.schema) {
+                continue;
+            }
+            let routed = route(source, &name).map_or_else(|_| name.clone(), |target| target.table);
+            if !in_target.contains(&(kind.clone(), self.key(&routed))) {
+                self.missing_objects.push(format!("{kind} {name} of source {}", source.id()));
+            } else if kind == "sequence" {
+                self.sequences.extend(server.sequence_value(&name).await?.map(|value| (routed, value)));
+            }
+        }
+        Ok(())
+    }
+
+    fn key(&self, name: &TableName) -> TableName {
+        if self.ignores_case {
+            TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
+        } else {
+            name.clone()
+        }
+    }
+}
+
+fn route(source: &Source, table: &TableName) -> Result<Target, Error> {
+    source.rules.router.route_table(table, source.id().as_str()).map_err(|error| Error::Config(error.into()))
+}

@@ -1,0 +1,74 @@
+//! Tells from a task's status what the target still lacks of a source.
+//!
+//! It compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
+
+use dm_model::{BinlogPosition, GtidSet, Location};
+use dm_proto::pb::{self, sub_task_status::Status};
+
+use super::{job::Source, obstacle::Obstacle};
+
+/// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
+pub(super) fn of(source: &Source, end: &Location, task: &pb::QueryStatusListResponse) -> Option<Obstacle> {
+    let id = source.id().clone();
+    let is_ours =
+        |one: &&pb::QueryStatusResponse| one.source_status.as_ref().is_some_and(|it| it.source == id.as_str());
+    let Some(subtask) = task.sources.iter().find(is_ours).and_then(|one| one.sub_task_status.first()) else {
+        return Some(Obstacle::Behind { id, missing: format!("its status is not known ({})", task.msg) });
+    };
+    let missing = match &subtask.status {
+        _ if subtask.stage() == pb::Stage::Finished => return None,
+        Some(Status::Sync(sync)) => match missing(sync, end, end.gtid.as_ref().filter(|_| source.config.enable_gtid)) {
+            Some(missing) => missing,
+            None => {
+                let whose = format!("prepared XA transaction {}", sync.prepared_transactions.first()?);
+                return Some(Obstacle::Uncommitted { id, whose });
+            }
+        },
+        Some(Status::Msg(text)) => text.clone(),
+        Some(Status::Dump(_) | Status::Load(_)) => "the full copy is not complete".to_owned(),
+        Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
+    };
+    let needs_operator = subtask.stage() == pb::Stage::Paused && subtask.resumes_in_seconds <= 0;
+    Some(if needs_operator { Obstacle::Paused { id, missing } } else { Obstacle::Behind { id, missing } })
+}
+
+/// `gtids`: the set at `end`, if the subtask replicates by GTID.
+fn missing(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Option<String> {
+    if let Some(ddl) = sync.blocking_dd_ls.first() {
+        return Some(format!("a DDL is under way: {ddl}"));
+    }
+    let mut text = match gtids.filter(|set| !set.is_empty()) {
+        Some(set) if GtidSet::parse(set.flavor(), &sync.syncer_binlog_gtid).is_ok_and(|has| has.contains_set(set)) => {
+            return None;
+        }
+        Some(set) => format!("it has the GTIDs {} of {set}", sync.syncer_binlog_gtid),
+        None if BinlogPosition::parse(&sync.syncer_binlog).is_some_and(|has| has >= end.position) => return None,
+        None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
+    };
+    if sync.remaining_seconds > 0 {
+        text.push_str(&format!("; {} bytes are left, about {} s", sync.remaining_bytes, sync.remaining_seconds));
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::Flavor;
+
+    use super::*;
+
+    #[test]
+    fn an_old_report_that_says_synced_is_not_believed() {
+        let sync = pb::SyncStatus {
+            synced: true,
+            syncer_binlog: "(bin.000002, 500)".into(),
+            syncer_binlog_gtid: "0-1-7".into(),
+            ..pb::SyncStatus::default()
+        };
+        for (offset, gtids, has_all) in [(500, "", true), (501, "", false), (900, "0-1-7", true), (4, "0-1-8", false)] {
+            let end =
+                Location::new(BinlogPosition::new("bin.000002", offset), GtidSet::parse(Flavor::MariaDb, gtids).ok());
+            assert_eq!(missing(&sync, &end, end.gtid.as_ref()).is_none(), has_all, "{end}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The reasons why the application cannot move to the target yet, each with its code and what to do.
+
+use dm_model::{
+    SourceId,
+    error::{Chain, Class, Code, Coded, Level, Scope},
+};
+use dm_proto::pb;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error("somebody still writes to source {id}: {what}")]
+    Written { id: SourceId, what: String },
+    #[error("source {id} has uncommitted changes: {whose}")]
+    Uncommitted { id: SourceId, whose: String },
+    #[error("the target does not have everything from source {id}: {missing}")]
+    Behind { id: SourceId, missing: String },
+    #[error("the task is paused, and the target does not have everything from source {id}: {missing}")]
+    Paused { id: SourceId, missing: String },
+    #[error("tables that differ: {n_tables}")]
+    Different { n_tables: usize },
+    #[error("tables that were not compared: {n_tables}")]
+    Incomplete { n_tables: usize },
+    #[error("the sources show no table that the task migrates")]
+    NoTables,
+    #[error("source {id} is another server than before, or its binlog was reset or switched off")]
+    OtherBinlog { id: SourceId },
+    #[error("cannot pause the task: {reason}")]
+    NotPaused { reason: String },
+}
+
+impl Coded for Obstacle {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Written { .. } => (60540, "Stop the application, and set `read_only` in the source."),
+            Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
+            Self::Behind { .. } => (60542, "Wait until `query-status` shows no lag, or give a longer `--timeout`."),
+            Self::Paused { .. } => (60543, "Correct any error that `query-status` shows, and run `resume-task`."),
+            Self::Different { .. } => (
+                60544,
+                "Correct the rows in the target. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
+            ),
+            Self::Incomplete { .. } => {
+                (60545, "Remove the reasons, or check these tables yourself and add `--accept-incomplete`.")
+            }
+            Self::NoTables => (60546, "Check the `block-allow-list`, and the SELECT privilege of the source's user."),
+            Self::OtherBinlog { .. } => (60547, "Check `from` in the source file, and repeat the command."),
+            Self::NotPaused { .. } => (60548, "Look at `query-status`, and repeat the command."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+impl Obstacle {
+    pub(super) fn to_message(&self) -> pb::CutoverObstacle {
+        message(self)
+    }
+}
+
+pub(super) fn message(error: &(impl Coded + 'static)) -> pb::CutoverObstacle {
+    let code = error.code();
+    pb::CutoverObstacle { code: code.number, msg: Chain(error).to_string(), workaround: code.workaround.to_owned() }
+}

@@ -1,0 +1,114 @@
+//! Watches the sources for writes to the task's tables. Each look reads the binlog from where the last one ended, so no
+//! logged write between the first and the last look is missed. Each look has its own connection: hours may lie between.
+
+use dm_model::Location;
+use dm_mysql::inspector::Inspector;
+use dm_proto::pb;
+use dm_validation::cutover::writes::written;
+use tokio::time::Instant;
+
+use super::{
+    job::{Job, Source},
+    obstacle::Obstacle,
+};
+use crate::error::Error;
+
+pub(super) struct Watch<'a> {
+    job: &'a Job,
+    /// In the order of the job's sources.
+    last: Vec<Look>,
+}
+
+struct Look {
+    at: Instant,
+    server_uuid: String,
+    /// Empty if there is no binlog.
+    end: Location,
+    is_read_only: bool,
+    transactions: Option<Vec<(String, u64)>>,
+}
+
+impl<'a> Watch<'a> {
+    pub(super) async fn begin(job: &'a Job) -> Result<Self, Error> {
+        let mut last = Vec::new();
+        for source in &job.sources {
+            last.push(Look::read(&mut source.connect().await?).await?);
+        }
+        Ok(Self { job, last })
+    }
+
+    /// What was written since the last look, and which transactions were open all that time.
+    pub(super) async fn look(&mut self) -> Result<Vec<Obstacle>, Error> {
+        let mut obstacles = Vec::new();
+        for (source, last) in self.job.sources.iter().zip(&mut self.last) {
+            let mut server = source.connect().await?;
+            let now = Look::read(&mut server).await?;
+            let (id, flavor) = (source.id().clone(), server.facts().flavor);
+            let (from, until) = (&last.end.position, &now.end.position);
+            if now.server_uuid != last.server_uuid || until.is_empty() || until < from {
+                obstacles.push(Obstacle::OtherBinlog { id });
+            } else if let Some(what) =
+                server.find_event(from, until, |kind, info| written(kind, info, flavor, source)).await?
+            {
+                obstacles.push(Obstacle::Written { id, what });
+            } else if let Some(connection) = now.open_since(last).filter(|_| now.at - last.at >= self.job.quiet_time())
+            {
+                obstacles.push(Obstacle::Uncommitted { id, whose: format!("connection {connection}") });
+            }
+            *last = now;
+        }
+        Ok(obstacles)
+    }
+
+    /// Where each source's binlog ended at the last look.
+    pub(super) fn ends(&self) -> impl Iterator<Item = (&Source, &Location)> {
+        self.job.sources.iter().zip(self.last.iter().map(|look| &look.end))
+    }
+
+    pub(super) fn positions(&self) -> Vec<pb::CutoverSource> {
+        let position = |(source, end): (&Source, &Location)| pb::CutoverSource {
+            source: source.id().to_string(),
+            binlog: end.position.to_string(),
+            binlog_gtid: end.gtid.as_ref().map(ToString::to_string).unwrap_or_default(),
+        };
+        self.ends().map(position).collect()
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (source, look) in self.job.sources.iter().zip(&self.last) {
+            let id = source.id();
+            if !look.is_read_only {
+                warnings.push(format!(
+                    "source {id} is not `read_only`: a write after the cutover would not reach the target"
+                ));
+            }
+            if look.transactions.is_none() {
+                warnings.push(format!("open transactions of source {id} were not checked: its user lacks PROCESS"));
+            }
+        }
+        warnings
+    }
+}
+
+impl Look {
+    async fn read(server: &mut Inspector) -> Result<Self, Error> {
+        // In this order, a transaction that commits in between is seen at least once.
+        let transactions = server.writing_transactions().await?;
+        let end = server.binlog_end().await?.unwrap_or_default();
+        let facts = server.facts();
+        Ok(Self {
+            at: Instant::now(),
+            server_uuid: facts.server_uuid.clone(),
+            end,
+            is_read_only: facts.read_only,
+            transactions,
+        })
+    }
+
+    /// The connection of a transaction that had uncommitted changes at both looks.
+    fn open_since(&self, earlier: &Self) -> Option<u64> {
+        let earlier = earlier.transactions.as_ref()?;
+        self.transactions.as_ref()?.iter().find(|open| earlier.contains(open)).map(|(_, connection)| *connection)
+    }
+}

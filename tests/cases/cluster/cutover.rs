@@ -1,0 +1,361 @@
+//! `dmctl cutover` from a MariaDB and a MySQL source into MariaDB and into TiDB.
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{
+    Server, ServerKind, ServerOptions, Version,
+    cluster::{Cluster, Options},
+    wait,
+};
+use mysql_async::prelude::Queryable;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{
+    bench::{SOON, source_text},
+    cases::Cases,
+};
+
+const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
+
+struct Place {
+    cluster: Cluster,
+    maria: Server,
+    mysql: Server,
+    target: Server,
+    folder: TempDir,
+}
+
+impl Place {
+    async fn start(target: Version, n_masters: usize) -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let (maria, mysql, target) = tokio::try_join!(
+            Server::start(ServerKind::MariaDb, ServerOptions::default()),
+            Server::start(ServerKind::MySql, ServerOptions::default()),
+            Server::start(target, ServerOptions::default().with_server_id(2)),
+        )?;
+        let cluster = Cluster::start(folder.path(), Options { n_masters, n_workers: 1, ..Options::default() }).await?;
+        let place = Self { cluster, maria, mysql, target, folder };
+        let by_position = source_text("maria", &place.maria).replace("enable-gtid: true", "enable-gtid: false");
+        place.with_file(&["operate-source", "create"], &by_position).await?;
+        place.with_file(&["operate-source", "create"], &source_text("mysql", &place.mysql)).await?;
+        Ok(place)
+    }
+
+    async fn with_file(&self, command: &[&str], text: &str) -> Result<()> {
+        std::fs::write(self.folder.path().join("given.yaml"), text)?;
+        let answer = self.cluster.dmctl().json(&[command, &["given.yaml"]].concat()).await?;
+        ensure!(answer["result"] == true, "{answer}");
+        Ok(())
+    }
+
+    /// Starts a task for the schema of the same name, and waits until the target has everything.
+    async fn migrate(&self, name: &str, sources: &[&str], instance: &str, sections: &str) -> Result<()> {
+        let instances: Vec<String> =
+            sources.iter().map(|id| format!("{{source-id: {id}, block-allow-list: b, {instance}}}")).collect();
+        let text = format!(
+            "name: {name}\ntask-mode: all\ntarget-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
+             mysql-instances: [{}]\nblock-allow-list: {{b: {{do-dbs: [{name}]}}}}\n{sections}",
+            self.target.port(),
+            instances.join(", ")
+        );
+        self.with_file(&["start-task"], &text).await?;
+        self.cutover(&format!("{name} --dry-run --skip * --accept-incomplete"), &[]).await.map(drop)
+    }
+
+    /// The report, which must have the obstacles with these codes.
+    async fn cutover(&self, arguments: &str, obstacles: &[u64]) -> Result<Value> {
+        let timeout = if arguments.contains("--timeout") { "" } else { "--timeout 80s" };
+        let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
+        let line = format!("cutover {quiet_time} {timeout} {arguments}");
+        let output = self.cluster.dmctl().run(&line.split_whitespace().collect::<Vec<_>>()).await?;
+        let report: Value = serde_json::from_str(&output.stdout).context(output.stderr)?;
+        let codes: Vec<u64> = items(&report["obstacles"]).filter_map(|obstacle| obstacle["code"].as_u64()).collect();
+        ensure!(codes == obstacles, "{line}: {report}\n{}", self.shown("query-status").await?);
+        ensure!(output.code == Some(i32::from(!obstacles.is_empty())));
+        Ok(report)
+    }
+
+    async fn shown(&self, line: &str) -> Result<String> {
+        let words: Vec<&str> = line.split(' ').chain(["--output", "table"]).collect();
+        Ok(self.cluster.dmctl().run(&words).await?.stdout)
+    }
+
+    async fn stop(&self, task: &str) -> Result<()> {
+        self.cluster.dmctl().ok(&["stop-task", task]).await.map(drop)
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn results(report: &Value) -> Vec<&str> {
+    items(&report["tables"]).filter_map(|table| table["result"].as_str()).collect()
+}
+
+/// The type in the source, the type in the target, a value, and a value that is nearly the same.
+const VALUES: [(&str, &str, &str, &str); 19] = [
+    ("INT(8) ZEROFILL", "BIGINT", "10", "100"),
+    ("BIGINT UNSIGNED", "DECIMAL(22,2)", "18446744073709551615", "18446744073709551614"),
+    ("FLOAT", "FLOAT", "1.2345679", "1.2345678"),
+    ("FLOAT(7,2)", "FLOAT(7,2)", "0.1", "0.11"),
+    ("DOUBLE", "DOUBLE", "1.0000000000000002e300", "1e300"),
+    ("BIT(9)", "BIT(64)", "257", "1"),
+    ("YEAR", "YEAR", "0", "2000"),
+    ("TIME(1)", "TIME(6)", "'-100:00:00.5'", "'100:00:00.5'"),
+    ("DATETIME", "DATETIME(3)", "'0000-00-00'", "NULL"),
+    ("TIMESTAMP(6) NULL", "DATETIME(6)", "'2020-10-25 01:30:00'", "'2020-10-25 01:30:00.000001'"),
+    ("VARCHAR(9) CHARSET latin1", "VARCHAR(9)", "'é€'", "'É€'"),
+    ("TEXT CHARSET cp1251", "TEXT", "'жук'", "'жук '"),
+    ("CHAR(9) CHARSET gbk", "CHAR(9) CHARSET gbk", "'中'", "'?'"),
+    ("CHAR(9) CHARSET utf16", "VARCHAR(9)", "'😀'", "'😁'"),
+    ("TEXT", "TEXT", "''", "NULL"),
+    ("BINARY(3)", "VARBINARY(9)", "x'ff'", "x'ff'"),
+    ("ENUM('a','b')", "ENUM('b','a')", "'a'", "'b'"),
+    ("SET('a','b')", "SET('a','b')", "'a,b'", "'a'"),
+    ("JSON", "JSON", r#"'{"bb":1.50,"c":["<ä",1e21]}'"#, r#"'{"bb":"1.5","c":["<ä",1e21]}'"#),
+];
+
+async fn the_smallest_difference_of_each_type_is_found(place: &Place) -> Result<()> {
+    for server in [&place.maria, &place.mysql, &place.target] {
+        server.execute(&[&format!("CREATE DATABASE types {UTF8}")]).await?;
+    }
+    let mut damage = Vec::new();
+    for (at, (from, to, value, other)) in VALUES.iter().enumerate() {
+        let create = |kind| format!("CREATE TABLE types.t{at} (id INT PRIMARY KEY, v {kind})");
+        place
+            .maria
+            .execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (1, {value}), (2, NULL)")])
+            .await?;
+        place.mysql.execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")]).await?;
+        place.target.execute(&[&create(to)]).await?;
+        damage.push(format!("UPDATE types.t{at} SET v = {other} WHERE id = 1"));
+    }
+    place.migrate("types", &["maria", "mysql"], "", "").await?;
+    ensure!(results(&place.cutover("types --dry-run", &[]).await?) == ["Equal"; VALUES.len()]);
+    place.target.execute(&damage.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    let report = place.cutover("types --accept-incomplete", &[60544]).await?;
+    ensure!(results(&report) == ["Different"; VALUES.len()], "{report}");
+
+    // cp1251 has no character for this byte
+    place.maria.execute(&["SET sql_log_bin = 0", "UPDATE types.t11 SET v = x'98' WHERE id = 1"]).await?;
+    place.target.execute(&["UPDATE types.t11 SET v = '?' WHERE id = 1"]).await?;
+    ensure!(results(&place.cutover("types", &[60544]).await?) == ["Different"; VALUES.len()]);
+    place.stop("types").await
+}
+
+async fn shards_chunks_and_filters(place: &Place) -> Result<()> {
+    let schema = format!("CREATE DATABASE shop {UTF8}");
+    let in_maria = [
+        &schema,
+        "USE shop",
+        "CREATE TABLE orders_01 (id INT PRIMARY KEY, v INT) SELECT seq AS id, 1 AS v FROM seq_1_to_10500",
+        "CREATE TABLE orders_02 (v INT, id INT PRIMARY KEY) SELECT 2 AS v, seq AS id FROM seq_1_to_3",
+        "CREATE TABLE words (k VARCHAR(9) CHARSET latin1 PRIMARY KEY) \
+         SELECT CONCAT(ELT(1 + seq % 3, 'ä', 'Z', 'b'), seq) AS k FROM seq_1_to_10500",
+        "CREATE TABLE keyless (v INT) SELECT seq DIV 2 AS v FROM seq_0_to_3",
+        "CREATE TABLE log (id INT PRIMARY KEY) SELECT seq AS id FROM seq_1_to_3",
+    ];
+    place.maria.execute(&in_maria).await?;
+    place
+        .mysql
+        .execute(&[
+            &schema,
+            "CREATE TABLE shop.orders_03 (id INT PRIMARY KEY, v INT)",
+            "INSERT INTO shop.orders_03 VALUES (1, 3)",
+        ])
+        .await?;
+    let in_target = [
+        &schema,
+        "CREATE TABLE shop.orders (id INT, shard INT, v INT, own INT, PRIMARY KEY (id, shard))",
+        "CREATE TABLE shop.words (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)",
+    ];
+    place.target.execute(&in_target).await?;
+    let sections = "routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders, \
+                    extract-table: {table-regexp: 'orders_(.*)', target-column: shard}}}\n\
+                    filters: {f: {schema-pattern: shop, table-pattern: log, events: [delete], action: Ignore}}";
+    place.migrate("shop", &["maria", "mysql"], "route-rules: [r], filter-rules: [f]", sections).await?;
+    let findings = place.shown("check-task given.yaml").await?;
+    ensure!(findings.starts_with("RESULT") && findings.contains("keyless"), "{findings}");
+
+    place.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
+    let report = place.cutover("shop", &[60545]).await?;
+    ensure!(results(&report) == ["Equal", "NotCompared", "Equal", "Equal"], "{report}");
+    ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["targetRows"] == "10500", "{report}");
+
+    let damage =
+        ["UPDATE shop.keyless SET v = 0", "UPDATE shop.orders SET shard = 2 WHERE id = 10000", "DROP TABLE shop.words"];
+    place.target.execute(&damage).await?;
+    let report = place.cutover("shop", &[60544, 60545]).await?;
+    ensure!(results(&report) == ["Different", "NotCompared", "Different", "Different"], "{report}");
+    ensure!(report["tables"][2]["msg"].to_string().contains("`id` is 10000 to 10099"), "{report}");
+    let report = place.cutover("shop --skip shop.* --accept-incomplete", &[]).await?;
+    ensure!(report["wayBack"]["taskFile"] == "", "{report}");
+    place.stop("shop").await
+}
+
+/// Runs a cutover while a client repeats a statement.
+async fn under_writes(source: &Server, sql: &str, cutover: impl Future<Output = Result<Value>>) -> Result<Value> {
+    let mut conn = source.session().await?;
+    let is_done = std::cell::Cell::new(false);
+    let writer = async {
+        while !is_done.get() {
+            conn.query_drop(sql).await?;
+            conn.query_drop("DO SLEEP(0.005)").await?;
+        }
+        Ok(())
+    };
+    Ok(tokio::try_join!(async { cutover.await.inspect(|_| is_done.set(true)) }, writer)?.0)
+}
+
+async fn writes_and_lag_are_obstacles(place: &Place, id: &str, source: &Server) -> Result<()> {
+    let task = format!("live_{id}");
+    for schema in [task.as_str(), "heartbeat"] {
+        let create = format!("CREATE DATABASE {schema} {UTF8}");
+        source
+            .execute(&[
+                &create,
+                &format!("USE {schema}"),
+                "CREATE TABLE t (v INT PRIMARY KEY)",
+                "INSERT INTO t VALUES (0)",
+            ])
+            .await?;
+    }
+    place.migrate(&task, &[id], "", "").await?;
+    let write = format!("UPDATE {task}.t SET v = v + 1");
+    let report = under_writes(
+        source,
+        &write,
+        place.cutover(&format!("{task} --dry-run --quiet-time 2s --accept-incomplete"), &[60540]),
+    )
+    .await?;
+    ensure!(report["obstacles"].to_string().contains(&format!("rows of `{task}`.`t`")), "{report}");
+
+    let mut open = source.session().await?;
+    open.query_drop("BEGIN").await?;
+    open.query_drop(&write).await?;
+    place.cutover(&format!("{task} --timeout 0s"), &[60541]).await?;
+    place.cluster.dmctl().ok(&["pause-task", &task]).await?;
+    open.query_drop("COMMIT").await?;
+    place.cutover(&task, &[60543]).await?;
+    place.cluster.dmctl().ok(&["resume-task", &task]).await?;
+
+    // The lock holds the comparison up. The write comes in a later file, behind many other events, and changes nothing in the end.
+    open.query_drop(format!("LOCK TABLES {task}.t WRITE")).await?;
+    let late_write = async {
+        let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for table%'";
+        wait::until("the comparison", SOON, || async { Ok((source.number(waiting).await? > 0).then_some(())) }).await?;
+        let compress = "/*!80020 SET binlog_transaction_compression = ON */";
+        let others =
+            [&["FLUSH BINARY LOGS", compress, "BEGIN"][..], &["UPDATE heartbeat.t SET v = v + 1"; 400], &["COMMIT"]];
+        source.execute_as_root(&others.concat()).await?;
+        for sql in [compress, &write, &write.replace('+', "-"), "UNLOCK TABLES"] {
+            open.query_drop(sql).await?;
+        }
+        Ok(())
+    };
+    let arguments = format!("{task} --accept-incomplete");
+    tokio::try_join!(place.cutover(&arguments, &[60540]), late_write)?;
+
+    under_writes(source, "UPDATE heartbeat.t SET v = v + 1", place.cutover(&task, &[])).await?;
+    place.stop(&task).await
+}
+
+async fn the_application_moves_and_goes_back(place: &Place) -> Result<()> {
+    let is_tidb = place.target.version() == Version::TIDB;
+    let table = |name| format!("CREATE TABLE {name} (id BIGINT AUTO_INCREMENT PRIMARY KEY)");
+    let in_source: [&str; 7] = [
+        &format!("CREATE DATABASE app {UTF8}"),
+        &table("app.t"),
+        &table("app.u"),
+        "INSERT INTO app.u VALUES (1)",
+        "CREATE VIEW app.v AS SELECT 1",
+        "CREATE PROCEDURE app.p() DO 1",
+        "INSERT INTO app.t VALUES (1), (2)",
+    ];
+    place.maria.execute(&in_source).await?;
+    let own = table("moved.u").replace("AUTO_INCREMENT", if is_tidb { "AUTO_RANDOM" } else { "AUTO_INCREMENT" });
+    place.target.execute(&[&format!("CREATE DATABASE moved {UTF8}"), &own, "CREATE SEQUENCE moved.s"]).await?;
+    let routes = "routes: {s: {schema-pattern: app, target-schema: moved}, \
+                  t: {schema-pattern: app, table-pattern: t, target-schema: moved, target-table: things}}";
+    place.migrate("app", &["maria"], "route-rules: [s, t]", routes).await?;
+    // ids that the binlog does not show
+    let unseen = [
+        "BEGIN",
+        "INSERT INTO app.t VALUES (900000)",
+        "ROLLBACK",
+        "SET sql_log_bin = 0",
+        "CREATE SEQUENCE app.s START WITH 5000",
+    ];
+    place.maria.execute(&unseen).await?;
+
+    let report = place.cutover("app --dry-run", &[]).await?;
+    ensure!(
+        report["counters"].to_string().contains("900001") && items(&report["missingObjects"]).count() == 2,
+        "{report}"
+    );
+    ensure!(place.target.number("SELECT NEXTVAL(moved.s)").await? == 1);
+    ensure!(place.shown("query-status app").await?.contains("Running"));
+    ensure!(place.shown("query-status apps").await?.contains("Did you mean `app`?"));
+    ensure!(place.shown("list-member").await?.matches("alive").count() == place.cluster.master_names().len());
+
+    let text = place.shown("cutover app --quiet-time 200ms").await?;
+    println!("{text}");
+    ensure!(
+        text.contains("ready for the application") && place.shown("query-status app").await?.contains("Paused"),
+        "{text}"
+    );
+    // It can be repeated, and any master can do it.
+    for master in place.cluster.master_addrs() {
+        let report = place.cluster.dmctl().at(master).json(&["cutover", "app", "--quiet-time", "200ms"]).await?;
+        ensure!(report["result"] == true, "{report}");
+    }
+    place.cluster.dmctl().ok(&["resume-task", "app"]).await?;
+    place.maria.execute(&["INSERT INTO app.t VALUES (3)"]).await?;
+    let way_back = place.cutover("app", &[]).await?["wayBack"].take();
+    place.stop("app").await?;
+    place.target.execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"]).await?;
+    ensure!(place.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
+    ensure!(place.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
+    if is_tidb {
+        ensure!(
+            way_back["steps"].to_string().contains("--start-ts=") && way_back["targetPosition"] != "TSO 0",
+            "{way_back}"
+        );
+        return Ok(());
+    }
+    place.with_file(&["operate-source", "create"], &source_text("back", &place.target)).await?;
+    let file = way_back["taskFile"].as_str().context("a task file")?;
+    place
+        .with_file(
+            &["start-task"],
+            &file.replace("<user>", "dm").replace("<password>", "dm").replace("<source-id>", "back"),
+        )
+        .await?;
+    place.cutover("app-back", &[]).await?;
+    ensure!(place.maria.number("SELECT COUNT(*) FROM app.t").await? == 4);
+    Ok(())
+}
+
+async fn all_cases(target: Version, n_masters: usize) -> Result<()> {
+    let mut cases = Cases::begin("cutover");
+    let place = &Place::start(target, n_masters).await?;
+    cases.run("types", Box::pin(the_smallest_difference_of_each_type_is_found(place))).await;
+    cases.run("shards", Box::pin(shards_chunks_and_filters(place))).await;
+    cases.run("writes in MariaDB", Box::pin(writes_and_lag_are_obstacles(place, "maria", &place.maria))).await;
+    cases.run("writes in MySQL", Box::pin(writes_and_lag_are_obstacles(place, "mysql", &place.mysql))).await;
+    cases.run("move", Box::pin(the_application_moves_and_goes_back(place))).await;
+    cases.end();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn into_mariadb() -> Result<()> {
+    all_cases(ServerKind::MariaDb.into(), 1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn into_tidb() -> Result<()> {
+    dm_tests::require_tidb!();
+    all_cases(Version::TIDB, 3).await
+}
