@@ -98,6 +98,9 @@ pub(crate) struct StartTask {
     /// start above rows that another cluster left in the target's meta schema
     #[arg(long)]
     pub(crate) take_over: bool,
+    /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
+    #[arg(long)]
+    pub(crate) accept_replay: bool,
     pub(crate) config_file: String,
 }
 
@@ -129,6 +132,9 @@ pub(crate) struct CheckTask {
     pub(crate) warns: i64,
     #[command(flatten)]
     pub(crate) output: Output,
+    /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
+    #[arg(long)]
+    pub(crate) accept_replay: bool,
     #[arg(long, default_value = "")]
     pub(crate) start_time: String,
     pub(crate) config_file: String,
@@ -219,8 +225,19 @@ pub(crate) enum Config {
     Source(ConfigArgs),
     /// Shows a task template of the OpenAPI
     TaskTemplate(ConfigArgs),
+    /// Writes the configurations of all sources and tasks into a directory
+    Export(ConfigFolder),
+    /// Creates the sources and starts the tasks of an exported directory
+    Import(ConfigFolder),
     #[command(external_subcommand)]
     Other(Vec<String>),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ConfigFolder {
+    /// the directory
+    #[arg(short = 'p', long, short_alias = 'd', alias = "dir", default_value = "configs")]
+    pub(crate) path: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -5,6 +5,7 @@ mod binlog;
 mod check_task;
 mod config;
 mod cutover;
+mod config_folder;
 mod encrypt;
 mod list_member;
 mod manual;

@@ -83,7 +83,7 @@ mod tests {
         for rpc in [Rpc::QueryStatus, Rpc::GetCfg] {
             assert_eq!(rpc.role, Role::Reader, "{}", rpc.name);
         }
-        for rpc in [Rpc::Backup, Rpc::Encrypt, Rpc::StartTask, Rpc::Attach] {
+        for rpc in [Rpc::Backup, Rpc::ListConfigs, Rpc::Encrypt, Rpc::StartTask, Rpc::Attach] {
             assert_eq!(rpc.role, Role::Operator, "{}", rpc.name);
         }
     }

@@ -68,6 +68,10 @@ pub enum Error {
         #[source]
         source: Box<dm_mysql::Error>,
     },
+    #[error("cannot take source {source_id} over from DM: {refusal}")]
+    DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::Refusal },
+    #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
+    PasswordKey { key: &'static str },
     #[error("operation {op} is not one of {expected}")]
     BadOperation { op: String, expected: &'static str },
     #[error("`{text}` is not a valid {what}")]
@@ -136,6 +140,12 @@ impl Coded for Error {
             ),
             Self::Transfer(error) => error.code(),
             Self::Database(error) => error.code(),
+            Self::DmCheckpoint { refusal, .. } => refusal.code(),
+            Self::PasswordKey { .. } => master(
+                60567,
+                Level::High,
+                "Please set `secret-key-path` to the key file with which it was encrypted, or write the password as plain text.",
+            ),
             Self::NoLeader { .. } => {
                 master(38003, Level::High, "Check that a majority of the dm-masters is running and reachable.")
             }
@@ -273,6 +283,8 @@ impl Error {
             Self::RequestTooLarge { .. }
             | Self::Unchangeable { .. }
             | Self::NotReplicating { .. }
+            | Self::DmCheckpoint { .. }
+            | Self::PasswordKey { .. }
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }
             | Self::Rejected(_) => tonic::Status::invalid_argument(text),

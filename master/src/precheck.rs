@@ -4,6 +4,7 @@
 //! functions. If a server could not be asked, the task fails the precheck.
 
 mod cascades;
+pub mod from_dm;
 pub mod items;
 pub mod look;
 pub mod tables;

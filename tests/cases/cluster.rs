@@ -18,6 +18,8 @@ mod commands;
 mod cutover;
 #[path = "cluster/durability.rs"]
 mod durability;
+#[path = "cluster/from_dm.rs"]
+mod from_dm;
 #[path = "cluster/gauges.rs"]
 mod gauges;
 #[path = "cluster/histories.rs"]

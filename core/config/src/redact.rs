@@ -30,6 +30,18 @@ pub fn secrets(text: &str) -> String {
     lines.fold(hide_lines(text), |text, line| text.replace(line, "******"))
 }
 
+/// The text of a source or a task with another password, which must contain no quote. `None` when the password cannot be located.
+pub fn replace_password(text: &str, replace: impl Fn(&str) -> String) -> Option<String> {
+    let text = &comments::hide(text);
+    let holder: Holder<serde::de::IgnoredAny> = crate::yaml::parse(text).ok()?;
+    match holder.from.or(holder.target_database).and_then(|db| db.password).filter(|word| !word.value.is_empty()) {
+        Some(word) => {
+            Some(splice(text, [(place_of_word(text, &word)?, format!("'{}'", replace(&word.value)))].into_iter()))
+        }
+        None => Some(text.to_string()),
+    }
+}
+
 /// The text with the given ranges replaced. The ranges are in ascending order.
 pub(crate) fn splice(text: &str, parts: impl Iterator<Item = (Range<usize>, impl AsRef<str>)>) -> String {
     let mut result = String::with_capacity(text.len());

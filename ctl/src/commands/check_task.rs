@@ -12,6 +12,7 @@ pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<Answer> {
         err_cnt: args.errors,
         warn_cnt: args.warns,
         start_time: args.start_time,
+        accept_replay: args.accept_replay,
     };
     let response = rpc(connect(globals).await?.check_task(request).await)?;
     if args.output.is_table() {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
 
-use super::{Answer, connect, operate_source, rpc, update_task};
+use super::{Answer, config_folder, connect, operate_source, rpc, update_task};
 use crate::{
     app::Globals,
     args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTask},
@@ -20,10 +20,12 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<Answer> {
         Config::Task(args) => show(globals, CfgType::TaskType, args).await,
         Config::TaskTemplate(args) => show(globals, CfgType::TaskTemplateType, args).await,
         Config::Source(args) => show(globals, CfgType::SourceType, args).await,
+        Config::Export(folder) => config_folder::export(globals, &folder.path).await,
+        Config::Import(folder) => config_folder::import(globals, &folder.path).await,
         Config::Other(words) => {
             let name = words.first().map_or("", String::as_str);
             match name {
-                "master" | "worker" | "export" | "import" => {
+                "master" | "worker" => {
                     bail!("command `config {name}` is not built yet in this version")
                 }
                 _ => bail!("unknown command \"{name}\" for \"dmctl config\""),

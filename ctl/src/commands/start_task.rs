@@ -12,6 +12,7 @@ pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<Answer> {
         sources: globals.sources.clone(),
         remove_meta: args.remove_meta,
         start_time: args.start_time,
+        accept_replay: args.accept_replay,
         take_over: args.take_over,
     };
     let response = rpc(connect(globals).await?.start_task(request).await)?;

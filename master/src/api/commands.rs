@@ -48,6 +48,7 @@ commands! {
     OfflineMember  Operator write offline_member(OfflineMemberRequest) -> OfflineMemberResponse       = member::offline;
     ListMember     Reader   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
     GetCfg         Reader   read  get_cfg(GetCfgRequest) -> GetCfgResponse                            = config::get;
+    ListConfigs    Operator write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
     HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
     TransferLeader Operator write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;

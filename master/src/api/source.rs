@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_config::SourceConfig;
+use dm_config::{SourceConfig, secret};
 use dm_model::{Flavor, SourceId, WorkerName, error::Scope};
 use dm_mysql::{Connector, Purpose, ServerFacts, facts};
 use dm_proto::pb::{self, CommonWorkerResponse, SourceOp};
@@ -202,6 +202,9 @@ async fn stop(leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Ans
 /// Connects and checks what replication cannot do without.
 async fn verify(context: &Context, source: &SourceConfig) -> Result<ServerFacts, Error> {
     let db = source.database(context.secret_key.as_ref())?;
+    if secret::is_encrypted(&db.password.0) {
+        return Err(Error::PasswordKey { key: "from" });
+    }
     let looked = async {
         let mut conn = Connector::new(&db, Purpose::Check).connect().await?;
         let found = facts(&mut conn).await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, Warning, start_time::StartTime};
+use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, Warning, secret, start_time::StartTime};
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_proto::pb;
 use dm_state::{
@@ -17,9 +17,12 @@ use super::wait::{self, Goal};
 use crate::{
     context::Context,
     error::Error,
-    leader::fence::{Foreign, remove_meta, stored_epoch},
+    leader::fence::{Foreign, go_on_from_dm, remove_meta, stored_epoch},
     leading::Leading,
-    precheck::{self, Limits},
+    precheck::{
+        self, Limits,
+        from_dm::{self, Flags},
+    },
 };
 
 /// A task that was checked and may be started.
@@ -71,10 +74,18 @@ pub(super) async fn check(
     let checked = async {
         let state = leading.read().await?;
         let parsed = parse(context, &state, request.task, &request.start_time)?;
-        precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits).await
+        let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits).await?;
+        if !verdict.is_passed() {
+            return Ok(pb::CheckTaskResponse { result: false, msg: verdict.text() });
+        }
+        let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
+        let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
+        let flags = Flags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
+        let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
+        Ok::<_, Error>(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
     };
     match checked.await {
-        Ok(verdict) => pb::CheckTaskResponse { result: verdict.is_passed(), msg: verdict.text() },
+        Ok(response) => response,
         Err(error) => pb::CheckTaskResponse { result: false, msg: error.text() },
     }
 }
@@ -102,11 +113,17 @@ async fn try_start(
     if !verdict.is_passed() {
         return Err(Refused::Precheck(verdict.text()));
     }
+    let flags = Flags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
+    let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
     if request.take_over {
         outgrow(context, leading, &parsed.subtasks).await?;
     }
+    let foreign = if request.take_over { Foreign::TakeOver } else { Foreign::Refuse };
+    for planned in &plans {
+        info!(subtask = %planned.subtask.id, plan = %planned.plan, "taking over from DM");
+        go_on_from_dm(leading, &planned.subtask, &planned.plan, foreign).await?;
+    }
     if request.remove_meta {
-        let foreign = if request.take_over { Foreign::TakeOver } else { Foreign::Refuse };
         let begun: Vec<SubtaskConfig> =
             parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
         remove_meta(leading, &begun, foreign).await?;
@@ -133,7 +150,12 @@ async fn try_start(
     }
     elements.extend(unknown);
     elements.sort_by(|a, b| a.source.cmp(&b.source));
-    Ok(pb::StartTaskResponse { result: true, msg: String::new(), sources: elements, check_result: verdict.text() })
+    Ok(pb::StartTaskResponse {
+        result: true,
+        msg: from_dm::text(&plans),
+        sources: elements,
+        check_result: verdict.text(),
+    })
 }
 
 /// DM's words for a source of `-s` that the task file does not name.
@@ -174,6 +196,9 @@ pub(super) fn parse(context: &Context, state: &State, text: String, start_time: 
         let subtask = SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?;
         if let Some(refusal) = subtask.refusals().into_iter().next() {
             return Err(refusal.into());
+        }
+        if secret::is_encrypted(&subtask.target.password.0) {
+            return Err(Error::PasswordKey { key: "target-database" });
         }
         subtasks.push(subtask);
     }

@@ -3,11 +3,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use dm_checkpoint::plan::{Plan, Refusal};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 use dm_mysql::{
     Connector, Purpose,
+    checkpoint::{self, import},
     fence::{Contents, FenceTarget, TakeoverOptions, newest_epoch, take_over},
 };
 use dm_state::{
@@ -73,9 +75,46 @@ pub async fn remove_meta(leading: &Leading, subtasks: &[SubtaskConfig], foreign:
     let removals = subtasks.iter().filter_map(|subtask| Some((subtask, *epochs.get(&subtask.id)?)));
     let removals = removals.map(|(subtask, epoch)| async move {
         let target = target(leading, subtask, epoch);
-        within_limit(&subtask.id, remove_all(&target, options(foreign))).await
+        within_limit(&subtask.id, remove_all(&target, options(foreign))).await?;
+        within_limit(&subtask.id, async { Ok(checkpoint::tables::remove(&target).await?) }).await
     });
     together(removals.collect()).await.into_iter().collect()
+}
+
+/// Prepares the target so that a subtask which does not exist yet goes on from DM's work. It may be repeated.
+pub async fn go_on_from_dm(
+    leading: &Leading,
+    subtask: &SubtaskConfig,
+    plan: &Plan,
+    foreign: Foreign,
+) -> Result<(), Error> {
+    for epoch in ownerless_epochs(leading, vec![subtask.id.clone()]).await?.into_values() {
+        let target = target(leading, subtask, epoch);
+        within_limit(&subtask.id, Box::pin(write_plan(&target, plan, options(foreign)))).await?;
+    }
+    Ok(())
+}
+
+async fn write_plan(target: &FenceTarget, plan: &Plan, options: TakeoverOptions) -> Result<(), Error> {
+    match plan {
+        Plan::CopyAnew => {
+            remove_all(target, options).await?;
+            Ok(checkpoint::tables::remove(target).await?)
+        }
+        Plan::Import(progress) => {
+            remove_all(target, options).await?;
+            match import::write(target, progress).await? {
+                import::Outcome::Imported => Ok(()),
+                import::Outcome::DmRuns => {
+                    Err(Error::DmCheckpoint { source_id: target.subtask.source.clone(), refusal: Refusal::DmRuns })
+                }
+            }
+        }
+        Plan::Accept { replay, .. } => {
+            take_over(target, options).await?;
+            Ok(import::write_replay(target, replay).await?)
+        }
+    }
 }
 
 /// New epochs that no worker gets.

@@ -11,16 +11,17 @@ use dm_ddl::{
     sql_mode::SqlMode,
     table::{Table, parse_create},
 };
-use dm_model::{TableName, error::Chain};
+use dm_model::{ClusterId, Epoch, TableName, error::Chain};
 use dm_mysql::{
     Connector, Error, Purpose, ServerFacts, ddl_jobs, facts,
+    fence::FenceTarget,
     privileges::{Grants, grants},
     schema,
 };
 use tokio::time::timeout;
 
 /// The limit for one server.
-const LIMIT: Duration = Duration::from_secs(300);
+pub const LIMIT: Duration = Duration::from_secs(300);
 
 /// What a server has answered, or why it has not.
 pub type Seen<T> = Result<T, Unseen>;
@@ -57,6 +58,8 @@ pub struct Source {
 pub struct SourceTable {
     pub name: TableName,
     pub target: Result<TableName, String>,
+    /// The columns that its route adds, with their values.
+    pub extracted: Vec<(String, String)>,
     pub structure: Result<Table, String>,
 }
 
@@ -82,6 +85,16 @@ pub async fn look(subtask: &SubtaskConfig) -> Both {
     Both { source, target }
 }
 
+/// The subtask's rows in the meta tables, for somebody who does not own them. The source's flavor tells how to read their GTIDs.
+pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> {
+    let flavor = match subtask.flavor {
+        Some(flavor) => flavor,
+        None => facts(&mut Connector::new(&subtask.from, Purpose::Check).connect().await?).await?.flavor,
+    };
+    let (connector, nobody) = (Connector::new(&subtask.target, Purpose::Check), ClusterId(String::new()));
+    Ok(FenceTarget::new(&connector, subtask.meta_schema.clone(), subtask.id.clone(), nobody, Epoch(0), "", flavor))
+}
+
 async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
     match timeout(LIMIT, look).await {
         Ok(Ok(seen)) => Ok(seen),
@@ -102,10 +115,11 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
                 continue;
             }
             let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
+            let extracted = target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
             let target = target.map(|target| target.table).map_err(|error| error.to_string());
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
             let structure = structure(&create, &facts);
-            tables.push(SourceTable { name: entry.name, target, structure });
+            tables.push(SourceTable { name: entry.name, target, extracted, structure });
         }
     }
     let binlogs = match &subtask.meta {

@@ -268,6 +268,12 @@ pub(crate) fn has_code(text: &str, code: u32) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the answer lacks one of these texts.
+pub(crate) fn says(answer: &Value, parts: &[&str]) -> Result<()> {
+    ensure!(parts.iter().all(|part| answer.to_string().contains(part)), "not all of {parts:?} in {answer}");
+    Ok(())
+}
+
 /// Fails if the answer is not a refusal with this code.
 pub(crate) fn refused(answer: &Value, code: u32) -> Result<()> {
     ensure!(answer["result"] == false, "not refused: {answer:#}");

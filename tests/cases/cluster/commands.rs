@@ -123,7 +123,6 @@ async fn unbuilt_commands_say_so(bench: &Bench) -> Result<()> {
         &["shard-ddl-lock"],
         &["binlog-schema", "list", "t", "d", "t"],
         &["validation", "status", "t"],
-        &["config", "export", "-p", "x"],
         &["config", "master", "master1"],
         &["get-config", "worker", "worker1"],
     ] {

@@ -16,11 +16,12 @@ mod sharing;
 mod start;
 mod status;
 mod structures;
+mod trailing_copy;
 
 use dm_model::{Stage, UnitKind};
 use tracing::info;
 
-use self::driver::Driver;
+use self::{driver::Driver, trailing_copy::TrailingCopy};
 use super::{
     end::{Leave, Stop, UnitEnd},
     ownership::Ownership,
@@ -38,7 +39,14 @@ pub async fn run(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, Leave
         () = stop.requested() => return Ok(UnitEnd::Drained),
         begin = start::find(&mut ownership) => begin?,
     };
+    let copy = tokio::select! {
+        biased;
+        () = stop.requested() => return Ok(UnitEnd::Drained),
+        copy = TrailingCopy::begin(&ownership, begin.copied.timeline.clone()) => copy?,
+    };
     info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
     let driver = Box::pin(Driver::new(ownership, begin, stop)).await?;
-    Box::pin(driver.run(stop)).await
+    let ended = Box::pin(driver.run(&copy, stop)).await;
+    copy.end(&ended, stop).await;
+    ended
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_checkpoint::replay::Replay;
 use dm_ddl::{Timestamps, tracker::SchemaDefaults};
 use dm_fence::{ProgressRow, Resume, Slicing};
 use dm_model::{Flavor, SourceId, TableName};
@@ -41,6 +42,8 @@ pub struct Config {
     /// How rows are written outside safe mode.
     pub mode: Mode,
     pub safe_mode: Vec<Holder>,
+    /// Changes that DM may have written before the task came here.
+    pub replay: Option<Replay>,
     /// Must equal the value in the progress rows (`Resume::slicing`); otherwise the driver changes them first.
     pub slicing: Slicing,
     pub limits: Limits,

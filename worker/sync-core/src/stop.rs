@@ -79,6 +79,10 @@ pub enum Error {
     },
     #[error("the event filter refuses this event: {rule}")]
     Filter { rule: String },
+    #[error("DM may have written this change already, and {table} has no key by which it could be repeated safely")]
+    KeylessReplay { table: TableName },
+    #[error("DM may have executed this statement already, and a second run would undo the first")]
+    SwapReplay,
     #[error("cannot route")]
     Route(#[source] dm_rules::Error),
     #[error("cannot understand the statement")]
@@ -196,6 +200,21 @@ impl Coded for Error {
                  then `resume-task`.",
             ),
             Self::Filter { .. } => Code::new(36015, SyncUnit, Internal, Level::High, SKIP),
+            Self::KeylessReplay { .. } => Code::new(
+                60561,
+                SyncUnit,
+                Downstream,
+                Level::High,
+                "in the target's tables without a key, undo what DM has written of this transaction and of later ones; then \
+                 `stop-task` and `start-task --accept-replay`, which writes these changes again",
+            ),
+            Self::SwapReplay => Code::new(
+                60561,
+                SyncUnit,
+                Downstream,
+                Level::High,
+                "look at the target: use `binlog skip` if DM has executed the statement, else `binlog replace` with the statement",
+            ),
             Self::Route(_) => Code::new(
                 40080,
                 Class::DmWorker,

@@ -23,7 +23,6 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
         ("clean-dump-file: false", raw.clean_dump_file == Some(false), COPY_IN_MEMORY),
         ("dir: s3://…", loaders.iter().any(is_s3), COPY_IN_MEMORY),
         ("queue-size", syncer(|raw| raw.queue_size.is_some()), "memory limits how far replication reads ahead"),
-        ("checkpoint-flush-interval", syncer(|raw| raw.checkpoint_flush_interval.is_some()), ALWAYS_COMMITTED),
         ("async-checkpoint-flush", flushes_later, ALWAYS_COMMITTED),
         (
             "safe-mode-duration",
@@ -65,7 +64,7 @@ mod tests {
              loaders: {a: {dir: 's3://b/c'}}\n\
              syncers: {a: {queue-size: 9, checkpoint-flush-interval: 9}, b: {queue-size: 8, safe-mode-duration: 1s}}\n",
         );
-        assert_eq!(all.len(), 9, "{all:?}");
+        assert_eq!(all.len(), 8, "{all:?}");
         assert!(all.iter().all(|text| text.contains("has no effect here: ")), "{all:?}");
     }
 }

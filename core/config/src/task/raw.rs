@@ -141,6 +141,8 @@ pub struct Sync {
     pub queue_size: Option<u32>,
     pub checkpoint_flush_interval: Option<u32>,
     pub compact: Option<bool>,
+    /// DM's `config export` writes the second spelling.
+    #[serde(alias = "multipleRows")]
     pub multiple_rows: Option<bool>,
     pub safe_mode: Option<bool>,
     pub safe_mode_duration: Option<String>,

@@ -2,6 +2,8 @@
 //!
 //! Statements of an applier write them, in the transaction from which on they are valid (the plan, a DDL's completion).
 
+use std::collections::BTreeMap;
+
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 use mysql_async::{Conn, Row, prelude::Queryable};
@@ -87,6 +89,16 @@ pub async fn others_have(conn: &mut Conn, target: &FenceTarget, schema: &str, ta
     );
     let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query("read the tables of other sources"))?;
     Ok(row.is_some())
+}
+
+/// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of [`load`].
+pub fn as_of(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
+    let mut newest = BTreeMap::new();
+    for row in rows.into_iter().filter(|row| row.from_sequence_number <= transaction) {
+        newest.insert(row.table, row.create_sql);
+    }
+    newest.retain(|_, create_sql| !create_sql.is_empty());
+    newest
 }
 
 /// All structures of the subtask, by table and transaction.

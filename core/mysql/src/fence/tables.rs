@@ -74,6 +74,7 @@ const COLUMNS: [(&str, &str); 7] = [
   n_appliers INT UNSIGNED,
   start_time VARCHAR(64),
   is_copy_left BOOL,
+  replay MEDIUMTEXT,
   binlog_file VARCHAR(255), binlog_file_created BIGINT, binlog_file_server VARCHAR(255),
   PRIMARY KEY (task, source)",
     ),

@@ -61,6 +61,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         cascades: ownership.applies_cascades(),
         mode,
         safe_mode: if config.sync.safe_mode { vec![Holder::Task] } else { Vec::new() },
+        replay: None,
         slicing: ownership.takeover.taken.resume.slicing,
         limits: Limits {
             batch_rows: usize::try_from(config.sync.batch.max(1)).unwrap_or(usize::MAX),

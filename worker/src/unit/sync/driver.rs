@@ -15,7 +15,7 @@ use dm_model::{
 use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_checks};
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
-    engine::{Command, Engine, Input},
+    engine::{Command, Config, Engine, Input},
     reconnect::{Cause, Next, Reconnects},
     sharing::TargetObject,
 };
@@ -36,6 +36,7 @@ use super::{
     start::Begin,
     status::{self, Totals},
     structures::{self, Question, Side},
+    trailing_copy::TrailingCopy,
 };
 use crate::{
     assignment::Assignment,
@@ -111,6 +112,7 @@ impl Driver {
         let tasks = Tasks::new();
         let above = begin.resume.committed_above_gtid.clone();
         let config = config::engine(&ownership, begin.merges, begin.views)?;
+        let config = Config { replay: begin.replay, ..config };
         let ahead = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
         let engine = Engine::new(
             config,
@@ -177,8 +179,13 @@ impl Driver {
     }
 
     /// Runs to the end of this target ownership.
-    pub(super) async fn run(mut self, stop: &Stop) -> Result<UnitEnd, Leave> {
-        let outcome = self.turn_until_end(stop).await;
+    pub(super) async fn run(mut self, copy: &TrailingCopy, stop: &Stop) -> Result<UnitEnd, Leave> {
+        let outcome = tokio::select! {
+            biased;
+            report = copy.follow() => Err(report.into()),
+            // cancel safe: it waits only between two turns
+            outcome = self.turn_until_end(stop) => outcome,
+        };
         if matches!(outcome, Err(Leave::TakeOverAgain(_) | Leave::End(UnitEnd::Fenced))) {
             self.shared.kill.cancel();
         }

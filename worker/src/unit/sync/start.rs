@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use dm_checkpoint::replay::Replay;
 use dm_fence::{Progress, ProgressRow, Resume, StreamId, resume};
 use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
@@ -11,6 +12,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
+    checkpoint::replay,
     fence::{
         Statement,
         fact::{self, Fact},
@@ -56,6 +58,8 @@ pub(super) struct Begin {
     pub(super) rows: Vec<ProgressRow>,
     pub(super) structures: Vec<StoredStructure>,
     pub(super) copied: Copied,
+    /// Changes that DM may have written before the task came here.
+    pub(super) replay: Option<Replay>,
     /// XA transactions without a decision, and their events.
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
     pub(super) merges: Merges,
@@ -85,6 +89,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let structures = structures::load(&mut conn, target).await?;
     let facts = fact::load(&mut conn, target).await?;
+    let mut replay = replay::load(&mut conn, target).await?;
     let stored = prepared::load(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
@@ -102,6 +107,14 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let stored = if is_reset { Vec::new() } else { stored };
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
+    // DM's positions say nothing about what follows another start.
+    if is_reset
+        && replay.take().is_some()
+        && let Some(row) = rows.first_mut()
+    {
+        let progress = unchanged(row);
+        write(ownership, row, progress, &[Statement::new(replay::clear_sql(target))]).await?;
+    }
     persist(ownership, &mut rows, first, facts.start_time.is_some()).await?;
     let mut resume = resume(&rows, StreamId::MAIN).unwrap_or_else(|| ownership.takeover.taken.resume.clone());
     if !ownership.config.enable_gtid {
@@ -128,7 +141,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     }
     crate::fail_point::pass("begin");
     let copied = copy.filter(|_| !leaves_copy).map(|copy| copy.copied).unwrap_or_default();
-    Ok(Begin { resume, rows, structures, copied, prepared, merges, children, source_zone, views })
+    Ok(Begin { resume, rows, structures, copied, replay, prepared, merges, children, source_zone, views })
 }
 
 /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time once

@@ -82,6 +82,7 @@ impl Reader {
             views: &self.views,
             overlap: &self.overlap,
             rank,
+            place: self.stream.place(),
             structures: self.structures.trial(self.intake.current()),
         };
         judge.decide(event).map_err(|Refusal { error, sql }| self.ddl_error(&error, &sql))

@@ -332,6 +332,7 @@ pub(super) fn config(shape: Shape) -> Config {
         cascades: false,
         mode: Mode::NORMAL,
         safe_mode: Vec::new(),
+        replay: None,
         slicing: Slicing { consistency: Consistency::Transaction, slice_rows: 1000 },
         limits: Limits { batch_rows: 10, n_appliers: 4, ..Limits::default() },
         online_ddl: None,

@@ -4,13 +4,14 @@
 //! earlier piece of the same statement are evaluated on a copy of the structures.
 
 use dm_ddl::{Piece, Treatment, as_given};
+use dm_fence::DdlEffect;
 use dm_model::{Flavor, TableName};
 
 use super::{DdlEvent, Part, renames::together};
 use crate::{
     catalog::Catalog,
     changed_tables::changed_tables,
-    chunk::timeline::{Rank, Unordered},
+    chunk::timeline::{Place, Rank, Unordered},
     engine::{Config, Error, reader::Text},
     literal::Dialect,
     overlap_filter::OverlapFilter,
@@ -46,6 +47,7 @@ pub(super) struct Judge<'a> {
     pub(super) overlap: &'a OverlapFilter,
     /// The position of the DDL among the snapshot positions of the copy.
     pub(super) rank: Result<Rank, Unordered>,
+    pub(super) place: Place<'a>,
     /// The source's structures as of the DDL.
     pub(super) structures: Trial<'a>,
 }
@@ -89,7 +91,7 @@ impl Judge<'_> {
         for piece in pieces {
             let before = piece.target().and_then(|table| self.structures.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
-            if self.is_in_snapshot(&piece)? {
+            if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
             // The target's defaults are its own: what the source took for granted is said. TiDB knows few collations, and gets the
@@ -110,6 +112,10 @@ impl Judge<'_> {
         }
         let renames = decision.parts.split_off(n_before);
         decision.parts.extend(together(renames));
+        if decision.parts.iter().skip(n_before).any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat()
+        {
+            return Err(Error::SwapReplay);
+        }
         Ok(())
     }
 
@@ -139,6 +145,19 @@ impl Judge<'_> {
         let statement = text.parse(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         let piece = as_given(&statement, &text.schema).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         self.given_part(&piece).map_err(refusal)
+    }
+
+    fn was_executed_by_dm(&self, piece: &Piece) -> bool {
+        let Some(replay) = &self.config.replay else { return false };
+        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.place.end, self.place.gtid))
+    }
+
+    /// DM may have executed the statement, and the user has not accepted that it runs twice.
+    fn must_not_repeat(&self) -> bool {
+        self.config
+            .replay
+            .as_ref()
+            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.place.end, self.place.gtid))
     }
 
     /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, TableMap};
+use dm_checkpoint::replay::Written;
 use dm_model::{TableName, UnixMillis};
 use dm_rules::{EventName, event_filter::Verdict};
 
@@ -122,6 +123,16 @@ impl Reader {
             self.count_only(rows, table, src_ts)?;
             return Ok(Flow::Done);
         }
+        let by_dm = self.written_by_dm(&routed.source);
+        if by_dm == Written::Yes {
+            self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
+            return Ok(Flow::Done);
+        }
+        let is_replayed = by_dm == Written::Maybe;
+        // Only the target's keys tell whether a change can be repeated.
+        if is_replayed && self.is_postponed(routed) {
+            return Ok(Flow::Wait(Blocked::Ddl(routed.target.clone())));
+        }
         let overlap_error = |source| Error::OverlapFilter { table: routed.source.clone(), source };
         let place = self.overlap.enter(&self.stream.place());
         let place = place.map_err(|cause| self.error(&overlap_error(cause.into())))?;
@@ -137,6 +148,9 @@ impl Reader {
             Need::Here(way) => way,
             Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
         };
+        if is_replayed && !self.may_repeat(&way) {
+            return Err(self.error(&Error::KeylessReplay { table: routed.target.clone() }));
+        }
         let parent = if is_parent { Some(self.parent(routed, place)?) } else { None };
         let is_referred = |column| parent.as_ref().is_some_and(|parent| parent.is_referred(column));
         let reader = rows.reader_without(&table.plan, |column| way.can_do_without(column) && !is_referred(column));
@@ -175,6 +189,7 @@ impl Reader {
                 None => (old, new, false),
                 Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
             };
+            let safe = safe || is_replayed;
             let is_held = old.is_none() && new.is_none();
             if is_held && walk.is_none() {
                 self.counters.n_rows_filtered += 1;
@@ -211,6 +226,17 @@ impl Reader {
             }
         }
         Ok(Flow::Done)
+    }
+
+    fn written_by_dm(&self, table: &TableName) -> Written {
+        let place = self.stream.place();
+        self.config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, place.end, place.gtid))
+    }
+
+    /// Safe mode needs a key to find the row that is there already.
+    fn may_repeat(&self, way: &Way) -> bool {
+        matches!(way, Way::Now(mapping) if mapping.has_row_key())
+            || self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted)
     }
 
     /// Counts one row; if the slice is full, in the next one.

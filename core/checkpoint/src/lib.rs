@@ -1,0 +1,9 @@
+//! The checkpoint that DM keeps in the target: what it means, and when a task can go on from it (coming-from-dm.md).
+//!
+//! Read in this order: [`stored`] (what DM leaves), [`plan`] (what a start does with it), [`replay`] (changes that DM may have
+//! written already), [`table_info`] (structures in DM's format). There is no I/O here.
+
+pub mod plan;
+pub mod replay;
+pub mod stored;
+pub mod table_info;

@@ -1,0 +1,294 @@
+//! Decides what the start of a subtask does with what DM has left, and says it in words.
+//!
+//! A state from which rows could be lost or doubled without anybody noticing is refused.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use dm_ddl::table::{ForeignKey, IndexOn, Table};
+use dm_model::{
+    Location, TableName,
+    error::{Class, Code, Coded, Level, Scope},
+};
+
+use crate::{
+    replay::Replay,
+    stored::{GlobalPoint, Load, Stored, Writer, has_reached},
+    table_info,
+};
+
+/// What is known besides DM's tables.
+#[derive(Debug, Clone, Default)]
+pub struct Situation {
+    /// The location in our own progress rows.
+    pub own: Option<Location>,
+    /// What an earlier start has left to replay.
+    pub replay: Option<Replay>,
+    /// The end of the source's binlog.
+    pub source_end: Location,
+    /// The replicated tables as the source has them now.
+    pub tables: BTreeMap<TableName, Table>,
+    /// Target tables in which a repeated change may hit a row of another shard.
+    pub merged: BTreeSet<TableName>,
+    /// Target tables without a key that identifies every row.
+    pub keyless: BTreeSet<TableName>,
+    /// Target tables that have rows. Only needed when DM has no checkpoint.
+    pub filled: BTreeSet<TableName>,
+    /// The task's `checkpoint-flush-interval`.
+    pub flush_interval_secs: u64,
+    pub accepts_replay: bool,
+    pub has_start_time: bool,
+}
+
+/// What is written before the subtask starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Plan {
+    /// DM's load is forgotten, and the full copy begins from nothing.
+    CopyAnew,
+    Import(Box<Import>),
+    /// The checkpoint was imported before, and now the user accepts the replay.
+    Accept {
+        replay: Replay,
+        keyless: BTreeSet<TableName>,
+    },
+}
+
+/// Our progress, made from DM's checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Import {
+    pub global: GlobalPoint,
+    pub structures: Vec<(TableName, Table)>,
+    pub replay: Option<Replay>,
+    /// Sentences for the user.
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "DM may have written changes after its checkpoint, and repeating them may overwrite rows of other shards in {tables}"
+    )]
+    Merged { tables: String },
+    #[error("DM is in the middle of {what} of {tables}")]
+    SchemaChange { what: &'static str, tables: String },
+    #[error(
+        "DM's load is {state}, and there is no binlog position to go on from; these target tables have rows: {tables}"
+    )]
+    Loaded { state: &'static str, tables: String },
+    #[error("DM's checkpoint [{dm}] is before the progress that this task has made here [{own}]")]
+    Behind { dm: String, own: String },
+    #[error("DM's checkpoint [{dm}] is not in the source's binlog, which ends at [{end}]")]
+    NotInSource { dm: String, end: String },
+    #[error("DM seems to run this task: it wrote its checkpoint {age_secs} s ago, and has not paused since")]
+    Recent { age_secs: u64 },
+    #[error("DM has written the checkpoint of this task meanwhile, so it runs the task or has run it")]
+    DmRuns,
+}
+
+impl Coded for Refusal {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Merged { .. } => (
+                60562,
+                "Let DM catch up and finish its shard DDLs, then `stop-task` there. Or start with `--accept-replay`, which repeats \
+                 the changes as DM does after a crash.",
+            ),
+            Self::SchemaChange { .. } => (60563, "Let DM finish the schema change, then `stop-task` there."),
+            Self::Loaded { .. } => (
+                60564,
+                "Let DM go on until it replicates, then `stop-task` there; a finished task of mode `full` needs nothing more. Or, if \
+                 no other source or task writes to these tables, drop them and start again: they are copied anew.",
+            ),
+            Self::Behind { .. } => (
+                60565,
+                "Let DM catch up, then `stop-task` there. If DM has not run since this task began here, delete the source's rows \
+                 from `<task>_syncer_checkpoint` in the meta schema.",
+            ),
+            Self::NotInSource { .. } => {
+                (60566, "Use the same server and the same `enable-gtid` in the source file as DM did.")
+            }
+            Self::Recent { .. } => {
+                (60560, "Use `stop-task` in DM. If DM was killed, wait for three times `checkpoint-flush-interval`.")
+            }
+            Self::DmRuns => (
+                60560,
+                "Let DM catch up and `stop-task` there, then `stop-task` and `start-task` here. If both have run at the same time, \
+                 compare the tables.",
+            ),
+        };
+        Code::new(number, Class::Checkpoint, Scope::Downstream, Level::High, workaround)
+    }
+}
+
+/// False when the start has nothing to do with DM, whatever the tables are. Needs only `own`, `replay` and `accepts_replay`.
+pub fn is_needed(stored: &Stored, situation: &Situation) -> bool {
+    let is_of_dm = match &stored.global {
+        Some(global) => global.writer == Writer::Dm,
+        None => stored.load.is_some() && situation.own.is_none(),
+    };
+    is_of_dm || (situation.accepts_replay && situation.replay.is_some())
+}
+
+/// `None`: the subtask starts like any other.
+pub fn decide(stored: &Stored, situation: &Situation) -> Result<Option<Plan>, Refusal> {
+    if !is_needed(stored, situation) {
+        return Ok(None);
+    }
+    if let Some(global) = stored.global.as_ref().filter(|global| global.writer == Writer::Dm) {
+        return Ok(Some(Plan::Import(Box::new(import(stored, global, situation)?))));
+    }
+    if let Some(replay) = &situation.replay {
+        let replay = Replay { is_accepted: true, ..replay.clone() };
+        return Ok(Some(Plan::Accept { replay, keyless: situation.keyless.clone() }));
+    }
+    if situation.filled.is_empty() {
+        return Ok(Some(Plan::CopyAnew));
+    }
+    // A copy over these rows would keep those that the source has deleted since DM's dump.
+    let state = if stored.load == Some(Load::Finished) { "finished" } else { "half done" };
+    Err(Refusal::Loaded { state, tables: list(&situation.filled) })
+}
+
+fn import(stored: &Stored, global: &GlobalPoint, situation: &Situation) -> Result<Import, Refusal> {
+    if let Some(age_secs) =
+        stored.age_secs.filter(|age| global.exit.is_none() && *age < 3 * situation.flush_interval_secs)
+    {
+        return Err(Refusal::Recent { age_secs });
+    }
+    let mut import = Import { global: global.clone(), structures: Vec::new(), replay: None, notes: Vec::new() };
+    if situation.has_start_time {
+        import.notes.push("Replication begins at `--start-time` instead.".to_owned());
+        return Ok(import);
+    }
+    check(stored, &global.location, situation)?;
+    for point in &stored.tables {
+        let structure = structure(&point.table_info, situation.tables.get(&point.table));
+        import.structures.extend(structure.map(|structure| (point.table.clone(), structure)));
+    }
+    import.notes.push(format!(
+        "Replication goes on there with DM's structures of {} tables; those of other tables are read from the source.",
+        import.structures.len()
+    ));
+    let ahead = stored.tables.iter().filter(|point| !has_reached(&global.location, &point.location));
+    let replay = Replay {
+        until: global.exit.clone().unwrap_or_else(|| situation.source_end.clone()),
+        ahead: ahead.map(|point| (point.table.clone(), point.location.clone())).collect(),
+        is_accepted: situation.accepts_replay,
+    };
+    if global.exit.is_none() {
+        import.notes.push("DM was killed or STILL RUNS this task: make sure that it does not.".to_owned());
+    }
+    if replay.is_passed(&global.location) {
+        import.notes.push("No change is repeated.".to_owned());
+        return Ok(import);
+    }
+    import
+        .notes
+        .push(format!("Changes up to [{}] are written in safe mode, as DM may have written them.", replay.until));
+    if !situation.merged.is_empty() {
+        let tables = list(&situation.merged);
+        if !replay.is_accepted {
+            return Err(Refusal::Merged { tables });
+        }
+        import.notes.push(format!("As accepted, they may overwrite rows of other shards in {tables}."));
+    }
+    import.notes.extend(keyless_note(&replay, &situation.keyless));
+    Ok(Import { replay: Some(replay), ..import })
+}
+
+fn check(stored: &Stored, location: &Location, situation: &Situation) -> Result<(), Refusal> {
+    for (what, tables) in [("shard DDLs", &stored.shard_ddls), ("an online schema change", &stored.ghost_tables)] {
+        if !tables.is_empty() {
+            return Err(Refusal::SchemaChange { what, tables: list(tables) });
+        }
+    }
+    if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own)) {
+        return Err(Refusal::Behind { dm: location.to_string(), own: own.to_string() });
+    }
+    if location.is_empty() || !has_reached(&situation.source_end, location) {
+        return Err(Refusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
+    }
+    Ok(())
+}
+
+/// DM's structure of a table, if it can be trusted. Without one, replication finds the structure from the source and its binlog.
+fn structure(table_info: &str, now: Option<&Table>) -> Option<Table> {
+    let mut table = table_info::parse(table_info)?;
+    let Some(now) = now else { return Some(table) };
+    // Where a DDL names no charset or collation, DM assumes TiDB's default and not the source's.
+    let differ =
+        |a: Option<&str>, b: Option<&str>| a.zip(b).is_some_and(|(a, b)| a.replace("mb3", "") != b.replace("mb3", ""));
+    let is_assumed = table.columns.iter().enumerate().any(|(idx, column)| {
+        now.column(&column.name).is_some_and(|(now_idx, _)| {
+            differ(table.column_charset(idx), now.column_charset(now_idx))
+                || differ(table.column_collation(idx), now.column_collation(now_idx))
+        })
+    });
+    if is_assumed || differ(table.default_charset(), now.default_charset()) {
+        return None;
+    }
+    // DM follows neither engines nor all changes of foreign keys. Only the binlog tells since when a key changes rows.
+    if now.foreign_keys.iter().any(ForeignKey::changes_rows) {
+        return None;
+    }
+    table.engine.clone_from(&now.engine);
+    let keys = now.foreign_keys.iter().filter(|key| key.columns.iter().all(|name| table.column(name).is_some()));
+    table.foreign_keys = keys.cloned().collect();
+    Some(table)
+}
+
+/// True when no two shards can have the same value in a unique key of their target table. `shards`: the columns that the route of
+/// each shard extracts, with their values.
+pub fn keys_separate(target: &Table, shards: &[&[(String, String)]]) -> bool {
+    target.unique_keys().all(|key| {
+        let value = |shard: &[(String, String)], name: &str| {
+            shard.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)).map(|(_, value)| value.to_lowercase())
+        };
+        let columns = key.parts.iter().filter_map(|part| match &part.on {
+            IndexOn::Column(name) if part.prefix.is_none() => Some(name),
+            IndexOn::Column(_) | IndexOn::Expression(_) => None,
+        });
+        let extracted: Vec<_> =
+            columns.filter(|name| shards.iter().all(|shard| value(shard, name).is_some())).collect();
+        let values = shards.iter().map(|shard| extracted.iter().map(|name| value(shard, name)).collect::<Vec<_>>());
+        values.collect::<BTreeSet<_>>().len() == shards.len()
+    })
+}
+
+fn keyless_note(replay: &Replay, keyless: &BTreeSet<TableName>) -> Option<String> {
+    let what = if replay.is_accepted {
+        "As accepted, they may DOUBLE rows in tables without a key"
+    } else {
+        "The subtask pauses if one of them is in a table without a key"
+    };
+    (!keyless.is_empty()).then(|| format!("{what}: {}.", list(keyless)))
+}
+
+fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::CopyAnew => {
+                f.write_str("DM stood in unit Load, and the target tables have no rows. They are copied anew.")
+            }
+            Self::Import(import) => write!(
+                f,
+                "DM's checkpoint stands in unit Sync at [{}]. Nothing is copied again. {}",
+                import.global.location,
+                import.notes.join(" ")
+            ),
+            Self::Accept { replay, keyless } => {
+                let note = keyless_note(replay, keyless).unwrap_or_default();
+                write!(f, "Changes up to [{}] are written although DM may have written them. {note}", replay.until)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! Each state in which DM can leave a subtask, and what a start does with it.
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::{BinlogPosition, Epoch};
+
+use super::*;
+
+fn at(offset: u64) -> Location {
+    Location::new(BinlogPosition::new("b.000001", offset), None)
+}
+
+fn table(definition: &str) -> Table {
+    parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default()).unwrap().2
+}
+
+fn left(exit: Option<u64>) -> Stored {
+    Stored {
+        global: Some(GlobalPoint { location: at(100), exit: exit.map(at), writer: Writer::Dm }),
+        ..Stored::default()
+    }
+}
+
+fn outcome(stored: &Stored, change: impl Fn(&mut Situation)) -> String {
+    let mut situation = Situation { source_end: at(900), ..Situation::default() };
+    change(&mut situation);
+    match decide(stored, &situation) {
+        Ok(None) => "nothing".to_owned(),
+        Ok(Some(Plan::CopyAnew)) => "copy".to_owned(),
+        Ok(Some(Plan::Accept { .. })) => "accept".to_owned(),
+        Ok(Some(Plan::Import(import))) => {
+            import.replay.map_or("exact".to_owned(), |replay| format!("until {}", replay.until.position.offset))
+        }
+        Err(refusal) => refusal.code().number.to_string(),
+    }
+}
+
+#[test]
+fn changes_are_repeated_as_far_as_dm_may_have_come() {
+    let all = |change: fn(&mut Situation)| [Some(100), Some(300), None].map(|exit| outcome(&left(exit), change));
+    assert_eq!(all(|_| {}), ["exact", "until 300", "until 900"]);
+    assert_eq!(all(|it| it.merged = [TableName::new("s", "t")].into()), ["exact", "60562", "60562"]);
+    assert_eq!(all(|it| it.has_start_time = true), ["exact"; 3]);
+    assert_eq!(all(|it| it.own = Some(at(101))), ["60565"; 3]);
+    assert_eq!(all(|it| it.source_end = at(99)), ["60566"; 3]);
+}
+
+#[test]
+fn a_schema_change_in_progress_is_refused_whatever_is_accepted() {
+    let (paused, names) = (left(Some(100)), vec!["t".to_owned()]);
+    for stored in [Stored { shard_ddls: names.clone(), ..paused.clone() }, Stored { ghost_tables: names, ..paused }] {
+        assert_eq!(outcome(&stored, |it| it.accepts_replay = true), "60563");
+    }
+}
+
+#[test]
+fn nothing_is_copied_over_rows_that_dm_has_loaded() {
+    for load in [Load::Running, Load::Finished] {
+        let stored = Stored { load: Some(load), ..Stored::default() };
+        assert_eq!(outcome(&stored, |it| it.filled = [TableName::new("s", "t")].into()), "60564");
+        assert_eq!(outcome(&stored, |_| {}), "copy");
+        assert_eq!(outcome(&stored, |it| it.own = Some(at(5))), "nothing");
+    }
+}
+
+#[test]
+fn our_own_copy_is_never_imported() {
+    let mut stored = left(None);
+    stored.global.as_mut().unwrap().writer = Writer::parse(&Writer::Ours(Epoch(u64::MAX)).to_table_info());
+    assert_eq!(outcome(&stored, |_| {}), "nothing");
+}
+
+#[test]
+fn a_charset_that_dm_has_only_assumed_is_not_believed() {
+    let of_dm = table_info::print("t", &table("(a TEXT) CHARSET=utf8mb4"), "").unwrap();
+    assert!(structure(&of_dm, Some(&table("(a TEXT, later INT) CHARSET=utf8mb4"))).is_some());
+    assert!(structure(&of_dm, Some(&table("(a TEXT CHARSET latin1) CHARSET=utf8mb4"))).is_none());
+}
+
+#[test]
+fn extracted_columns_separate_shards_only_as_part_of_every_key() {
+    let [one, two] = ["1", "2"].map(|value| [("shard".to_owned(), value.to_owned())]);
+    let target = table("(id INT, shard INT, PRIMARY KEY (id, shard))");
+    assert!(keys_separate(&target, &[&one, &two]));
+    assert!(keys_separate(&target, &[&[]]));
+    assert!(!keys_separate(&target, &[&one, &one]));
+    assert!(!keys_separate(&target, &[&one, &[]]));
+    assert!(!keys_separate(&table("(id INT UNIQUE, shard INT, PRIMARY KEY (id, shard))"), &[&one, &two]));
+}

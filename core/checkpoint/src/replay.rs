@@ -1,0 +1,85 @@
+//! The changes after DM's checkpoint that DM may have written already.
+//!
+//! DM commits rows and its checkpoint separately. So the first changes after the checkpoint are written in safe mode, and those
+//! before a table's own checkpoint are left out.
+
+use dm_model::{BinlogPosition, Location, TableName, gtid::Gtid};
+use serde::{Deserialize, Serialize};
+
+use crate::stored::has_reached;
+
+/// Stored with the subtask's progress until replication has passed it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replay {
+    /// DM has written nothing after it.
+    pub until: Location,
+    /// Tables whose own checkpoint is after the global one.
+    pub ahead: Vec<(TableName, Location)>,
+    /// `--accept-replay`: a change is repeated even if it may take effect twice.
+    pub is_accepted: bool,
+}
+
+/// Whether DM has written a change to the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    Yes,
+    Maybe,
+    No,
+}
+
+impl Replay {
+    /// For a row event that ends at `end`.
+    pub fn of_rows(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> Written {
+        // A table's checkpoint may be inside a transaction, which its GTID set does not show. And all events of a compressed
+        // transaction end at one position.
+        if self.point(table).is_some_and(|point| *end < point.position && includes(point, end, gtid)) {
+            Written::Yes
+        } else if self.covers(end, gtid) {
+            Written::Maybe
+        } else {
+            Written::No
+        }
+    }
+
+    /// True when DM has executed this DDL of the table, and its structure shows it.
+    pub fn has_ddl(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> bool {
+        self.point(table).is_some_and(|point| includes(point, end, gtid))
+    }
+
+    /// True when DM may have read the event.
+    pub fn covers(&self, end: &BinlogPosition, gtid: Option<&Gtid>) -> bool {
+        includes(&self.until, end, gtid)
+    }
+
+    pub fn is_passed(&self, location: &Location) -> bool {
+        has_reached(location, &self.until) && self.ahead.iter().all(|(_, point)| has_reached(location, point))
+    }
+
+    fn point(&self, table: &TableName) -> Option<&Location> {
+        self.ahead.iter().find(|(name, _)| name == table).map(|(_, point)| point)
+    }
+}
+
+fn includes(location: &Location, end: &BinlogPosition, gtid: Option<&Gtid>) -> bool {
+    match (&location.gtid, gtid) {
+        (Some(set), Some(gtid)) => set.contains(gtid),
+        (None, _) | (_, None) => *end <= location.position,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_left_out_then_repeated_then_new() {
+        let at = |offset| Location::new(BinlogPosition::new("b.000001", offset), None);
+        let (ahead, other) = (TableName::new("s", "ahead"), TableName::new("s", "other"));
+        let replay = Replay { until: at(300), ahead: vec![(ahead.clone(), at(200))], is_accepted: false };
+        let of = |table| [199, 200, 300, 301].map(|end| replay.of_rows(table, &at(end).position, None));
+        assert_eq!(of(&ahead), [Written::Yes, Written::Maybe, Written::Maybe, Written::No]);
+        assert_eq!(of(&other), [Written::Maybe, Written::Maybe, Written::Maybe, Written::No]);
+        assert_eq!([200, 201].map(|end| replay.has_ddl(&ahead, &at(end).position, None)), [true, false]);
+        assert_eq!([299, 300].map(|end| replay.is_passed(&at(end))), [false, true]);
+    }
+}

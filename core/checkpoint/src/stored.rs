@@ -1,0 +1,88 @@
+//! What DM's tables in the meta schema say about one subtask.
+
+use dm_model::{Epoch, Location, TableName};
+use serde_json::{Value, json};
+
+/// All that DM has left of a subtask.
+#[derive(Debug, Clone, Default)]
+pub struct Stored {
+    pub global: Option<GlobalPoint>,
+    /// How long ago DM changed the global row, by the target's clock.
+    pub age_secs: Option<u64>,
+    pub tables: Vec<TablePoint>,
+    /// `None`: DM has loaded no row.
+    pub load: Option<Load>,
+    /// Merged tables that are between two DDLs of one sequence.
+    pub shard_ddls: Vec<String>,
+    /// Ghost tables whose ALTER statements DM has collected and not executed yet.
+    pub ghost_tables: Vec<String>,
+}
+
+impl Stored {
+    /// For a source without `enable-gtid`: DM writes GTID sets for it, too, but they may be incomplete.
+    pub fn forget_gtids(&mut self) {
+        let global = self.global.iter_mut().flat_map(|global| global.exit.iter_mut().chain([&mut global.location]));
+        for location in global.chain(self.tables.iter_mut().map(|point| &mut point.location)) {
+            location.gtid = None;
+        }
+    }
+}
+
+/// The checkpoint's row for the whole subtask.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GlobalPoint {
+    /// Every change before it is in the target.
+    pub location: Location,
+    /// No change after it is in the target. `None` while DM runs, and after it was killed.
+    pub exit: Option<Location>,
+    pub writer: Writer,
+}
+
+/// The checkpoint's row for one source table.
+#[derive(Debug, Clone)]
+pub struct TablePoint {
+    pub table: TableName,
+    /// Every change of the table before it is in the target.
+    pub location: Location,
+    /// The structure at that location, as JSON.
+    pub table_info: String,
+}
+
+/// How far DM's load of the dumped files has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Load {
+    Running,
+    Finished,
+}
+
+/// Who wrote the global row last. DM does not read `table_info` of that row, and sets it to `null` with every write. So our epoch
+/// stays there exactly until DM writes again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writer {
+    Dm,
+    Ours(Epoch),
+}
+
+impl Writer {
+    const KEY: &str = "trailing_copy_epoch";
+
+    pub fn parse(table_info: &str) -> Self {
+        let value: Value = serde_json::from_str(table_info).unwrap_or_default();
+        value[Self::KEY].as_str().and_then(|text| text.parse().ok()).map_or(Self::Dm, |epoch| Self::Ours(Epoch(epoch)))
+    }
+
+    pub fn to_table_info(self) -> String {
+        match self {
+            Self::Dm => Value::Null.to_string(),
+            Self::Ours(epoch) => json!({ Self::KEY: epoch.0.to_string() }).to_string(),
+        }
+    }
+}
+
+/// Whether every change before `other` is also before `location`: by GTIDs where both have them.
+pub fn has_reached(location: &Location, other: &Location) -> bool {
+    match (&location.gtid, &other.gtid) {
+        (Some(set), Some(other)) => set.contains_set(other),
+        (None, _) | (_, None) => location.position >= other.position,
+    }
+}

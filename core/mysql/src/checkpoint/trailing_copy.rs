@@ -1,0 +1,185 @@
+//! Writes the subtask's progress into DM's checkpoint table, so that DM can go on from it.
+//!
+//! Location and structures are read from our meta tables in the same transaction, so they match and are never ahead of the rows. No
+//! progress row is locked. The epoch in the global row keeps former owners out.
+
+use std::collections::BTreeMap;
+
+use dm_checkpoint::{
+    stored::{Writer, has_reached},
+    table_info::{self, DIGEST},
+};
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_fence::{IntentState, Resume, StreamId};
+use dm_model::{Location, TableName};
+use mysql_async::Conn;
+use sha2::{Digest, Sha256};
+
+use super::{
+    replay,
+    tables::{SYNCER, execute, exists, global_point, table_points},
+};
+use crate::{
+    Result,
+    fence::{
+        FenceTarget, intent,
+        row::{self, Contents, Lock, Which},
+        structure,
+    },
+    text::literal,
+};
+
+/// DM's columns. Its unique key is a primary key here, because some targets demand one.
+const DEFINITION: &str = "id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, cp_table VARCHAR(128) NOT NULL,
+  binlog_name VARCHAR(128), binlog_pos INT UNSIGNED, binlog_gtid TEXT,
+  exit_safe_binlog_name VARCHAR(128) DEFAULT '', exit_safe_binlog_pos INT UNSIGNED DEFAULT 0, exit_safe_binlog_gtid TEXT,
+  table_info JSON NOT NULL, is_global BOOLEAN,
+  create_time TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP,
+  update_time TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP,
+  PRIMARY KEY (id, cp_schema, cp_table)";
+
+/// Whether the owner may write more rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Appliers {
+    Running,
+    /// All are closed, and the outcome of everything that they sent is known.
+    Closed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Written,
+    /// There is a later owner, or nothing from which DM could go on.
+    Skipped,
+    /// DM has written the checkpoint last. It is left alone.
+    DmRuns,
+}
+
+/// `is_past_copy` tells whether the full copy holds no change after a location. Before that, DM would repeat such changes.
+pub async fn write(
+    target: &FenceTarget,
+    appliers: Appliers,
+    is_past_copy: impl Fn(&Resume) -> bool,
+) -> Result<Outcome> {
+    let mut conn = target.connector().connect().await?;
+    let table = SYNCER.name(target);
+    if !exists(&mut conn, &table).await? {
+        let options = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
+        execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}")).await?;
+    }
+    execute(&mut conn, "BEGIN").await?;
+    let outcome = write_rows(&mut conn, target, appliers, is_past_copy).await?;
+    execute(&mut conn, if outcome == Outcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
+    let _closed = conn.disconnect().await;
+    Ok(outcome)
+}
+
+async fn write_rows(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    appliers: Appliers,
+    is_past_copy: impl Fn(&Resume) -> bool,
+) -> Result<Outcome> {
+    // Locking a missing row would lock the gap, in which other sources insert their rows.
+    let reserve = format!(
+        "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') ON DUPLICATE KEY UPDATE id = id",
+        SYNCER.name(target),
+        literal(target.subtask.source.as_str())
+    );
+    execute(conn, &reserve).await?;
+    let before = global_point(conn, target, Lock::ForUpdate).await?;
+    match before.as_ref().map(|global| global.writer) {
+        Some(Writer::Dm) => return Ok(Outcome::DmRuns),
+        Some(Writer::Ours(epoch)) if epoch > target.epoch => return Ok(Outcome::Skipped),
+        Some(Writer::Ours(_)) | None => {}
+    }
+    let rows = row::read(conn, target, Which::All, Lock::Without, Contents::Trusted).await?.rows;
+    let is_ours = rows.iter().all(|row| row.epoch == target.epoch);
+    let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else { return Ok(Outcome::Skipped) };
+    let mut is_ready = is_past_copy(&resume) && u32::try_from(resume.location.position.offset).is_ok();
+    match replay::load(conn, target).await? {
+        Some(replay) if replay.is_passed(&resume.location) => execute(conn, &replay::clear_sql(target)).await?,
+        Some(_) => is_ready = false,
+        None => {}
+    }
+    let (global, writer) = (TableName::new("", ""), Writer::Ours(target.epoch).to_table_info());
+    if !is_ready {
+        // The checkpoint stays where it is, but its exit point is not true any more.
+        let Some(before) = before else { return Ok(Outcome::Skipped) };
+        execute(conn, &upsert_sql(target, &global, &before.location, None, &writer)).await?;
+        return Ok(Outcome::Written);
+    }
+    write_tables(conn, target, &resume).await?;
+    let is_exact = appliers == Appliers::Closed
+        && resume.committed_above.is_empty()
+        && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
+    let exit = is_exact.then_some(&resume.location);
+    execute(conn, &upsert_sql(target, &global, &resume.location, exit, &writer)).await?;
+    Ok(Outcome::Written)
+}
+
+/// Writes the structures that have changed, and deletes the rows of tables without a known structure.
+async fn write_tables(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<()> {
+    let points = table_points(conn, target, &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))")).await?;
+    let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
+    let mut changed = Vec::new();
+    for (table, create_sql) in structure::as_of(structure::load(conn, target).await?, resume.low_watermark) {
+        let digest = hex::encode(Sha256::digest(&create_sql));
+        // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
+        if outdated
+            .get(&table)
+            .is_some_and(|point| point.table_info == digest && has_reached(&resume.location, &point.location))
+        {
+            outdated.remove(&table);
+        } else {
+            changed.push((table, create_sql, digest));
+        }
+    }
+    for table in outdated.into_keys() {
+        let (schema, name) = (literal(&table.schema), literal(&table.table));
+        execute(conn, &format!("DELETE {} AND cp_schema = {schema} AND cp_table = {name}", SYNCER.rows(target)))
+            .await?;
+    }
+    for (table, create_sql, digest) in changed {
+        let structure = parse_create(&create_sql, SqlMode::default()).ok();
+        if let Some(info) = structure.and_then(|(_, _, structure)| table_info::print(&table.table, &structure, &digest))
+        {
+            execute(conn, &upsert_sql(target, &table, &resume.location, None, &info)).await?;
+        }
+    }
+    Ok(())
+}
+
+fn upsert_sql(
+    target: &FenceTarget,
+    table: &TableName,
+    at: &Location,
+    exit: Option<&Location>,
+    table_info: &str,
+) -> String {
+    const COLUMNS: [&str; 8] = [
+        "binlog_name",
+        "binlog_pos",
+        "binlog_gtid",
+        "exit_safe_binlog_name",
+        "exit_safe_binlog_pos",
+        "exit_safe_binlog_gtid",
+        "table_info",
+        "is_global",
+    ];
+    let values = |location: &Location| {
+        let gtid = location.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
+        format!("{}, {}, {}", literal(&location.position.file), location.position.offset, literal(&gtid))
+    };
+    format!(
+        "INSERT INTO {} (id, cp_schema, cp_table, {}) VALUES ({}, {}, {}, {}, {}) ON DUPLICATE KEY UPDATE {}",
+        SYNCER.name(target),
+        COLUMNS.join(", "),
+        [target.subtask.source.as_str(), &table.schema, &table.table].map(literal).join(", "),
+        values(at),
+        values(exit.unwrap_or(&Location::default())),
+        literal(table_info),
+        table.schema.is_empty(),
+        COLUMNS.map(|column| format!("{column} = VALUES({column})")).join(", ")
+    )
+}

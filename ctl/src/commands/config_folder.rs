@@ -1,0 +1,84 @@
+//! `config export` and `config import`: all sources and tasks as files in DM's layout, `sources/<id>.yaml` and `tasks/<name>.yaml`.
+//!
+//! An import may be repeated: what exists already is left alone. It ends at the first file that is refused.
+
+use std::{
+    fs::{self, DirBuilder, OpenOptions},
+    io::Write,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::Path,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use dm_proto::pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest};
+
+use super::{Answer, connect, rpc};
+use crate::{app::Globals, files, out};
+
+const SOURCES: &str = "sources";
+const TASKS: &str = "tasks";
+const SOURCE_EXISTS: &str = "[code=46007:";
+const TASK_EXISTS: &str = "[code=46014:";
+
+pub(super) async fn export(globals: &Globals, root: &Path) -> Result<Answer> {
+    let response = rpc(connect(globals).await?.list_configs(ListConfigsRequest {}).await)?;
+    ensure!(response.result, "{}", response.msg);
+    for (folder, configs) in [(SOURCES, response.sources), (TASKS, response.tasks)] {
+        // The files contain passwords, so only their owner may read them.
+        let folder = root.join(folder);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        created.with_context(|| format!("can't create directory {}", folder.display()))?;
+        for (name, text) in configs {
+            let path = folder.join(format!("{}.yaml", name.replace('%', "%25").replace('/', "%2F")));
+            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+            let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
+            written.with_context(|| format!("can't write file {}", path.display()))?;
+        }
+    }
+    Ok(Answer::text(format!("export configs to directory `{}` succeed", root.display())))
+}
+
+pub(super) async fn import(globals: &Globals, root: &Path) -> Result<Answer> {
+    ensure!(root.is_dir(), "config directory `{}` not exists", root.display());
+    let sources = read_all(&root.join(SOURCES), files::read_source)?;
+    let tasks = read_all(&root.join(TASKS), files::read_task)?;
+    let mut client = connect(globals).await?;
+    for (path, text) in sources {
+        let request =
+            OperateSourceRequest { op: SourceOp::StartSource.into(), config: vec![text], ..Default::default() };
+        let response = rpc(client.operate_source(request).await)?;
+        if !response.result && !response.msg.starts_with(SOURCE_EXISTS) {
+            bail!("fail to create sources: {path}: {}", response.msg);
+        }
+        out::line(&format!("{path}: {}", if response.result { "created" } else { "exists already" }));
+    }
+    for (path, task) in tasks {
+        let response = rpc(client.start_task(StartTaskRequest { task, ..Default::default() }).await)?;
+        if response.msg.starts_with(TASK_EXISTS) {
+            out::line(&format!("{path}: exists already"));
+            continue;
+        }
+        let answer =
+            Answer::json(&response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result);
+        out::line(&format!("{path}: {}", answer.text));
+        ensure!(answer.ok, "fail to create tasks: {path}");
+    }
+    if root.join("relay_workers.json").exists() {
+        out::line("relay_workers.json is not imported: workers read the binlog from the source.");
+    }
+    Ok(Answer::text(format!("import configs from directory `{}` succeed", root.display())))
+}
+
+/// Path and text of each file, by name. A missing folder has none.
+fn read_all(folder: &Path, read: fn(&str) -> Result<String>) -> Result<Vec<(String, String)>> {
+    let mut all = Vec::new();
+    if folder.exists() {
+        for entry in fs::read_dir(folder).with_context(|| format!("can't read directory {}", folder.display()))? {
+            let path = entry?.path().display().to_string();
+            let text = read(&path).with_context(|| format!("can't use file {path}"))?;
+            all.push((path, text));
+        }
+    }
+    all.sort();
+    Ok(all)
+}

@@ -1,0 +1,151 @@
+//! Looks for what DM has left of a task in the target, and plans how each subtask goes on from it. Nothing is written here.
+//!
+//! `ignore-checking-items` does not switch this off: without it, a task of DM would be copied again over its own rows.
+
+use std::collections::BTreeMap;
+
+use dm_checkpoint::{
+    plan::{self, Plan, Situation, keys_separate},
+    stored::Stored,
+};
+use dm_config::SubtaskConfig;
+use dm_model::{SubtaskId, TableName, error::Scope};
+use dm_mysql::{
+    Connector, Purpose,
+    checkpoint::{import, tables},
+    facts, schema,
+};
+use futures::future::try_join_all;
+use tokio::time::timeout;
+
+use super::look::{self, Both, LIMIT, Source, Target, Unseen};
+use crate::error::Error;
+
+/// What the command says.
+#[derive(Debug, Clone, Copy)]
+pub struct Flags {
+    pub accepts_replay: bool,
+    pub has_start_time: bool,
+}
+
+/// A subtask that goes on from DM's work.
+#[derive(Debug)]
+pub struct Planned {
+    pub subtask: SubtaskConfig,
+    pub plan: Plan,
+}
+
+/// What was found and what will be done, for the user.
+pub fn text(plans: &[Planned]) -> String {
+    let line = |it: &Planned| format!("Task {}, source {}: {} ", it.subtask.id.task, it.subtask.id.source, it.plan);
+    plans.iter().map(line).collect()
+}
+
+/// Plans for the subtasks in `new`. `subtasks` are all of the task, because they may share target tables.
+pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: Flags) -> Result<Vec<Planned>, Error> {
+    let mut found = Vec::new();
+    for (idx, subtask) in subtasks.iter().enumerate().filter(|(_, subtask)| new.contains(&subtask.id)) {
+        found.extend(limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)));
+    }
+    if found.is_empty() {
+        return Ok(Vec::new());
+    }
+    let seen = try_join_all(subtasks.iter().map(look_at)).await?;
+    let mut shards: BTreeMap<&TableName, Vec<&[(String, String)]>> = BTreeMap::new();
+    for table in seen.iter().flat_map(|(source, _)| &source.tables) {
+        if let Ok(target) = &table.target {
+            shards.entry(target).or_default().push(&table.extracted);
+        }
+    }
+    let mut plans = Vec::new();
+    for (idx, (stored, mut situation)) in found {
+        let (subtask, (source, target)) = (&subtasks[idx], &seen[idx]);
+        let structures =
+            source.tables.iter().filter_map(|table| Some((table.name.clone(), table.structure.clone().ok()?)));
+        situation.tables = structures.collect();
+        for (name, table) in &target.tables {
+            let shards = shards.get(name).map_or(&[][..], Vec::as_slice);
+            if shards.len() > 1 && !table.as_ref().is_ok_and(|table| keys_separate(table, shards)) {
+                situation.merged.insert(name.clone());
+            }
+            if table.as_ref().is_ok_and(|table| table.identity().is_none()) {
+                situation.keyless.insert(name.clone());
+            }
+        }
+        limited(subtask, Box::pin(complete(subtask, &stored, target, &mut situation))).await?;
+        let refused = |refusal| Error::DmCheckpoint { source_id: subtask.id.source.clone(), refusal };
+        let plan = plan::decide(&stored, &situation).map_err(refused)?;
+        plans.extend(plan.map(|plan| Planned {
+            subtask: SubtaskConfig { flavor: Some(source.facts.flavor), ..subtask.clone() },
+            plan,
+        }));
+    }
+    Ok(plans)
+}
+
+/// `None` when the start has nothing to do with DM.
+async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, Situation)>, Error> {
+    let target = look::meta_tables(subtask).await?;
+    let connector = Connector::new(&subtask.target, Purpose::Check);
+    let mut conn = connector.connect().await.map_err(|error| Error::of_database(Scope::Downstream, error))?;
+    let mut stored = tables::read(&mut conn, &target).await?;
+    stored.global = stored.global.filter(|_| subtask.mode.has_sync());
+    stored.load = stored.load.filter(|_| subtask.mode.has_load());
+    if !subtask.enable_gtid {
+        stored.forget_gtids();
+    }
+    let Flags { accepts_replay, has_start_time } = flags;
+    let mut situation = Situation { accepts_replay, has_start_time, ..Situation::default() };
+    if accepts_replay || plan::is_needed(&stored, &situation) {
+        (situation.own, situation.replay) = import::own_progress(&mut conn, &target).await?;
+    }
+    let _closed = conn.disconnect().await;
+    Ok(plan::is_needed(&stored, &situation).then_some((stored, situation)))
+}
+
+/// Adds the end of the source's binlog, or, if DM has no checkpoint, which tables it has filled.
+async fn complete(
+    subtask: &SubtaskConfig,
+    stored: &Stored,
+    target: &Target,
+    situation: &mut Situation,
+) -> Result<(), Error> {
+    let server = if stored.global.is_some() { &subtask.from } else { &subtask.target };
+    let mut conn = Connector::new(server, Purpose::Check).connect().await?;
+    if let Some(global) = &stored.global {
+        let facts = facts(&mut conn).await?;
+        situation.source_end = schema::binlog_status(&mut conn, &facts).await?.unwrap_or_default();
+        if global.location.gtid.is_none() {
+            situation.source_end.gtid = None;
+        }
+    } else {
+        for table in target.tables.keys() {
+            if import::has_rows(&mut conn, table).await? {
+                situation.filled.insert(table.clone());
+            }
+        }
+    }
+    let _closed = conn.disconnect().await;
+    Ok(())
+}
+
+async fn look_at(subtask: &SubtaskConfig) -> Result<(Source, Target), Error> {
+    let Both { source, target } = look::look(subtask).await;
+    let source = source.map_err(|unseen| match unseen {
+        Unseen::Failed(error) => Error::of_database(Scope::Upstream, error),
+        Unseen::Silent => Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() },
+    })?;
+    let target = target.map_err(|unseen| match unseen {
+        Unseen::Failed(error) => Error::of_database(Scope::Downstream, error),
+        Unseen::Silent => silent(subtask),
+    })?;
+    Ok((source, target))
+}
+
+async fn limited<T>(subtask: &SubtaskConfig, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(LIMIT, work).await.map_err(|_| silent(subtask))?
+}
+
+fn silent(subtask: &SubtaskConfig) -> Error {
+    Error::TargetSilent { task: subtask.id.task.clone(), seconds: LIMIT.as_secs() }
+}

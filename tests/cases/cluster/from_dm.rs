@@ -1,0 +1,31 @@
+//! What a user of DM brings along: tasks that DM has run, and exported files. And the way back.
+
+#[path = "from_dm/files.rs"]
+mod files;
+#[path = "from_dm/recorded.rs"]
+mod recorded;
+#[path = "from_dm/way_back.rs"]
+mod way_back;
+
+use dm_tests::{ServerKind, cluster::Options};
+
+use super::{bench::Bench, cases::Cases};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_dm() {
+    let mut cases = Cases::begin("from DM");
+    let started = Bench::start_with(ServerKind::MySql, |folder| {
+        let key = folder.join("secret.key");
+        std::fs::write(&key, "07".repeat(32))?;
+        let args = vec![format!("--secret-key-path={}", key.display())];
+        Ok(Options { n_masters: 1, n_workers: 1, master_args: args.clone(), worker_args: args, ..Options::default() })
+    });
+    let bench = started.await.expect("start a cluster");
+    cases.run("export and import", Box::pin(files::export_and_import(&bench))).await;
+    bench.create_source("src").await.expect("create a source");
+    cases.run("the way back, and here again", Box::pin(way_back::between_two_alters(&bench))).await;
+    cases.run("DM runs at the same time", Box::pin(way_back::dm_runs_too(&bench))).await;
+    cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
+    Box::pin(recorded::all(&mut cases, &bench, &bench.target)).await;
+    cases.end();
+}

@@ -1,0 +1,49 @@
+//! `config export` and `config import`. The files in `exported/` have every key that DM's export writes.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use dm_config::{SecretKey, secret};
+
+use crate::bench::Bench;
+
+pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let write = |key: u8| {
+        let password =
+            secret::encrypt(&SecretKey::new([key; 32]), [1; 16], if key == 7 { "dm" } else { "some other password" });
+        for (folder, text, server, password) in [
+            ("sources", include_str!("exported/sources/one.yaml"), &bench.source, password.as_str()),
+            ("tasks", include_str!("exported/tasks/moved.yaml"), &bench.target, "dm"),
+        ] {
+            fs::create_dir_all(bench.folder().join("of-dm").join(folder))?;
+            let text = text.replace("PORT", &server.port().to_string()).replace("PASSWORD", password);
+            bench.file(&format!("of-dm/{folder}/file.yaml"), &text)?;
+        }
+        anyhow::Ok(())
+    };
+    let config = async |command: &str, folder: &str| {
+        dmctl.run(&["config", command, "-p", &bench.folder().join(folder).display().to_string()]).await
+    };
+    bench.make_rows("moved", 3).await?;
+    write(8)?;
+    let out = config("import", "of-dm").await?;
+    ensure!(out.code == Some(1) && out.stderr.contains("60567") && out.stderr.contains("secret-key-path"), "{out:?}");
+    write(7)?;
+    for (first, folder) in [(10, "of-dm"), (20, "ours")] {
+        for (command, folder) in [("import", folder), ("import", folder), ("export", "ours")] {
+            let out = config(command, folder).await?;
+            ensure!(out.code == Some(0) && out.stdout.ends_with("succeed\n"), "{out:?}");
+        }
+        bench.add_rows("moved", first, 3).await?;
+        bench.same_table("moved", "arrived").await?;
+        dmctl.ok(&["stop-task", "moved"]).await?;
+        dmctl.ok(&["operate-source", "stop", "one"]).await?;
+    }
+    for file in ["ours/sources/one.yaml", "ours/tasks/moved.yaml"] {
+        let text = fs::read_to_string(bench.folder().join(file))?;
+        let password = text.lines().find_map(|line| line.trim().strip_prefix("password: ")).unwrap_or_default();
+        ensure!(secret::is_encrypted(password.trim_matches('\'')), "{text}");
+    }
+    Ok(())
+}

@@ -1,0 +1,227 @@
+//! Takes over from the four states that a real DM has left. The recordings are not in the repository: without the folder
+//! `shared/data/dm-checkpoint` beside it, these cases are skipped.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Server, ServerKind, ServerOptions, contents, wait};
+use serde_json::Value;
+
+use crate::{
+    bench::{Bench, SOON, refused, rows, says},
+    cases::Cases,
+};
+
+const SIDES: [&str; 2] = ["north", "south"];
+const CHECKPOINT: &str = "dm_meta.harbour_syncer_checkpoint";
+
+struct Harbour<'a> {
+    bench: &'a Bench,
+    target: &'a Server,
+    sources: [Server; 2],
+    recordings: PathBuf,
+}
+
+pub(super) async fn all(cases: &mut Cases, bench: &Bench, target: &Server) {
+    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/dm-checkpoint");
+    if !recordings.is_dir() {
+        println!("skipped: the recorded states of DM: there is no {}", recordings.display());
+        return;
+    }
+    let start = |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
+    let sources = tokio::try_join!(start(101), start(102)).expect("start the sources").into();
+    let mut harbour = Harbour { bench, target, sources, recordings };
+    cases.run("recorded: sync", Box::pin(sync(&mut harbour))).await;
+    cases.run("recorded: exit", Box::pin(exit(&mut harbour))).await;
+    cases.run("recorded: load", Box::pin(load(&mut harbour))).await;
+    cases.run("recorded: shard", Box::pin(shard(&mut harbour))).await;
+}
+
+/// DM was killed, and the target is ahead of its checkpoint.
+async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
+    let (task, dmctl) = (harbour.restore("sync").await?, harbour.bench.dmctl());
+    let structures = format!("SELECT table_info FROM {CHECKPOINT} WHERE NOT is_global ORDER BY id, cp_table");
+    let (meta, of_dm) = (harbour.meta().await?, rows(harbour.target, &structures).await?);
+    let checked = dmctl.ok(&["check-task", &task]).await?;
+    ensure!(harbour.meta().await? == meta, "check-task has written");
+    for answer in [checked, dmctl.json(&["start-task", &task]).await?] {
+        says(
+            &answer["msg"],
+            &["harbour-north", "harbour-south", "unit Sync", "000001, 3944", "of 4 tables", "`tides`"],
+        )?;
+    }
+    for side in SIDES {
+        says(&harbour.error(side).await?, &["60561", "tides", "4973"])?;
+        ensure!(harbour.target.number(&format!("SELECT COUNT(*) FROM port_{side}.tides")).await? == 3);
+    }
+    harbour.same().await?;
+    // the workaround
+    for side in SIDES {
+        harbour.target.execute(&[&format!("DELETE FROM port_{side}.tides WHERE metres = 1.1")]).await?;
+    }
+    dmctl.ok(&["stop-task", "harbour"]).await?;
+    says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["DOUBLE", "`tides`"])?;
+    for (side, source) in SIDES.iter().zip(&harbour.sources) {
+        source.execute(&[&format!("INSERT INTO port_{side}.tides VALUES (NULL, 9)")]).await?;
+    }
+    harbour.same().await?;
+    dmctl.ok(&["stop-task", "harbour"]).await?;
+    let ours = rows(harbour.target, &structures).await?;
+    ensure!(ours.len() == 8, "{ours:?}");
+    for (ours, of_dm) in ours.iter().zip(&of_dm) {
+        let mut ours: Value = serde_json::from_str(ours)?;
+        ours.as_object_mut().and_then(|keys| keys.remove("trailing_copy_digest")).context("written by us")?;
+        is_part_of(&ours, &serde_json::from_str(of_dm)?)?;
+    }
+    Ok(())
+}
+
+/// DM stands at an error, and has written later rows of another table.
+async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
+    let (task, dmctl) = (harbour.restore("exit").await?, harbour.bench.dmctl());
+    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["000001, 3503", "000001, 9177"])?;
+    says(&harbour.error("north").await?, &["`free`", "berths"])?;
+    harbour.target.execute(&["ALTER TABLE port_north.berths ADD free BOOL DEFAULT TRUE"]).await?;
+    dmctl.ok(&["resume-task", "harbour"]).await?;
+    harbour.sources[0].execute(&["INSERT INTO port_north.tides VALUES (NULL, 9)"]).await?;
+    harbour.same().await?;
+    // safe mode has ended at the exit point
+    let twice = ["INSERT INTO port_north.ships (id, name) VALUES (9999, 'twice')"];
+    harbour.target.execute(&twice).await?;
+    harbour.sources[0].execute(&twice).await?;
+    says(&harbour.error("north").await?, &["1062"])
+}
+
+/// One source is half loaded, the other replicates.
+async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
+    let (task, dmctl) = (harbour.restore("load").await?, harbour.bench.dmctl());
+    says(&harbour.refusal(&task, 60564).await?, &["harbour-north", "half done", "`visits`"])?;
+    harbour.target.execute(&["DROP DATABASE port_north"]).await?;
+    says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["unit Load", "copied anew", "000001, 3503"])?;
+    harbour.same().await?;
+    ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 1002);
+    ensure!(
+        harbour.target.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE source LIKE '%south'").await? == 0
+    );
+    Ok(())
+}
+
+/// Two of three shards have a DDL for which DM holds a lock.
+async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
+    let (task, dmctl) = (harbour.restore("shard").await?, harbour.bench.dmctl());
+    harbour.refusal(&task, 60010).await?;
+    fs::write(&task, fs::read_to_string(&task)?.replace("shard-mode: pessimistic\n", ""))?;
+    says(&harbour.refusal(&task, 60562).await?, &["`ports`.`ships`", "--accept-replay"])?;
+    // as if DM had been paused
+    let set_exit = |to: &str| {
+        format!(
+            "UPDATE {CHECKPOINT} SET exit_safe_binlog_name = {to}, exit_safe_binlog_pos = binlog_pos, \
+             update_time = update_time"
+        )
+    };
+    harbour.target.execute(&[&set_exit("binlog_name")]).await?;
+    says(&dmctl.ok(&["check-task", &task]).await?["msg"], &["No change is repeated"])?;
+    harbour.target.execute(&[&set_exit("''")]).await?;
+    says(&dmctl.json(&["start-task", "--accept-replay", &task]).await?["msg"], &["other shards in `ports`.`ships`"])?;
+    for side in SIDES {
+        says(&harbour.error(side).await?, &["60021", "ADD flag"])?;
+    }
+    harbour.target.execute(&["ALTER TABLE ports.ships ADD flag CHAR(2)"]).await?;
+    dmctl.ok(&["binlog", "skip", "harbour"]).await?;
+    wait::until("all rows", SOON, || async {
+        Ok((rows(harbour.target, "SELECT COUNT(*), COUNT(flag) FROM ports.ships").await? == ["12", "2"]).then_some(()))
+    })
+    .await?;
+    // it has passed the rows that DM had written
+    harbour.sources[0].execute(&["ALTER TABLE port_north.ships_old ADD flag CHAR(2)"]).await?;
+    wait::until("the last shard's DDL", SOON, || async {
+        says(&harbour.error("north").await?, &["60021", "ships_old"]).map(Some)
+    })
+    .await
+}
+
+impl Harbour<'_> {
+    /// Brings the servers into a recorded state and creates the sources. Returns the task file.
+    async fn restore(&mut self, state: &str) -> Result<String> {
+        let (folder, dmctl) = (self.recordings.join(state), self.bench.dmctl());
+        let read = |name: &str| fs::read_to_string(folder.join(name));
+        dmctl.run(&["stop-task", "harbour"]).await?;
+        for (side, source) in SIDES.iter().zip(&mut self.sources) {
+            let id = format!("harbour-{side}");
+            dmctl.run(&["operate-source", "stop", &id]).await?;
+            source.execute(&[&format!("DROP DATABASE IF EXISTS port_{side}"), &read(&format!("{id}.sql"))?]).await?;
+            source.execute_as_root(&["RESET MASTER"]).await?;
+            source.stop().await?;
+            let binlog = fs::read(folder.join(format!("{id}.binlog/mysql-bin.000001")))?;
+            fs::write(source.dir().join("data/mysql-bin.000001"), binlog)?;
+            source.start_again().await?;
+            let text = read(&format!("{id}.yaml"))?.replace(&format!("host: {id}"), "host: 127.0.0.1");
+            let file = self.bench.file("harbour-source.yaml", &text.replace("3306", &source.port().to_string()))?;
+            dmctl.ok(&["operate-source", "create", &file]).await?;
+        }
+        for schema in ["dm_meta", "port_north", "port_south"] {
+            self.target.execute(&[&format!("DROP DATABASE IF EXISTS {schema}")]).await?;
+        }
+        self.target.execute(&[&read("target.sql")?, &read("meta.sql")?]).await?;
+        let text = read("task.yaml")?.replace("host: target", "host: 127.0.0.1");
+        self.bench.file("harbour.yaml", &text.replace("4000", &self.target.port().to_string()))
+    }
+
+    async fn meta(&self) -> Result<Vec<String>> {
+        let mut all = rows(self.target, "SHOW TABLES FROM dm_meta").await?;
+        for table in all.clone() {
+            all.extend(rows(self.target, &format!("SELECT * FROM dm_meta.{table} ORDER BY 1, 2, 3")).await?);
+        }
+        Ok(all)
+    }
+
+    /// `check-task` and `start-task` refuse, and change nothing.
+    async fn refusal(&self, task: &str, code: u32) -> Result<Value> {
+        let meta = self.meta().await?;
+        refused(&self.bench.dmctl().json(&["check-task", task]).await?, code)?;
+        let answer = self.bench.dmctl().json(&["start-task", task]).await?;
+        refused(&answer, code)?;
+        ensure!(self.meta().await? == meta, "a refused start has written");
+        Ok(answer)
+    }
+
+    async fn error(&self, side: &str) -> Result<Value> {
+        wait::until("an error", SOON, || async {
+            let status =
+                self.bench.dmctl().json(&["query-status", "harbour", "-s", &format!("harbour-{side}")]).await?;
+            let error = &status["sources"][0]["subTaskStatus"][0]["result"]["errors"][0];
+            ensure!(error.is_object(), "{status}");
+            Ok(Some(error.clone()))
+        })
+        .await
+    }
+
+    async fn same(&self) -> Result<()> {
+        for (side, source) in SIDES.iter().zip(&self.sources) {
+            let schema = format!("port_{side}");
+            let compare = || async { contents::same((source, &schema), (self.target, &schema)).await.map(Some) };
+            wait::until("equal tables", SOON, compare).await.with_context(|| self.bench.cluster.log_tails())?;
+        }
+        Ok(())
+    }
+}
+
+/// Everything that we write is what DM has written for the same table. We do not keep display widths of integers.
+fn is_part_of(ours: &Value, of_dm: &Value) -> Result<()> {
+    match (ours, of_dm) {
+        (Value::Object(keys), _) => keys
+            .iter()
+            .filter(|(key, _)| *key != "Flen" || ours["Tp"] != 1)
+            .try_for_each(|(key, value)| is_part_of(value, &of_dm[key]).with_context(|| key.clone())),
+        (Value::Array(ours), Value::Array(of_dm)) if ours.len() == of_dm.len() => {
+            ours.iter().zip(of_dm).try_for_each(|(ours, of_dm)| is_part_of(ours, of_dm))
+        }
+        _ => {
+            ensure!(ours == of_dm, "{ours}, but DM has {of_dm}");
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The trailing copy in DM's format. No real DM runs here: the tests write to the checkpoint what DM would write.
+
+use anyhow::{Result, ensure};
+use dm_tests::{contents, pair::end_of_log, wait};
+
+use crate::bench::{Bench, SOON, refused, rows, says};
+
+/// Starts a task, and waits until it replicates. Returns its file.
+async fn start(bench: &Bench, name: &str) -> Result<String> {
+    bench.make_rows(name, 3).await?;
+    let text = bench.task(name, "all", &["src"], name).replace("batch: 100", "checkpoint-flush-interval: 1");
+    let file = bench.file(&format!("{name}.yaml"), &text)?;
+    bench.dmctl().ok(&["start-task", &file]).await?;
+    until_copied(bench, name).await?;
+    Ok(file)
+}
+
+/// Waits until the copy is at the end of the source's binlog. It has no exit point, because the task runs.
+async fn until_copied(bench: &Bench, name: &str) -> Result<()> {
+    let wanted = [end_of_log(&bench.source).await?.position.offset.to_string(), String::new()];
+    let sql = format!("SELECT binlog_pos, exit_safe_binlog_name FROM dm_meta.{name}_syncer_checkpoint WHERE is_global");
+    wait::until("the trailing copy", SOON, || async { Ok((rows(&bench.target, &sql).await? == wanted).then_some(())) })
+        .await
+}
+
+async fn write_as_dm(bench: &Bench, name: &str, more: &str) -> Result<()> {
+    bench
+        .at_target(&[&format!("UPDATE dm_meta.{name}_syncer_checkpoint SET table_info = 'null', update_time = NOW() - INTERVAL 1 HOUR{more} \
+             WHERE is_global")])
+        .await
+}
+
+/// The copy alone is enough to go on. Neither server has the structure of the next rows any more.
+pub(super) async fn between_two_alters(bench: &Bench) -> Result<()> {
+    let (task, dmctl) = (start(bench, "back").await?, bench.dmctl());
+    bench.at_source(&["ALTER TABLE back.t ADD w VARCHAR(64) AFTER id", "CREATE TABLE back.gone (id INT)"]).await?;
+    until_copied(bench, "back").await?;
+    bench.at_source(&["DROP TABLE back.gone", "INSERT INTO back.t VALUES (4, 'w', 'v')"]).await?;
+    bench.same_rows("back").await?;
+    dmctl.ok(&["stop-task", "back"]).await?;
+    let end = end_of_log(&bench.source).await?;
+    let end = format!(
+        "{} {} {}",
+        end.position.file,
+        end.position.offset,
+        end.gtid.map(|set| set.to_string()).unwrap_or_default()
+    );
+    let global = "SELECT CONCAT_WS(' ', binlog_name, binlog_pos, binlog_gtid), CONCAT_WS(' ', exit_safe_binlog_name, \
+                  exit_safe_binlog_pos, exit_safe_binlog_gtid) FROM dm_meta.back_syncer_checkpoint WHERE is_global";
+    let global = rows(&bench.target, global).await?;
+    ensure!(global == [end.as_str(); 2], "{global:?}, and the source is at {end}");
+    let tables =
+        "SELECT JSON_EXTRACT(table_info, '$.cols[*].name.O') FROM dm_meta.back_syncer_checkpoint WHERE NOT is_global";
+    let tables = rows(&bench.target, tables).await?;
+    ensure!(tables == [r#"["id", "w", "v"]"#], "{tables:?}");
+
+    let moved = "ALTER TABLE back.t MODIFY w VARCHAR(64) AFTER v";
+    bench
+        .at_source(&["INSERT INTO back.t VALUES (5, 'w', 'v')", moved, "INSERT INTO back.t VALUES (6, 'v', 'w')"])
+        .await?;
+    bench.at_target(&[moved]).await?;
+    write_as_dm(bench, "back", "").await?;
+    says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["of 1 tables", "No change is repeated"])?;
+    until_copied(bench, "back").await?;
+    contents::same((&bench.source, "back"), (&bench.target, "back")).await?;
+    dmctl.ok(&["stop-task", "back"]).await.map(drop)
+}
+
+pub(super) async fn dm_runs_too(bench: &Bench) -> Result<()> {
+    let (task, dmctl) = (start(bench, "twice").await?, bench.dmctl());
+    write_as_dm(bench, "twice", ", binlog_pos = 4, binlog_gtid = ''").await?;
+    says(&bench.wait_error("twice").await?, &["60560"])?;
+    dmctl.ok(&["stop-task", "twice"]).await?;
+    refused(&dmctl.json(&["start-task", &task]).await?, 60565)?;
+    let slow = bench.file("slow.yaml", &std::fs::read_to_string(&task)?.replace("interval: 1", "interval: 3600"))?;
+    says(&dmctl.json(&["start-task", &slow]).await?["msg"], &["60560", "seems to run"])?;
+    dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
+    until_copied(bench, "twice").await?;
+    dmctl.ok(&["stop-task", "twice"]).await.map(drop)
+}
+
+/// DM has written rows and swapped two tables after its checkpoint.
+pub(super) async fn killed_dm(bench: &Bench) -> Result<()> {
+    let (task, dmctl) = (start(bench, "killed").await?, bench.dmctl());
+    dmctl.ok(&["stop-task", "killed"]).await?;
+    let changes = [
+        "CREATE TABLE killed.u LIKE killed.t",
+        "RENAME TABLE killed.t TO killed.x, killed.u TO killed.t, killed.x TO killed.u",
+        "INSERT INTO killed.t VALUES (7, 'a'), (8, 'b')",
+        "UPDATE killed.t SET id = 9 WHERE id = 7",
+    ];
+    bench.at_source(&changes).await?;
+    bench.at_target(&changes).await?;
+    write_as_dm(bench, "killed", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''").await?;
+    // as in the meta tables of an earlier version
+    bench.at_target(&["ALTER TABLE dm_meta.dm_task_fact DROP replay"]).await?;
+    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["STILL RUNS", "safe mode"])?;
+    says(&bench.wait_error("killed").await?, &["60561", "RENAME"])?;
+    dmctl.ok(&["binlog", "skip", "killed"]).await?;
+    until_copied(bench, "killed").await?;
+    contents::same((&bench.source, "killed"), (&bench.target, "killed")).await?;
+    ensure!(bench.target.number("SELECT COUNT(replay) FROM dm_meta.dm_task_fact").await? == 0);
+    dmctl.ok(&["stop-task", "killed"]).await.map(drop)
+}

@@ -1,0 +1,106 @@
+//! When the trailing copy in DM's checkpoint table is written: at the start, every `checkpoint-flush-interval`, and at the end.
+//!
+//! Replication does not depend on the copy, so a failed write is only a warning. But replication ends when DM writes there, too.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_checkpoint::{plan::Refusal, stored::Writer};
+use dm_fence::Resume;
+use dm_model::{
+    BinlogPosition,
+    error::{Chain, Report, Retry},
+};
+use dm_mysql::{
+    Purpose,
+    checkpoint::{
+        tables::read_global,
+        trailing_copy::{self, Appliers, Outcome},
+    },
+    fence::FenceTarget,
+};
+use dm_sync_core::chunk::timeline::{Place, Timeline};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::unit::{
+    end::{Leave, Stop, UnitEnd},
+    ownership::Ownership,
+};
+
+/// The end of a subtask waits this long for the last write.
+const LAST_WRITE: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct TrailingCopy {
+    target: Arc<FenceTarget>,
+    /// The snapshot positions of the full copy.
+    timeline: Timeline,
+    interval: Duration,
+}
+
+impl TrailingCopy {
+    /// Must succeed before the first row is written: it removes the exit point, which tells DM that nothing follows.
+    pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, Leave> {
+        let interval = ownership.config.sync.checkpoint_flush_interval;
+        let copy = Self { target: Arc::clone(&ownership.target), timeline, interval };
+        match copy.write(Appliers::Running).await {
+            Ok(Outcome::Written | Outcome::Skipped) => Ok(copy),
+            Ok(Outcome::DmRuns) => Err(dm_runs().into()),
+            Err(error) => {
+                let mut conn = copy.target.connector().for_purpose(Purpose::Check).connect().await?;
+                let global = read_global(&mut conn, &copy.target).await;
+                let _closed = conn.disconnect().await;
+                let must_be_written =
+                    global?.is_some_and(|global| global.exit.is_some() || global.writer == Writer::Dm);
+                if must_be_written { Err(error.into()) } else { Ok(copy) }
+            }
+        }
+    }
+
+    /// Keeps the copy up to date. Returns only when DM has written it. Cancel safe.
+    pub(super) async fn follow(&self) -> Report {
+        loop {
+            sleep(self.interval).await;
+            if matches!(self.write(Appliers::Running).await, Ok(Outcome::DmRuns)) {
+                return dm_runs();
+            }
+        }
+    }
+
+    /// After a pause, a stop or an error that needs a person, DM can go on exactly where replication has ended.
+    pub(super) async fn end(&self, ended: &Result<UnitEnd, Leave>, stop: &Stop) {
+        let stays = match ended {
+            Ok(UnitEnd::Drained) => true,
+            Err(Leave::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
+            Ok(_) | Err(_) => false,
+        };
+        if !stays || !self.target.is_settled() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = stop.kill.cancelled() => {}
+            written = timeout(LAST_WRITE, self.write(Appliers::Closed)) => {
+                if written.is_err() {
+                    warn!("the target is too slow: the copy of the progress in DM's format stays behind");
+                }
+            }
+        }
+    }
+
+    async fn write(&self, appliers: Appliers) -> dm_mysql::Result<Outcome> {
+        let is_past_copy = |resume: &Resume| {
+            let location = &resume.location;
+            // the next change ends at least one byte later
+            let end = BinlogPosition::new(location.position.file.clone(), location.position.offset + 1);
+            self.timeline.is_passed(&Place { server: &resume.source_uuid, read: location, end: &end, gtid: None })
+        };
+        let written = Box::pin(trailing_copy::write(&self.target, appliers, is_past_copy)).await;
+        written
+            .inspect_err(|error| warn!(error = %Chain(error), "cannot write the copy of the progress in DM's format"))
+    }
+}
+
+fn dm_runs() -> Report {
+    Report::of(&Refusal::DmRuns, Retry::Never)
+}
