@@ -4,6 +4,7 @@
 //! functions. If a server could not be asked, the task fails the precheck.
 
 mod cascades;
+pub mod expressions;
 pub mod from_dm;
 pub mod items;
 pub mod look;
@@ -52,6 +53,7 @@ pub async fn run(
     let mut checks = vec![Check::new("configuration keys", desc, keys, "", String::new())];
     for (subtask, seen) in subtasks.iter().zip(&seen) {
         checks.extend(items::of_source(task, subtask, seen, &is_ignored));
+        checks.extend(seen.source.as_ref().ok().and_then(|source| expressions::check(subtask, source)));
     }
     checks.extend(items::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &is_ignored));

@@ -66,6 +66,7 @@ pub struct Rules {
     pub block_allow: BlockAllowList,
     pub router: Router,
     pub event_filter: EventFilter,
+    pub expression_filters: Vec<dm_expression::Filter>,
 }
 
 impl SubtaskConfig {
@@ -122,6 +123,11 @@ impl SubtaskConfig {
             block_allow: BlockAllowList::compile(&self.block_allow_list, self.case)?,
             router: Router::compile(&self.routes, self.case)?,
             event_filter: EventFilter::compile(&self.filters, self.case)?,
+            expression_filters: self
+                .expression_filters
+                .iter()
+                .map(ExpressionFilter::parse)
+                .collect::<Result<_, _>>()?,
         })
     }
 

@@ -32,6 +32,14 @@ impl TimeZone {
         &self.0
     }
 
+    /// Its offsets at all times. `None` only for a name that [`parse`](Self::parse) would refuse.
+    pub fn rules(&self) -> Option<jiff::tz::TimeZone> {
+        match self.fixed_offset_seconds() {
+            Some(seconds) => jiff::tz::Offset::from_seconds(seconds).ok().map(jiff::tz::TimeZone::fixed),
+            None => TimeZoneDatabase::bundled().get(&self.0).ok(),
+        }
+    }
+
     /// Seconds east of UTC when the zone is a fixed offset.
     pub fn fixed_offset_seconds(&self) -> Option<i32> {
         offset_seconds(&self.0)

@@ -27,9 +27,10 @@ const fn law(name: &'static str, purity: Purity, may_use: &'static [&'static str
 pub const LAWS: &[Law] = &[
     law("dm-model", Pure, &[]),
     law("dm-rules", Pure, &["dm-model"]),
-    law("dm-config", Pure, &["dm-model", "dm-rules"]),
+    law("dm-config", Pure, &["dm-model", "dm-rules", "dm-expression"]),
     law("dm-ddl", Pure, &["dm-model", "dm-rules"]),
     law("dm-checkpoint", Pure, &["dm-model", "dm-ddl"]),
+    law("dm-expression", Pure, &["dm-model", "dm-ddl"]),
     law("dm-fence", Pure, &["dm-model"]),
     law("dm-validation", Pure, &["dm-model", "dm-ddl"]),
     law("dm-proto", Io, &["dm-model"]),
@@ -38,7 +39,11 @@ pub const LAWS: &[Law] = &[
     law("dm-state", Pure, &["dm-model"]),
     law("dm-raft", Io, &["dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     law("dm-binlog", Pure, &["dm-model"]),
-    law("dm-sync-core", Pure, &["dm-model", "dm-rules", "dm-ddl", "dm-checkpoint", "dm-fence", "dm-binlog"]),
+    law(
+        "dm-sync-core",
+        Pure,
+        &["dm-model", "dm-rules", "dm-ddl", "dm-checkpoint", "dm-expression", "dm-fence", "dm-binlog"],
+    ),
     law(
         "dm-master",
         Io,
@@ -48,6 +53,7 @@ pub const LAWS: &[Law] = &[
             "dm-config",
             "dm-ddl",
             "dm-checkpoint",
+            "dm-expression",
             "dm-fence",
             "dm-proto",
             "dm-mysql",

@@ -230,6 +230,7 @@ pub fn build(
     source: &Table,
     target: &Table,
 ) -> Result<Arc<Mapping>, crate::mapping::Error> {
+    let is_filtered = config.expression_filters_of(&routed.source).next().is_some();
     Mapping::build(&Spec {
         source: &routed.source,
         source_structure: source,
@@ -240,4 +241,5 @@ pub fn build(
         parent_keys: config.parent_keys,
         logs_generated: config.flavor != Flavor::MariaDb,
     })
+    .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
 }

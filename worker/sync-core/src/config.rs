@@ -11,7 +11,8 @@ use dm_rules::{
 };
 
 use crate::{
-    batch::StoredStructure, error_op::Operator, literal::Dialect, overlap_filter::Copied, safe_mode::Holder,
+    batch::StoredStructure, error_op::Operator, expression_filter::ExpressionFilters, literal::Dialect,
+    overlap_filter::Copied, safe_mode::Holder,
     sqlgen::Mode, views::Views, xa::Xid,
 };
 
@@ -31,6 +32,7 @@ pub struct Config {
     pub block_allow: BlockAllowList,
     pub router: Router,
     pub event_filter: EventFilter,
+    pub expression_filters: ExpressionFilters,
     /// The target's dialect.
     pub dialect: Dialect,
     /// As [`source_version`](Self::source_version).
@@ -51,6 +53,12 @@ pub struct Config {
     pub online_ddl: Option<OnlineDdl>,
     pub merges: Merges,
     pub operators: Vec<Operator>,
+}
+
+impl Config {
+    pub(crate) fn expression_filters_of(&self, table: &TableName) -> impl Iterator<Item = &dm_expression::Filter> {
+        self.expression_filters.filters.iter().filter(move |filter| filter.is_about(table, self.case_sensitive))
+    }
 }
 
 /// What the source takes for granted where a statement names no charset or no collation.

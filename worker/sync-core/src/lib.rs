@@ -15,6 +15,7 @@ pub mod config;
 mod ddl_scope;
 pub mod engine;
 pub mod error_op;
+pub mod expression_filter;
 pub mod fits;
 pub mod graph;
 pub mod keys;

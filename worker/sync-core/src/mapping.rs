@@ -132,6 +132,12 @@ impl Mapping {
         }))
     }
 
+    /// For a target that lacks some rows on purpose: an update of such a row must not insert it.
+    pub(crate) fn without_upserts(self: Arc<Self>) -> Arc<Self> {
+        let built = Arc::into_inner(self).expect("invariant: a mapping that was just built is not shared");
+        Arc::new(Self { upsertable: false, replaceable: false, ..built })
+    }
+
     pub fn source(&self) -> &TableName {
         &self.source
     }

@@ -83,6 +83,12 @@ pub enum Error {
     KeylessReplay { table: TableName },
     #[error("DM may have executed this statement already, and a second run would undo the first")]
     SwapReplay,
+    #[error("cannot evaluate the expression filters of {table}")]
+    Expression {
+        table: TableName,
+        #[source]
+        source: crate::expression_filter::Error,
+    },
     #[error("cannot route")]
     Route(#[source] dm_rules::Error),
     #[error("cannot understand the statement")]
@@ -214,6 +220,13 @@ impl Coded for Error {
                 Downstream,
                 Level::High,
                 "look at the target: use `binlog skip` if DM has executed the statement, else `binlog replace` with the statement",
+            ),
+            Self::Expression { .. } => Code::new(
+                60568,
+                SyncUnit,
+                Internal,
+                Level::High,
+                "change `expression-filter` in the task file, then `config task update` and `resume-task`",
             ),
             Self::Route(_) => Code::new(
                 40080,

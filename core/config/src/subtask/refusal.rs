@@ -36,13 +36,6 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
         let what = format!("`{flag}` in `extra-args` of `mydumpers`");
         refuse("extra-args", what, "remove it, and say in `block-allow-list` which tables are replicated");
     }
-    if !subtask.expression_filters.is_empty() {
-        refuse(
-            "expression-filters",
-            "`expression-filters`".to_owned(),
-            "remove `expression-filters` from the instance and `expression-filter` from the task",
-        );
-    }
     refusals
 }
 

@@ -1,7 +1,9 @@
 //! Expression filters: rows that are left out because of their values.
 //!
-//! Checks the structure of a filter. Of the expression itself, only brackets and quotes are checked.
+//! Checks the keys of a filter and the syntax of its expressions. Their types are checked when the table is known.
 
+use dm_expression::{Change, Expression, Filter};
+use dm_model::TableName;
 use serde::{Deserialize, Serialize};
 
 use super::raw;
@@ -32,13 +34,6 @@ impl ExpressionFilter {
         let table = required("table", raw.table)?;
         let (insert, delete) = (set(raw.insert_value_expr), set(raw.delete_value_expr));
         let (old, new) = (set(raw.update_old_value_expr), set(raw.update_new_value_expr));
-        for sql in [&insert, &delete, &old, &new].into_iter().flatten() {
-            balanced(sql).map_err(|reason| Error::ExpressionGrammar {
-                name: name.to_owned(),
-                sql: sql.clone(),
-                reason: reason.to_owned(),
-            })?;
-        }
         let keys: Vec<&str> = [
             ("insert-value-expr", insert.is_some()),
             ("update-old-value-expr/update-new-value-expr", old.is_some() || new.is_some()),
@@ -58,34 +53,25 @@ impl ExpressionFilter {
                 return Err(Error::ExpressionKinds { name: name.to_owned(), keys: keys.join(", ") });
             }
         };
-        Ok(Self { name: name.to_owned(), schema, table, condition })
+        let filter = Self { name: name.to_owned(), schema, table, condition };
+        filter.parse()?;
+        Ok(filter)
     }
-}
 
-fn balanced(sql: &str) -> Result<(), &'static str> {
-    let mut depth = 0_u32;
-    let mut characters = sql.chars();
-    while let Some(c) = characters.next() {
-        match c {
-            '(' => depth += 1,
-            ')' => depth = depth.checked_sub(1).ok_or("a bracket is closed that was not opened")?,
-            '\'' | '"' | '`' => skip_quoted(&mut characters, c)?,
-            ';' => return Err("an expression has no `;`"),
-            _ => {}
-        }
+    pub(crate) fn parse(&self) -> Result<Filter, Error> {
+        let (change, old, new) = match &self.condition {
+            Condition::Insert(new) => (Change::Insert, None, Some(new)),
+            Condition::Update { old, new } => (Change::Update, old.as_ref(), new.as_ref()),
+            Condition::Delete(old) => (Change::Delete, Some(old), None),
+        };
+        let parse = |sql: &String| {
+            Expression::parse(sql).map_err(|error| Error::ExpressionGrammar {
+                name: self.name.clone(),
+                sql: sql.clone(),
+                reason: error.to_string(),
+            })
+        };
+        let (old, new) = (old.map(parse).transpose()?, new.map(parse).transpose()?);
+        Ok(Filter { name: self.name.clone(), table: TableName::new(&self.schema, &self.table), change, old, new })
     }
-    if depth > 0 { Err("a bracket is not closed") } else { Ok(()) }
-}
-
-/// A doubled quote ends one quoted text and starts the next, so skipping both gives the right result.
-fn skip_quoted(characters: &mut std::str::Chars<'_>, quote: char) -> Result<(), &'static str> {
-    while let Some(c) = characters.next() {
-        if c == quote {
-            return Ok(());
-        }
-        if c == '\\' && quote != '`' {
-            characters.next();
-        }
-    }
-    Err("a quote is not closed")
 }

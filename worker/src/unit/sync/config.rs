@@ -8,6 +8,7 @@ use dm_model::{
 use dm_sync_core::{
     engine::{Config, Limits, Merges, Views},
     error_op,
+    expression_filter::ExpressionFilters,
     literal::Dialect,
     safe_mode::Holder,
     sqlgen::Mode,
@@ -55,6 +56,10 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         block_allow: ownership.rules.block_allow.clone(),
         router: ownership.rules.router.clone(),
         event_filter: ownership.rules.event_filter.clone(),
+        expression_filters: ExpressionFilters {
+            filters: ownership.rules.expression_filters.clone(),
+            zone: config.timezone.as_ref().and_then(|zone| zone.rules()),
+        },
         dialect: dialect(ownership),
         target_version: Some(ownership.takeover.facts.version_in_comments()),
         parent_keys,

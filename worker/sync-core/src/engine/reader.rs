@@ -45,6 +45,7 @@ use crate::{
     catalog::Catalog,
     ddl_scope::DdlScope,
     error_op::{Operator, Operators},
+    expression_filter::RowFilters,
     graph::{Access, Resource},
     online_ddl::Undo,
     overlap_filter::OverlapFilter,
@@ -163,6 +164,7 @@ pub(super) struct Reader {
     savepoints: Vec<(String, Savepoint)>,
     pub(super) numbering: Numbering,
     foreign_keys: ForeignKeys,
+    row_filters: RowFilters,
     prepared: PreparedTransactions,
     /// What the transaction that is being read does with the events of an XA transaction.
     xa: Option<StoredEvents>,
@@ -204,6 +206,7 @@ impl Reader {
             intake: Intake::new(resume.low_watermark, slice),
             savepoints: Vec::new(),
             foreign_keys: ForeignKeys::new(children),
+            row_filters: RowFilters::new(),
             prepared: PreparedTransactions::new(prepared),
             xa: None,
             catalog: Catalog::default(),

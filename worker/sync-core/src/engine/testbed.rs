@@ -327,6 +327,7 @@ pub(super) fn config(shape: Shape) -> Config {
         block_allow: BlockAllowList::default(),
         router: Router::default(),
         event_filter: EventFilter::default(),
+        expression_filters: crate::expression_filter::ExpressionFilters::default(),
         dialect: Dialect::MySql,
         parent_keys: false,
         cascades: false,

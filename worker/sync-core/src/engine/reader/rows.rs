@@ -11,6 +11,7 @@ use super::{Blocked, Command, Error, Need, Reader, RunError, events::Flow};
 use crate::{
     catalog::{Route, Routed, TargetKnowledge},
     change::Children,
+    expression_filter::RowFilter,
     fits::fits,
     mapping::Mapping,
     postponed_row::PostponedRow,
@@ -151,9 +152,11 @@ impl Reader {
         if is_replayed && !self.may_repeat(&way) {
             return Err(self.error(&Error::KeylessReplay { table: routed.target.clone() }));
         }
+        let filter = self.row_filter(&routed.source).map_err(|error| self.error(&error))?;
+        let is_filtered_by = |column| filter.as_ref().is_some_and(|filter| filter.reads(rows.kind, column));
         let parent = if is_parent { Some(self.parent(routed, place)?) } else { None };
         let is_referred = |column| parent.as_ref().is_some_and(|parent| parent.is_referred(column));
-        let reader = rows.reader_without(&table.plan, |column| way.can_do_without(column) && !is_referred(column));
+        let reader = rows.reader_without(&table.plan, |column| way.can_do_without(column) && !is_referred(column) && !is_filtered_by(column));
         let mut reader = reader.map_err(|cause| match cause {
             dm_binlog::Error::PartialImage { .. } => self.error(&Error::PartialImage { table: routed.source.clone() }),
             cause => self.error(&Error::Decode(cause)),
@@ -171,6 +174,11 @@ impl Reader {
             // MariaDB's hashes of long keys come after the columns.
             before.truncate(way.n_source_columns());
             after.truncate(way.n_source_columns());
+            let is_dropped = filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [&before, &after]));
+            if is_dropped.map_err(|source| self.error(&Error::Expression { table: routed.source.clone(), source }))? {
+                self.counters.n_rows_filtered += 1;
+                continue;
+            }
             let (old, new) = match rows.kind {
                 RowsKind::Insert => (None, Some(after.as_slice())),
                 RowsKind::Update => (Some(before.as_slice()), Some(after.as_slice())),
@@ -226,6 +234,24 @@ impl Reader {
             }
         }
         Ok(Flow::Done)
+    }
+
+    /// The expression filters of a table whose structure is known by now; `None` when it has none.
+    fn row_filter(&mut self, table: &TableName) -> Result<Option<Arc<RowFilter>>, Error> {
+        let (config, version) = (&self.config, self.structures.version());
+        if config.expression_filters_of(table).next().is_none() {
+            return Ok(None);
+        }
+        if let Some((_, filter)) = self.row_filters.get(table).filter(|(compiled_for, _)| *compiled_for == version) {
+            return Ok(Some(Arc::clone(filter)));
+        }
+        let unknown = || Error::NoStructure { table: table.clone(), why: "its expression filter needs one".to_owned() };
+        let (structure, zone) =
+            (self.structures.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
+        let filter = RowFilter::compile(config.expression_filters_of(table), structure, zone, config.flavor);
+        let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
+        self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
+        Ok(Some(filter))
     }
 
     fn written_by_dm(&self, table: &TableName) -> Written {

@@ -1,0 +1,104 @@
+//! Exact numbers, for integers and DECIMAL. They never overflow. A division keeps as many digits as MySQL does.
+
+use std::cmp::Ordering;
+
+use num_bigint::{BigInt, Sign};
+
+/// `digits` divided by 10 to the power of `scale`.
+#[derive(Debug, Clone)]
+pub struct Decimal {
+    digits: BigInt,
+    scale: u32,
+}
+
+impl From<i128> for Decimal {
+    fn from(number: i128) -> Self {
+        Self { digits: number.into(), scale: 0 }
+    }
+}
+
+impl Decimal {
+    /// Reads `-12.50`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let mut digits = whole.strip_prefix(['-', '+']).unwrap_or(whole).bytes().chain(fraction.bytes());
+        if !digits.all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        Some(Self { digits: format!("{whole}{fraction}").parse().ok()?, scale: fraction.len().try_into().ok()? })
+    }
+
+    pub(crate) fn is_zero(&self) -> bool {
+        self.digits.sign() == Sign::NoSign
+    }
+
+    pub(crate) fn to_f64(&self) -> f64 {
+        format!("{}e-{}", self.digits, self.scale).parse().unwrap_or_default()
+    }
+
+    /// Without the digits after the point.
+    pub(crate) fn whole(&self) -> BigInt {
+        &self.digits / power(self.scale)
+    }
+
+    pub(crate) fn compare(&self, other: &Self) -> Ordering {
+        let (a, b, _) = self.aligned(other);
+        a.cmp(&b)
+    }
+
+    pub(crate) fn negated(&self) -> Self {
+        Self { digits: -&self.digits, scale: self.scale }
+    }
+
+    pub(crate) fn abs(&self) -> Self {
+        Self { digits: self.digits.magnitude().clone().into(), scale: self.scale }
+    }
+
+    pub(crate) fn floor(&self) -> Self {
+        let is_below = (&self.digits % power(self.scale)).sign() == Sign::Minus;
+        Self { digits: self.whole() - u8::from(is_below), scale: 0 }
+    }
+
+    /// A half goes away from zero.
+    pub(crate) fn round(&self, scale: u32) -> Self {
+        let Some(n_dropped) = self.scale.checked_sub(scale) else { return self.clone() };
+        let unit = power(n_dropped);
+        Self { digits: &self.digits / &unit + &self.digits % &unit * 2_u8 / &unit, scale }
+    }
+
+    pub(crate) fn plus(&self, other: &Self) -> Self {
+        let (a, b, scale) = self.aligned(other);
+        Self { digits: a + b, scale }
+    }
+
+    pub(crate) fn times(&self, other: &Self) -> Self {
+        Self { digits: &self.digits * &other.digits, scale: self.scale + other.scale }
+    }
+
+    /// MySQL computes in groups of nine digits: at least four digits more than both operands have. It cuts off the rest.
+    pub(crate) fn divided(&self, other: &Self) -> Option<Self> {
+        let groups = |scale: u32| scale.next_multiple_of(9);
+        let scale = groups(self.scale + other.scale + 4).max(groups(self.scale) + groups(other.scale));
+        let (a, b, _) = self.aligned(other);
+        (!other.is_zero()).then(|| Self { digits: a * power(scale) / b, scale })
+    }
+
+    pub(crate) fn quotient(&self, other: &Self) -> Option<Self> {
+        let (a, b, _) = self.aligned(other);
+        (!other.is_zero()).then(|| Self { digits: a / b, scale: 0 })
+    }
+
+    pub(crate) fn remainder(&self, other: &Self) -> Option<Self> {
+        let (a, b, scale) = self.aligned(other);
+        (!other.is_zero()).then(|| Self { digits: a % b, scale })
+    }
+
+    fn aligned(&self, other: &Self) -> (BigInt, BigInt, u32) {
+        let scale = self.scale.max(other.scale);
+        (&self.digits * power(scale - self.scale), &other.digits * power(scale - other.scale), scale)
+    }
+}
+
+fn power(exponent: u32) -> BigInt {
+    BigInt::from(10).pow(exponent)
+}

@@ -1,0 +1,121 @@
+//! Conditions, in three-valued logic: true, false and NULL.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use crate::{
+    compare::compare,
+    error::{ARGUMENTS, Checked},
+    term::{Getter, Term, Type, Value, common_collation},
+};
+
+pub(super) fn or(terms: &[Term]) -> Checked<Term> {
+    decided_by::<true>(terms.iter().map(Term::to_truth))
+}
+
+pub(super) fn and(terms: &[Term]) -> Checked<Term> {
+    decided_by::<false>(terms.iter().map(Term::to_truth))
+}
+
+/// `WINNER` if one condition has this value; else NULL if one is NULL.
+fn decided_by<const WINNER: bool>(conditions: impl IntoIterator<Item = Checked<Getter<bool>>>) -> Checked<Term> {
+    let conditions = conditions.into_iter().collect::<Checked<Vec<_>>>()?;
+    Ok(Term::integer(move |row| {
+        let mut result = Some(!WINNER);
+        for condition in &conditions {
+            match condition(row) {
+                Some(value) if value == WINNER => return Some(WINNER),
+                Some(_) => {}
+                None => result = None,
+            }
+        }
+        result
+    }))
+}
+
+pub(super) fn xor(terms: &[Term]) -> Checked<Term> {
+    let [a, b] = terms else { return Err(ARGUMENTS) };
+    let (a, b) = (a.to_truth()?, b.to_truth()?);
+    Ok(Term::integer(move |row| Some(a(row)? != b(row)?)))
+}
+
+pub(super) fn not(terms: &[Term]) -> Checked<Term> {
+    let [term] = terms else { return Err(ARGUMENTS) };
+    let truth = term.to_truth()?;
+    Ok(Term::integer(move |row| Some(!truth(row)?)))
+}
+
+pub(super) fn is<const WANTED: bool>(terms: &[Term]) -> Checked<Term> {
+    let [term] = terms else { return Err(ARGUMENTS) };
+    let truth = term.to_truth()?;
+    Ok(Term::integer(move |row| Some(truth(row) == Some(WANTED))))
+}
+
+pub(super) fn is_null(terms: &[Term]) -> Checked<Term> {
+    let [term] = terms else { return Err(ARGUMENTS) };
+    let get = Arc::clone(&term.get);
+    Ok(Term::integer(move |row| Some(get(row).is_none())))
+}
+
+pub(super) fn comparison(terms: &[Term], holds: fn(Ordering) -> bool) -> Checked<Term> {
+    let [a, b] = terms else { return Err(ARGUMENTS) };
+    let holds = compare(a, b, holds)?;
+    Ok(Term::integer(move |row| holds(row)))
+}
+
+pub(super) fn null_safe_equal(terms: &[Term]) -> Checked<Term> {
+    let [a, b] = terms else { return Err(ARGUMENTS) };
+    let (is_equal, a, b) = (compare(a, b, Ordering::is_eq)?, Arc::clone(&a.get), Arc::clone(&b.get));
+    Ok(Term::integer(move |row| Some(is_equal(row).unwrap_or_else(|| a(row).is_none() && b(row).is_none()))))
+}
+
+pub(super) fn is_in(terms: &[Term]) -> Checked<Term> {
+    let terms = comparable(terms)?;
+    let [term, list @ ..] = terms.as_slice() else { return Err(ARGUMENTS) };
+    decided_by::<true>(list.iter().map(|item| compare(term, item, Ordering::is_eq)))
+}
+
+pub(super) fn between(terms: &[Term]) -> Checked<Term> {
+    let terms = comparable(terms)?;
+    let [term, low, high] = terms.as_slice() else { return Err(ARGUMENTS) };
+    decided_by::<false>([compare(term, low, Ordering::is_ge), compare(term, high, Ordering::is_le)])
+}
+
+/// The operands of IN and BETWEEN: if the first one is compared as a string, all share one collation.
+fn comparable(terms: &[Term]) -> Checked<Vec<Term>> {
+    match terms {
+        [first, rest @ ..] if first.of_type.is_string() && rest.iter().any(|term| term.of_type.is_string()) => {
+            unify(terms)
+        }
+        _ => Ok(terms.to_vec()),
+    }
+}
+
+pub(super) fn choose(terms: &[Term]) -> Checked<Term> {
+    let [condition, results @ ..] = terms else { return Err(ARGUMENTS) };
+    let [yes, no] = <[Term; 2]>::try_from(unify(results)?).map_err(|_| ARGUMENTS)?;
+    let condition = condition.to_truth()?;
+    Ok(Term::new(yes.of_type, move |row| if condition(row) == Some(true) { (yes.get)(row) } else { (no.get)(row) }))
+}
+
+pub(super) fn coalesce(terms: &[Term]) -> Checked<Term> {
+    let terms = unify(terms)?;
+    Ok(Term::new(terms.first().ok_or(ARGUMENTS)?.of_type, move |row| terms.iter().find_map(|term| (term.get)(row))))
+}
+
+/// Converts the terms to one type.
+fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
+    let all = |is: fn(Type) -> bool| terms.iter().all(|term| term.of_type == Type::Null || is(term.of_type));
+    let of_type = match () {
+        () if all(|it| it == Type::Integer) => Type::Integer,
+        () if all(Type::is_exact) => Type::Decimal,
+        () if all(|it| it.is_exact() || it == Type::Double) => Type::Double,
+        () if all(Type::is_string) => Type::String(common_collation(terms)?),
+        () if all(|it| it == Type::DateTime) => Type::DateTime,
+        () => return Err("the values must all be numbers, all strings, or all date columns"),
+    };
+    let convert = |term: &Term| match of_type {
+        Type::Double => term.to_double().map(|get| Term::new(of_type, move |row| get(row).map(Value::Double))),
+        _ => Ok(Term { of_type, ..term.clone() }),
+    };
+    terms.iter().map(convert).collect()
+}

@@ -1,0 +1,118 @@
+//! LIKE and REGEXP.
+
+use regex::RegexBuilder;
+
+use crate::{
+    collation::Rule,
+    error::{ARGUMENTS, Checked},
+    term::Term,
+};
+
+/// In MySQL these classes include all of Unicode, in the regex library only ASCII.
+const CLASSES: [(&str, &str); 6] = [
+    ("[:alpha:]", r"\p{Alphabetic}"),
+    ("[:alnum:]", r"\p{Alphabetic}\d"),
+    ("[:digit:]", r"\d"),
+    ("[:lower:]", r"\p{Lowercase}"),
+    ("[:upper:]", r"\p{Uppercase}"),
+    ("[:space:]", r"\s"),
+];
+const LINE_END: &str = r"\n-\r\x{85}\x{2028}\x{2029}";
+
+enum Piece<'a> {
+    /// `%`
+    Many,
+    /// `_`
+    One,
+    Character(&'a [u8]),
+}
+
+pub(super) fn like(terms: &[Term]) -> Checked<Term> {
+    let (text, pattern, escape) = match terms {
+        [text, pattern] => (text, pattern, b'\\'),
+        [text, pattern, escape] => match escape.constant_text().map(str::as_bytes) {
+            Some([escape]) if !b"%_".contains(escape) => (text, pattern, *escape),
+            _ => return Err("ESCAPE needs one ASCII character that is no wildcard"),
+        },
+        _ => return Err(ARGUMENTS),
+    };
+    let collation = text.collation().with(pattern.collation())?.known()?;
+    let (text, pattern) = (text.to_text()?, pattern.to_text()?);
+    Ok(Term::integer(move |row| {
+        let (text, pattern) = (text(row)?, pattern(row)?);
+        let pieces = pieces(&collation.characters(&pattern), escape);
+        Some(is_like(&collation.characters(&text), &pieces, |a, b| collation.is_same_character(a, b, row.fold)))
+    }))
+}
+
+fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<Piece<'a>> {
+    let (mut pieces, mut characters) = (Vec::new(), pattern.iter().copied());
+    while let Some(character) = characters.next() {
+        pieces.push(match character {
+            b"%" => Piece::Many,
+            b"_" => Piece::One,
+            _ if character == [escape] => Piece::Character(characters.next().unwrap_or(character)),
+            _ => Piece::Character(character),
+        });
+    }
+    pieces
+}
+
+/// After a mismatch, the last `%` takes one more character. Earlier ones never have to.
+fn is_like(text: &[&[u8]], pattern: &[Piece<'_>], is_same: impl Fn(&[u8], &[u8]) -> bool) -> bool {
+    let (mut at, mut piece, mut retry) = (0, 0, None);
+    while let Some(character) = text.get(at) {
+        match pattern.get(piece) {
+            Some(Piece::Many) => (retry, piece) = (Some((at + 1, piece)), piece + 1),
+            Some(Piece::One) => (at, piece) = (at + 1, piece + 1),
+            Some(Piece::Character(wanted)) if is_same(character, wanted) => (at, piece) = (at + 1, piece + 1),
+            Some(Piece::Character(_)) | None => match retry {
+                Some(later) => (at, piece) = later,
+                None => return false,
+            },
+        }
+    }
+    pattern.iter().skip(piece).all(|piece| matches!(piece, Piece::Many))
+}
+
+pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
+    let [text, pattern] = terms else { return Err(ARGUMENTS) };
+    let ignores_case = match text.collation().rule {
+        Rule::Folded(_) => true,
+        Rule::Characters => false,
+        Rule::Bytes | Rule::Unknown => return Err("REGEXP is not supported for binary strings and for this collation"),
+    };
+    let pattern =
+        pattern.constant_text().filter(|text| !text.is_empty()).ok_or("the pattern must be a constant string")?;
+    let regex =
+        translate(pattern).and_then(|pattern| RegexBuilder::new(&pattern).case_insensitive(ignores_case).build().ok());
+    let (regex, text) = (regex.ok_or("the regular expression is not valid or not supported")?, text.to_text()?);
+    Ok(Term::integer(move |row| Some(regex.is_match(&String::from_utf8_lossy(&text(row)?)))))
+}
+
+/// MySQL's pattern for the regex library. `None` for what the library would understand in another way.
+fn translate(pattern: &str) -> Option<String> {
+    let pattern = CLASSES.iter().fold(pattern.to_owned(), |pattern, (class, unicode)| pattern.replace(class, unicode));
+    let (mut out, mut characters, mut is_in_class) = (String::new(), pattern.chars(), false);
+    while let Some(c) = characters.next() {
+        let rest = characters.as_str();
+        match (c, is_in_class) {
+            ('\\', _) => out.extend([c, characters.next().filter(|next| !"<>v".contains(*next))?]),
+            ('[', false) if !rest.trim_start_matches('^').starts_with(']') => {
+                is_in_class = true;
+                out.push(c);
+            }
+            (']', true) => {
+                is_in_class = false;
+                out.push(c);
+            }
+            ('[', _) => return None,
+            ('(', false) if rest.starts_with('?') && !rest.starts_with("?:") => return None,
+            ('*' | '+' | '?', false) if rest.starts_with('+') => return None,
+            ('.', false) => out.push_str(&format!("[^{LINE_END}]")),
+            ('$', false) => out.push_str(&format!(r"(?:\r\n|[{LINE_END}])?$")),
+            _ => out.push(c),
+        }
+    }
+    Some(out)
+}

@@ -1,0 +1,27 @@
+//! SQL conditions on one row, with MySQL's meaning (expression-filter.md).
+//!
+//! An [`Expression`] is parsed once, and compiled into a [`Predicate`] for each structure of its table. Whatever could not be
+//! evaluated as a server does it is refused in one of these two steps, with its place in the text. Evaluating never fails.
+
+mod collation;
+mod compare;
+mod date_time;
+mod decimal;
+mod error;
+mod filter;
+mod function;
+mod predicate;
+mod syntax;
+mod term;
+
+pub use collation::{FOLDED_COLLATIONS, Folding};
+pub use date_time::DateTime;
+pub use decimal::Decimal;
+pub use error::Error;
+pub use filter::{Change, Filter};
+pub use jiff::tz::TimeZone;
+pub use predicate::{Expression, Predicate};
+pub use term::Value;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! Compiles a parsed expression for one structure of a table: finds its columns and checks all types.
+
+use dm_ddl::table::{DataType, Table};
+use jiff::{Timestamp, tz::TimeZone};
+
+use crate::{
+    collation::{Collation, Folding, Rule},
+    date_time::DateTime,
+    decimal::Decimal,
+    error::Error,
+    function,
+    syntax::{self, Form, Node},
+    term::{Row, Term, Type, Value},
+};
+
+#[derive(Debug, Clone)]
+pub struct Expression {
+    text: String,
+    root: Node,
+}
+
+/// An expression for the rows of one structure.
+#[derive(Debug, Clone)]
+pub struct Predicate {
+    term: Term,
+    /// The columns whose values it reads, by their place in the table.
+    pub columns: Vec<usize>,
+    /// One of them has a collation that ignores case.
+    pub ignores_case: bool,
+}
+
+impl Expression {
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        Ok(Self { text: text.to_owned(), root: syntax::parse(text, |name| function::find(name).is_some())? })
+    }
+
+    /// TIMESTAMP columns are read in `zone`, and refused without one.
+    pub fn compile(&self, table: &Table, zone: Option<&TimeZone>) -> Result<Predicate, Error> {
+        let mut compiler = Compiler { text: &self.text, table, zone, columns: Vec::new(), ignores_case: false };
+        let term = compiler.term(&self.root)?;
+        if !term.of_type.is_integer() {
+            return Err(Error::at(&self.text, self.root.at, "expected a condition"));
+        }
+        Ok(Predicate { term, columns: compiler.columns, ignores_case: compiler.ignores_case })
+    }
+}
+
+impl Predicate {
+    /// True when the result is 1, as in DM. `values` are those of [`columns`](Self::columns), in this order; `None` is NULL.
+    pub fn holds(&self, values: &[Option<Value>], fold: Folding<'_>) -> bool {
+        matches!((self.term.get)(&Row { values, fold }), Some(Value::Exact(result)) if result.compare(&1.into()).is_eq())
+    }
+}
+
+struct Compiler<'a> {
+    text: &'a str,
+    table: &'a Table,
+    zone: Option<&'a TimeZone>,
+    columns: Vec<usize>,
+    ignores_case: bool,
+}
+
+impl Compiler<'_> {
+    fn term(&mut self, node: &Node) -> Result<Term, Error> {
+        let term = match &node.form {
+            Form::Null => Ok(Term::new(Type::Null, |_| None)),
+            Form::Number(text) => number(text).ok_or("this form of a number is not supported"),
+            Form::Text(text) => {
+                Ok(Term::constant(Type::String(Collation::CONSTANT), Value::String(text.clone().into_bytes())))
+            }
+            Form::Column(name) => return self.column(name).ok_or_else(|| Error::UnknownColumn { name: name.clone() }),
+            Form::Call(name, arguments) => {
+                let arguments = arguments.iter().map(|node| self.term(node)).collect::<Result<Vec<_>, _>>()?;
+                function::find(name).ok_or("this operator is not supported").and_then(|compile| compile(&arguments))
+            }
+        };
+        term.map_err(|reason| Error::at(self.text, node.at, reason))
+    }
+
+    fn column(&mut self, name: &str) -> Option<Term> {
+        let idx = self.table.columns.iter().position(|column| column.name.to_lowercase() == name.to_lowercase())?;
+        if !self.columns.contains(&idx) {
+            self.columns.push(idx);
+        }
+        let slot = self.columns.iter().position(|known| *known == idx)?;
+        let zone = self.zone.cloned();
+        let term = Term::new(self.column_type(idx), move |row| match (row.values.get(slot)?.as_ref()?, &zone) {
+            (Value::Timestamp(0), _) => Some(Value::DateTime(DateTime::default())),
+            (Value::Timestamp(micros), Some(zone)) => {
+                DateTime::of_calendar(zone.to_datetime(Timestamp::from_microsecond(*micros).ok()?)).map(Value::DateTime)
+            }
+            (value, _) => Some(value.clone()),
+        });
+        self.ignores_case |= term.of_type.is_string() && matches!(term.collation().rule, Rule::Folded(_));
+        Some(term)
+    }
+
+    fn column_type(&self, idx: usize) -> Type {
+        use DataType as T;
+        let column = &self.table.columns[idx];
+        let collation =
+            self.table.column_charset(idx).and_then(|name| Collation::of(name, self.table.column_collation(idx)));
+        let unknown_charset = Type::Other("the column's charset is not supported");
+        match column.data_type {
+            T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt if !column.zerofill => Type::Integer,
+            T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt | T::Bit { .. } => Type::Bits,
+            T::Year => Type::Year,
+            T::Decimal { .. } => Type::Decimal,
+            T::Float | T::Double => Type::Double,
+            T::Timestamp { .. } if self.zone.is_none() => {
+                Type::Other("a TIMESTAMP column needs `timezone` in the task file")
+            }
+            T::Date | T::DateTime { .. } | T::Timestamp { .. } => Type::DateTime,
+            T::Time { .. } => Type::Time,
+            T::Char { .. } | T::VarChar { .. } | T::TinyText | T::Text | T::MediumText | T::LongText => {
+                collation.map_or(unknown_charset, Type::String)
+            }
+            T::Enum { .. } | T::Set { .. } => collation.map_or(unknown_charset, Type::Members),
+            T::Binary { .. } | T::VarBinary { .. } | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => {
+                Type::String(Collation::BINARY)
+            }
+            T::Json | T::Geometry { .. } | T::Vector { .. } | T::Uuid | T::Inet4 | T::Inet6 | T::Other { .. } => {
+                Type::Other("only IS NULL is supported for a column of this type")
+            }
+        }
+    }
+}
+
+fn number(text: &str) -> Option<Term> {
+    for (prefix, radix) in [("0x", 16), ("0b", 2), ("b'", 2)] {
+        if let Some(digits) = text.strip_prefix(prefix) {
+            let number = u64::from_str_radix(digits.trim_end_matches('\''), radix).ok()?;
+            return Some(Term::constant(Type::Bits, Value::Exact(i128::from(number).into())));
+        }
+    }
+    Some(match Decimal::parse(text) {
+        Some(number) => {
+            Term::constant(if text.contains('.') { Type::Decimal } else { Type::Integer }, Value::Exact(number))
+        }
+        None => {
+            Term::constant(Type::Double, Value::Double(text.parse().ok().filter(|number: &f64| number.is_finite())?))
+        }
+    })
+}

@@ -1,0 +1,248 @@
+//! Parses an expression into a tree, with MySQL's precedence. Every operator becomes a call of a function of its name.
+
+use dm_ddl::{
+    ParseContext,
+    lexer::{Token, TokenKind, lex},
+};
+
+use crate::error::Error;
+
+/// Bounds the recursion in parsing, compiling and evaluating.
+const MAX_DEPTH: usize = 48;
+
+/// Operators between two operands, weakest first. Longer ones stand before those with which they begin.
+const LEVELS: [&[&str]; 10] = [
+    &["OR", "||"],
+    &["XOR"],
+    &["AND", "&&"],
+    &["<=>", "<=", ">=", "<>", "!=", "=", "<", ">", "IS"],
+    &["NOT", "IN", "BETWEEN", "LIKE", "REGEXP", "RLIKE"],
+    &["|"],
+    &["&"],
+    &["+", "-"],
+    &["*", "/", "%", "DIV", "MOD"],
+    &["^"],
+];
+const COMPARISON: usize = 3;
+const PREDICATE: usize = 4;
+
+/// Words that look like a column, and are functions without brackets.
+const BARE_FUNCTIONS: [&str; 9] = [
+    "CURRENT_DATE",
+    "CURRENT_TIME",
+    "CURRENT_TIMESTAMP",
+    "CURRENT_USER",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+    "UTC_DATE",
+    "UTC_TIME",
+    "UTC_TIMESTAMP",
+];
+
+#[derive(Debug, Clone)]
+pub(crate) struct Node {
+    /// Where it stands in the text, in bytes.
+    pub(crate) at: usize,
+    pub(crate) form: Form,
+    depth: usize,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Form {
+    Null,
+    Number(String),
+    Text(String),
+    Column(String),
+    /// The name is in upper case.
+    Call(String, Vec<Node>),
+}
+
+/// `is_function` tells which names may be called.
+pub(crate) fn parse(text: &str, is_function: fn(&str) -> bool) -> Result<Node, Error> {
+    let lexed = lex(text, &ParseContext::default());
+    let tokens = lexed.map_err(|error| Error::at(text, error.position(), "a quote or a comment is not closed"))?.tokens;
+    let mut parser = Parser { text, tokens: &tokens, is_function, depth: 0 };
+    let node = parser.expression(0)?;
+    if parser.tokens.is_empty() { Ok(node) } else { Err(parser.error("expected an operator or the end")) }
+}
+
+struct Parser<'a> {
+    text: &'a str,
+    /// Those that are left.
+    tokens: &'a [Token],
+    is_function: fn(&str) -> bool,
+    depth: usize,
+}
+
+impl Parser<'_> {
+    /// An expression whose operators are of level `weakest` or stronger.
+    fn expression(&mut self, weakest: usize) -> Result<Node, Error> {
+        self.depth += 1;
+        if self.depth > MAX_DEPTH {
+            return Err(self.error("the expression is nested too deeply"));
+        }
+        let mut left = self.prefixed(weakest)?;
+        while let Some((level, operator)) = self.operator().filter(|(level, _)| *level >= weakest) {
+            left = self.infix(left, level, operator)?;
+        }
+        self.depth -= 1;
+        Ok(left)
+    }
+
+    fn operator(&self) -> Option<(usize, &'static str)> {
+        let mut all = LEVELS.iter().enumerate().flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
+        all.find(|(_, name)| self.n_tokens_of(name).is_some())
+    }
+
+    fn infix(&mut self, left: Node, level: usize, operator: &str) -> Result<Node, Error> {
+        let at = self.at();
+        self.expect(operator)?;
+        let mut operands = vec![left];
+        match operator {
+            "NOT" => {
+                let negated = self.operator().filter(|(level, name)| *level == PREDICATE && *name != "NOT");
+                let (_, negated) = negated.ok_or_else(|| self.error("expected IN, BETWEEN, LIKE or REGEXP"))?;
+                operands = vec![self.infix(operands.remove(0), level, negated)?];
+            }
+            "IS" => {
+                let is_negated = self.take("NOT");
+                let what = ["NULL", "UNKNOWN", "TRUE", "FALSE"].into_iter().find(|word| self.take(word));
+                let what = what.ok_or_else(|| self.error("expected NULL, TRUE or FALSE"))?;
+                let test = self.call(at, &format!("IS {what}"), operands)?;
+                return if is_negated { self.call(at, "NOT", vec![test]) } else { Ok(test) };
+            }
+            "IN" => operands.extend(self.arguments()?),
+            "BETWEEN" => {
+                operands.push(self.expression(level + 1)?);
+                self.expect("AND")?;
+                operands.push(self.expression(level)?);
+            }
+            _ => {
+                operands.push(self.expression(level + 1)?);
+                // A long chain of conditions does not make a deep tree.
+                while (matches!(operator, "OR" | "AND") && self.take(operator))
+                    || (operator == "LIKE" && self.take("ESCAPE"))
+                {
+                    operands.push(self.expression(level + 1)?);
+                }
+            }
+        }
+        self.call(at, operator, operands)
+    }
+
+    fn prefixed(&mut self, weakest: usize) -> Result<Node, Error> {
+        let at = self.at();
+        if weakest <= COMPARISON && self.take("NOT") {
+            let operand = self.expression(COMPARISON)?;
+            return self.call(at, "NOT", vec![operand]);
+        }
+        if let Some(operator) = ["-", "+", "!", "BINARY"].into_iter().find(|operator| self.take(operator)) {
+            let operand = self.expression(LEVELS.len())?;
+            return self.call(at, operator, vec![operand]);
+        }
+        if self.take("(") {
+            let inner = self.expression(0)?;
+            return self.expect(")").map(|()| inner);
+        }
+        if self.take("INTERVAL") {
+            let amount = self.expression(0)?;
+            let Form::Column(unit) = self.operand()?.form else {
+                return Err(self.error("expected a unit such as DAY"));
+            };
+            let unit = Node { at, form: Form::Text(unit.to_uppercase()), depth: 0 };
+            return self.call(at, "INTERVAL", vec![amount, unit]);
+        }
+        self.operand()
+    }
+
+    fn operand(&mut self) -> Result<Node, Error> {
+        let (at, expected) = (self.at(), self.error("expected a column, a value or a function"));
+        let is_operator = self.operator().is_some();
+        let Some((token, rest)) = self.tokens.split_first() else { return Err(expected) };
+        self.tokens = rest;
+        let raw = &self.text[token.span.start..token.span.end];
+        let form = match (token.kind, raw.to_uppercase().as_str()) {
+            (TokenKind::Number, _) => Form::Number(raw.to_lowercase()),
+            (TokenKind::Text, _) => Form::Text(unquote(raw.trim_start_matches(['n', 'N']))),
+            (TokenKind::QuotedName, _) => Form::Column(raw[1..raw.len() - 1].replace("``", "`")),
+            (TokenKind::Word, "NULL") => Form::Null,
+            (TokenKind::Word, "TRUE") => Form::Number("1".to_owned()),
+            (TokenKind::Word, "FALSE") => Form::Number("0".to_owned()),
+            (TokenKind::Word, name)
+                if self.n_tokens_of("(").is_some() || BARE_FUNCTIONS.contains(&name) || name == "CASE" =>
+            {
+                if !(self.is_function)(name) || (is_operator && name != "MOD") {
+                    return Err(Error::at(self.text, at, format!("{name} is not supported")));
+                }
+                let arguments = self.arguments()?;
+                return self.call(at, name, arguments);
+            }
+            (TokenKind::Word, _) if !is_operator => Form::Column(raw.to_owned()),
+            (TokenKind::Word | TokenKind::Symbol(_), _) => return Err(expected),
+        };
+        Ok(Node { at, form, depth: 0 })
+    }
+
+    fn arguments(&mut self) -> Result<Vec<Node>, Error> {
+        self.expect("(")?;
+        let mut arguments = vec![self.expression(0)?];
+        while self.take(",") {
+            arguments.push(self.expression(0)?);
+        }
+        self.expect(")").map(|()| arguments)
+    }
+
+    fn call(&self, at: usize, name: &str, arguments: Vec<Node>) -> Result<Node, Error> {
+        let depth = 1 + arguments.iter().map(|node| node.depth).max().unwrap_or(0);
+        if depth > MAX_DEPTH {
+            return Err(self.error("the expression is nested too deeply"));
+        }
+        Ok(Node { at, form: Form::Call(name.to_owned(), arguments), depth })
+    }
+
+    /// If this word or these signs come next. Each sign is a token of its own.
+    fn n_tokens_of(&self, wanted: &str) -> Option<usize> {
+        let n_tokens = if self.tokens.first()?.kind == TokenKind::Word { 1 } else { wanted.len() };
+        self.text[self.at()..self.tokens.get(n_tokens - 1)?.span.end].eq_ignore_ascii_case(wanted).then_some(n_tokens)
+    }
+
+    fn take(&mut self, wanted: &str) -> bool {
+        let Some(n_tokens) = self.n_tokens_of(wanted) else { return false };
+        self.tokens = &self.tokens[n_tokens..];
+        true
+    }
+
+    fn expect(&mut self, wanted: &str) -> Result<(), Error> {
+        if self.take(wanted) { Ok(()) } else { Err(self.error(&format!("expected `{wanted}`"))) }
+    }
+
+    fn at(&self) -> usize {
+        self.tokens.first().map_or(self.text.len(), |token| token.span.start)
+    }
+
+    fn error(&self, reason: &str) -> Error {
+        Error::at(self.text, self.at(), reason)
+    }
+}
+
+/// The value of a quoted string. `\%` and `\_` keep their backslash, which LIKE needs.
+fn unquote(raw: &str) -> String {
+    let (mut text, mut characters) = (String::new(), raw[1..raw.len() - 1].chars());
+    while let Some(c) = characters.next() {
+        match c {
+            '\\' => match characters.next() {
+                Some('0') => text.push('\0'),
+                Some('b') => text.push('\u{8}'),
+                Some('n') => text.push('\n'),
+                Some('r') => text.push('\r'),
+                Some('t') => text.push('\t'),
+                Some('Z') => text.push('\u{1a}'),
+                Some(wildcard @ ('%' | '_')) => text.extend(['\\', wildcard]),
+                other => text.extend(other),
+            },
+            quote if raw.starts_with(quote) => text.extend(characters.next()),
+            c => text.push(c),
+        }
+    }
+    text
+}

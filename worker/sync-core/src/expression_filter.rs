@@ -1,0 +1,167 @@
+//! Leaves out row changes because of their values (expression-filter.md).
+//!
+//! Expressions are compiled again when a structure changes. While a table lacks a column that a filter names, this filter leaves out
+//! nothing, as in DM.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_binlog::RowsKind;
+use dm_ddl::table::{Column, DataType, Table};
+use dm_expression::{Change, DateTime, Decimal, Expression, FOLDED_COLLATIONS, Filter, Predicate, TimeZone, Value};
+use dm_model::{Flavor, TableName};
+
+use crate::{
+    keys::collation::{Fold, fold_of_collation, push_folded},
+    literal::{Dialect, charset::Charset},
+};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the filter `{name}` does not fit the table's structure")]
+    Compile {
+        name: String,
+        #[source]
+        source: dm_expression::Error,
+    },
+    #[error("a value of column `{column}` is not valid for its type or its charset")]
+    Value { column: String },
+}
+
+/// The expression filters of a subtask.
+#[derive(Debug, Clone, Default)]
+pub struct ExpressionFilters {
+    pub filters: Vec<Filter>,
+    /// In which TIMESTAMP columns are read.
+    pub zone: Option<TimeZone>,
+}
+
+/// The filters of one table, compiled for one structure.
+#[derive(Debug)]
+pub(crate) struct RowFilter {
+    structure: Table,
+    /// With the predicates for the old and the new row.
+    filters: Vec<(Change, [Option<Predicate>; 2])>,
+    folds: [Fold; FOLDED_COLLATIONS.len()],
+}
+
+/// Compiled filters by table, with the version of the structures for which they were compiled.
+pub(crate) type RowFilters = BTreeMap<TableName, (u64, Arc<RowFilter>)>;
+
+impl RowFilter {
+    pub(crate) fn compile<'a>(
+        of_table: impl Iterator<Item = &'a Filter>,
+        structure: &Table,
+        zone: Option<&TimeZone>,
+        source: Flavor,
+    ) -> Result<Self, Error> {
+        let compile = |side: &Option<Expression>| side.as_ref().map(|it| it.compile(structure, zone)).transpose();
+        let mut filters = Vec::new();
+        for filter in of_table {
+            match compile(&filter.old).and_then(|old| Ok([old, compile(&filter.new)?])) {
+                Ok(predicates) => filters.push((filter.change, predicates)),
+                Err(dm_expression::Error::UnknownColumn { .. }) => {}
+                Err(source) => return Err(Error::Compile { name: filter.name.clone(), source }),
+            }
+        }
+        let dialect = if source == Flavor::MariaDb { Dialect::MariaDb } else { Dialect::MySql };
+        let folds = FOLDED_COLLATIONS.map(|name| fold_of_collation(name, None, dialect));
+        Ok(Self { structure: structure.clone(), filters, folds })
+    }
+
+    pub(crate) fn reads(&self, kind: RowsKind, column: usize) -> bool {
+        self.of(kind).flatten().flatten().any(|predicate| predicate.columns.contains(&column))
+    }
+
+    /// `images`: the old and the new row.
+    pub(crate) fn drops(&self, kind: RowsKind, images: [&[dm_binlog::Value<'_>]; 2]) -> Result<bool, Error> {
+        for [old, new] in self.of(kind) {
+            if self.holds(old.as_ref(), images[0])? && self.holds(new.as_ref(), images[1])? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn of(&self, kind: RowsKind) -> impl Iterator<Item = &[Option<Predicate>; 2]> {
+        let wanted = match kind {
+            RowsKind::Insert => Change::Insert,
+            RowsKind::Update => Change::Update,
+            RowsKind::Delete => Change::Delete,
+        };
+        self.filters.iter().filter(move |(change, _)| *change == wanted).map(|(_, predicates)| predicates)
+    }
+
+    fn holds(&self, predicate: Option<&Predicate>, row: &[dm_binlog::Value<'_>]) -> Result<bool, Error> {
+        let Some(predicate) = predicate else { return Ok(true) };
+        let value = |idx: &usize| {
+            let column = &self.structure.columns[*idx];
+            let invalid = || Error::Value { column: column.name.clone() };
+            match row.get(*idx).ok_or_else(invalid)? {
+                dm_binlog::Value::Null => Ok(None),
+                value => convert(&self.structure, column, value).map(Some).ok_or_else(invalid),
+            }
+        };
+        let values = predicate.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?;
+        Ok(predicate.holds(&values, &|collation, text| {
+            let mut folded = Vec::new();
+            push_folded(self.folds[collation], text, &mut folded);
+            folded
+        }))
+    }
+}
+
+/// `None` for a value that the column cannot have.
+fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Option<Value> {
+    use dm_binlog::Value as Logged;
+    let exact = |number: i128| Value::Exact(number.into());
+    let members = match &column.data_type {
+        DataType::Enum { members } | DataType::Set { members } => members.as_slice(),
+        _ => &[],
+    };
+    Some(match *value {
+        Logged::Int { value, width } if column.unsigned || column.zerofill => {
+            exact(i128::from(value) & ((1 << (8 * width)) - 1))
+        }
+        Logged::Int { value, .. } => exact(value.into()),
+        Logged::Bit(bytes) => exact(bytes.iter().fold(0, |number, byte| (number << 8) | i128::from(*byte))),
+        Logged::Year(year) => exact(year.into()),
+        Logged::Decimal(text) => Value::Exact(Decimal::parse(text.as_str())?),
+        Logged::Float(number) => Value::Double(number.into()),
+        Logged::Double(number) => Value::Double(number),
+        Logged::Date { year, month, day } => Value::DateTime(DateTime { year, month, day, ..DateTime::default() }),
+        Logged::DateTime { year, month, day, hour, minute, second, micros, .. } => {
+            Value::DateTime(DateTime { year, month, day, hour, minute, second, micros })
+        }
+        Logged::Timestamp { seconds, micros, .. } => {
+            Value::Timestamp(i64::from(seconds) * 1_000_000 + i64::from(micros))
+        }
+        Logged::Time { negative, hours, minutes, seconds, micros, .. } => {
+            let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60 + i64::from(seconds);
+            Value::Time((seconds * 1_000_000 + i64::from(micros)) * if negative { -1 } else { 1 })
+        }
+        Logged::Enum(0) => Value::String(Vec::new()),
+        Logged::Enum(number) => Value::String(members.get(usize::from(number) - 1)?.clone().into_bytes()),
+        Logged::Set(bits) => {
+            let chosen =
+                (0..64).zip(members).filter(|(bit, _)| (bits >> bit) & 1 == 1).map(|(_, member)| member.as_str());
+            Value::String(chosen.collect::<Vec<_>>().join(",").into_bytes())
+        }
+        Logged::Bytes(bytes) => Value::String(string(table, column, bytes)?),
+        Logged::OwnedBytes(ref bytes) => Value::String(string(table, column, bytes)?),
+        Logged::Json(_) | Logged::OwnedJsonText(_) | Logged::Geometry(_) | Logged::Vector(_) => Value::Other,
+        Logged::Null => return None,
+    })
+}
+
+fn string(table: &Table, column: &Column, bytes: &[u8]) -> Option<Vec<u8>> {
+    let charset = Charset::of_column(table, column, Dialect::TiDb);
+    if column.data_type.has_charset() && charset != Charset::Binary {
+        return Some(charset.decode(bytes)?.into_owned().into_bytes());
+    }
+    let mut bytes = bytes.to_vec();
+    // The binlog leaves out the zeros at the end.
+    if let DataType::Binary { n_bytes } = column.data_type {
+        bytes.resize(bytes.len().max(n_bytes as usize), 0);
+    }
+    Some(bytes)
+}
