@@ -183,7 +183,7 @@ const NO_ADDRESS: &str = "127.0.0.1:8261";
 impl Command {
     /// The options together with the file, checked. The default name is made from the hostname.
     pub fn resolve(self, file: Option<&str>, hostname: &str) -> Result<(Resolved, Vec<Warning>), Error> {
-        let (mut config, warnings) = match file {
+        let (mut config, mut warnings) = match file {
             Some(text) => Config::from_toml(text)?,
             None => (Config::default(), Vec::new()),
         };
@@ -191,6 +191,7 @@ impl Command {
         if self.is_repair && config.master_addr.is_none() {
             config.master_addr = Some(NO_ADDRESS.to_owned());
         }
+        warnings.extend(config.no_effect());
         Ok((config.finish(hostname)?, warnings))
     }
 }

@@ -38,7 +38,7 @@ pub async fn run(
 ) -> Result<Verdict, Error> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     if is_ignored("all") {
-        return Ok(Verdict::skipped());
+        return Ok(if warnings.is_empty() { Verdict::skipped() } else { Verdict::new(vec![keys(warnings)], limits) });
     }
     let looking = join_all(subtasks.iter().map(look::look));
     let Ok(seen) = timeout(LIMIT, looking).await else {
@@ -48,9 +48,7 @@ pub async fn run(
         ));
     };
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
-    let keys = warnings.iter().map(|warning| Finding::warn(warning.to_string())).collect();
-    let desc = "check whether every key of the task and source files does something";
-    let mut checks = vec![Check::new("configuration keys", desc, keys, "", String::new())];
+    let mut checks = vec![keys(warnings)];
     for (subtask, seen) in subtasks.iter().zip(&seen) {
         checks.extend(items::of_source(task, subtask, seen, &is_ignored));
         checks.extend(seen.source.as_ref().ok().and_then(|source| expressions::check(subtask, source)));
@@ -58,6 +56,14 @@ pub async fn run(
     checks.extend(items::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &is_ignored));
     Ok(Verdict::new(checks, limits))
+}
+
+/// One finding for all keys: only ten warnings are shown, and a file that DM has exported has more such keys.
+fn keys(warnings: &[Warning]) -> Check {
+    let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();
+    let finding = (!texts.is_empty()).then(|| Finding::warn(texts.join(". ")));
+    let desc = "check whether every key of the task and source files does something";
+    Check::new("configuration keys", desc, finding.into_iter().collect(), "", String::new())
 }
 
 /// What the servers have answered, unless one of the two cannot be reached.

@@ -51,7 +51,7 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
 }
 
 fn configure(file: Option<String>, flags: Config) -> Result<(Resolved, Vec<String>)> {
-    let (mut config, warnings) = match &file {
+    let (mut config, mut warnings): (_, Vec<String>) = match &file {
         Some(path) => {
             let text = std::fs::read_to_string(path).with_context(|| format!("read config file {path}"))?;
             let (config, warnings) = Config::from_toml(&text).with_context(|| format!("read config file {path}"))?;
@@ -60,6 +60,7 @@ fn configure(file: Option<String>, flags: Config) -> Result<(Resolved, Vec<Strin
         None => (Config::default(), Vec::new()),
     };
     config.merge(flags);
+    warnings.extend(config.no_effect().iter().map(ToString::to_string));
     Ok((config.finish().context("check configuration")?, warnings))
 }
 

@@ -15,6 +15,11 @@ impl Warning {
     pub(crate) fn no_effect(key: &str, why: &str) -> Self {
         Self(format!("`{key}` has no effect here: {why}"))
     }
+
+    /// For each key: its name, whether it is given, and why it has no effect.
+    pub(crate) fn no_effects<const N: usize>(keys: [(&str, bool, &str); N]) -> Vec<Self> {
+        keys.into_iter().filter(|(_, is_given, _)| *is_given).map(|(key, _, why)| Self::no_effect(key, why)).collect()
+    }
 }
 
 impl fmt::Display for Warning {

@@ -181,6 +181,17 @@ const KEYS: Keys = Keys {
 };
 
 impl Config {
+    /// Keys and flags of DM that are given and have no effect here.
+    pub fn no_effect(&self) -> Vec<Warning> {
+        const NO_REQUESTS: &str = "masters send no requests to workers: each worker holds one stream to the leader";
+        Warning::no_effects([
+            ("rpc-timeout", self.rpc_timeout.is_some(), NO_REQUESTS),
+            ("rpc-rate-limit", self.rpc_rate_limit.is_some(), NO_REQUESTS),
+            ("rpc-rate-burst", self.rpc_rate_burst.is_some(), NO_REQUESTS),
+            ("v1-sources-path", self.v1_sources_path.is_some(), "clusters of DM 1.0 are not upgraded"),
+        ])
+    }
+
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
             Problem::Syntax(source) => Error::MasterToml { source },

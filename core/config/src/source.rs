@@ -98,10 +98,20 @@ impl SourceConfig {
         Ok((source, warnings))
     }
 
+    /// Fails for a setting with which no task could start.
+    pub fn check_supported(&self) -> Result<(), Error> {
+        if self.enable_relay { Err(no_relay()) } else { Ok(()) }
+    }
+
     /// The connection to the source, with the password decrypted.
     pub fn database(&self, key: Option<&SecretKey>) -> Result<DbConfig, Error> {
         self.from.resolve("from", Self::DEFAULT_PORT, None, key)
     }
+}
+
+pub(crate) fn no_relay() -> Error {
+    let way_out = "set `enable-relay: false` in the source file";
+    Error::NotSupportedYet { key: "enable-relay", what: "`enable-relay: true`".to_owned(), way_out }
 }
 
 fn check_relay_start(source: &SourceConfig) -> Result<(), Error> {
@@ -171,13 +181,20 @@ fn deprecated(raw: &raw::Source) -> Vec<Warning> {
 
 /// Keys that DM knows and that do nothing here.
 fn no_effect(raw: &raw::Source) -> Vec<Warning> {
+    let is_set = |text: &Option<String>| text.as_deref().is_some_and(|text| !text.is_empty());
+    let session = || raw.from.iter().filter_map(|from| from.session.as_ref()).flat_map(|session| session.keys());
+    let sets = |variable: &str| session().any(|name| name.eq_ignore_ascii_case(variable));
     let checks_at = raw.checker.as_ref().is_some_and(|checker| checker.check_interval.is_some());
     let given = [
         ("enable: false", raw.enable == Some(false), "use `stop-task` or `pause-task` for the tasks of the source"),
         ("purge", raw.purge.is_some(), "there is no relay log that could be purged"),
+        ("relay-binlog-name", is_set(&raw.relay_binlog_name), "there is no relay log"),
+        ("relay-binlog-gtid", is_set(&raw.relay_binlog_gtid), "there is no relay log"),
+        ("from.session.time_zone", sets("time_zone"), "the source is read in UTC"),
+        ("from.session.sql_mode", sets("sql_mode"), "the source is read with an empty `sql_mode`"),
         ("checker.check-interval", checks_at, "a worker knows at once when a task has paused"),
     ];
-    given.into_iter().filter(|(_, given, _)| *given).map(|(key, _, why)| Warning::no_effect(key, why)).collect()
+    Warning::no_effects(given)
 }
 
 /// A source.yaml to start from.

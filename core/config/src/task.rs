@@ -5,6 +5,7 @@
 
 pub mod choices;
 pub mod expression;
+pub mod extra_args;
 pub mod raw;
 pub mod unit;
 

@@ -114,6 +114,14 @@ impl Config {
     /// Seconds a worker may be silent when `keepalive-ttl` is not set.
     pub const DEFAULT_KEEPALIVE_TTL_S: u64 = 5;
 
+    /// Keys and flags of DM that are given and have no effect here.
+    pub fn no_effect(&self) -> Vec<Warning> {
+        Warning::no_effects([
+            ("relay-dir", self.relay_dir.is_some(), "there is no relay log"),
+            ("redact-info-log = false", self.redact_info_log == Some(false), "values of rows are never logged"),
+        ])
+    }
+
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
             Problem::Syntax(source) => Error::WorkerToml { source },

@@ -38,9 +38,18 @@ pub(super) async fn operate(
         }
     };
     match done {
-        Ok(sources) => pb::OperateSourceResponse { result: true, msg: String::new(), sources },
+        Ok(sources) => pb::OperateSourceResponse { result: true, msg: warnings(&request), sources },
         Err(error) => pb::OperateSourceResponse { result: false, msg: error.text(), sources: Vec::new() },
     }
+}
+
+/// The keys in the request's files that have no effect.
+fn warnings(request: &pb::OperateSourceRequest) -> String {
+    let files = request.config.iter().filter(|_| request.op() != SourceOp::StopSource);
+    let all = files.filter_map(|text| SourceConfig::parse(text).ok()).flat_map(|(source, warnings)| {
+        warnings.into_iter().map(move |warning| format!("source {}: {warning}", source.source_id))
+    });
+    all.collect::<Vec<_>>().join("; ")
 }
 
 pub(super) fn show(_context: &Context, view: &View, request: pb::OperateSourceRequest) -> pb::OperateSourceResponse {
@@ -201,6 +210,7 @@ async fn stop(leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Ans
 
 /// Connects and checks what replication cannot do without.
 async fn verify(context: &Context, source: &SourceConfig) -> Result<ServerFacts, Error> {
+    source.check_supported()?;
     let db = source.database(context.secret_key.as_ref())?;
     if secret::is_encrypted(&db.password.0) {
         return Err(Error::PasswordKey { key: "from" });

@@ -26,6 +26,7 @@ async fn from_dm() {
     cases.run("the way back, and here again", Box::pin(way_back::between_two_alters(&bench))).await;
     cases.run("DM runs at the same time", Box::pin(way_back::dm_runs_too(&bench))).await;
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
+    cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;
     Box::pin(recorded::all(&mut cases, &bench, &bench.target)).await;
     cases.end();
 }

@@ -109,3 +109,16 @@ fn long_flags_cover_the_keys() {
         assert!(LONG_FLAGS.contains(key), "{key}");
     }
 }
+
+#[test]
+fn keys_without_effect_are_named() {
+    assert_eq!(Config::from_toml(SAMPLE).unwrap().0.no_effect(), []);
+    assert_eq!(
+        Config::from_toml("rpc-timeout = '9s'\nrpc-rate-limit = 1.0\nrpc-rate-burst = 1\nv1-sources-path = 'x'")
+            .unwrap()
+            .0
+            .no_effect()
+            .len(),
+        4
+    );
+}

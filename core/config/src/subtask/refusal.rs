@@ -4,7 +4,7 @@
 use super::SubtaskConfig;
 use crate::{
     Error,
-    task::{ImportMode, TaskMode, ValidationMode},
+    task::{ImportMode, TaskMode, ValidationMode, extra_args::ExtraArgs},
 };
 
 pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
@@ -19,9 +19,6 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
     if let Some(mode) = subtask.shard_mode {
         refuse("shard-mode", format!("`shard-mode: {mode}`"), "remove `shard-mode` and `is-sharding`");
     }
-    if subtask.enable_relay {
-        refuse("enable-relay", "`enable-relay: true`".to_owned(), "set `enable-relay: false` in the source file");
-    }
     if subtask.mode.has_sync() && subtask.validate.mode != ValidationMode::None {
         let what = format!("`mode: {}` in `validators`", subtask.validate.mode);
         refuse("validators", what, "set `mode: none`, or remove `validator-config-name`");
@@ -31,28 +28,11 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
         refuse("import-mode", what, "use `import-mode: logical`");
     }
     if subtask.mode.has_dump()
-        && let Some(flag) = table_flag(&subtask.dump.extra_args)
+        && let Err(flag) = ExtraArgs::parse(&subtask.dump.extra_args)
     {
         let what = format!("`{flag}` in `extra-args` of `mydumpers`");
         refuse("extra-args", what, "remove it, and say in `block-allow-list` which tables are replicated");
     }
+    refusals.extend(subtask.enable_relay.then(crate::source::no_relay));
     refusals
-}
-
-/// The first flag that selects other tables for the full copy than the `block-allow-list` does. Values in quotes are
-/// not flags.
-fn table_flag(extra_args: &str) -> Option<&'static str> {
-    let mut quote = None;
-    let is_blank = |c: char| {
-        match quote {
-            Some(end) if c == end => quote = None,
-            None if c == '\'' || c == '"' => quote = Some(c),
-            Some(_) | None => {}
-        }
-        quote.is_none() && c.is_whitespace()
-    };
-    extra_args.split(is_blank).map(|word| word.split_once('=').map_or(word, |(flag, _)| flag)).find_map(|flag| {
-        let short = ["-B", "-T", "-f"].into_iter().find(|short| flag.starts_with(short));
-        short.or_else(|| ["--database", "--tables-list", "--filter"].into_iter().find(|long| flag == *long))
-    })
 }

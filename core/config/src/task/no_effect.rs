@@ -1,10 +1,12 @@
 //! Keys of DM that are accepted but have no effect here, each with the reason. A warning is given only if the value
 //! asks for something else than what happens anyway.
 
-use super::{raw, unit};
+use super::{extra_args::ExtraArgs, raw, unit};
 use crate::Warning;
 
 const COPY_IN_MEMORY: &str = "the full copy writes no files";
+const IN_UTC: &str =
+    "sessions work in UTC, in which every TIMESTAMP keeps its value; only expression filters use the task's zone";
 const ALWAYS_COMMITTED: &str = "the position is committed with every transaction";
 
 /// One warning per key that has no effect.
@@ -30,12 +32,20 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
             "no change is repeated after a start; if the target has rows already, set `safe-mode: true`",
         ),
         ("collation_compatible: strict", is_strict, "a DDL keeps the collations that it was written with"),
-        ("timezone", has_zone, "sessions work in UTC, in which every TIMESTAMP keeps its value"),
+        ("timezone", has_zone, IN_UTC),
     ]
     .into_iter()
     .filter(|(_, given, _)| *given)
     .map(|(key, _, why)| Warning::no_effect(key, why))
     .collect();
+    let named = raw.mydumpers.iter().flat_map(|dumpers| dumpers.values().flatten());
+    let dumpers = named.chain(instances().filter_map(|one| one.mydumper.as_ref()));
+    let of_units = dumpers.flat_map(of_dumper).chain(loaders.iter().copied().flat_map(of_loader));
+    for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)) {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
     let session = raw.target_database.iter().filter_map(|target| target.session.as_ref()).flat_map(|map| map.keys());
     let ours = session.filter(|name| ["time_zone", "sql_mode", "autocommit"].contains(&name.to_lowercase().as_str()));
     warnings.extend(ours.map(|name| {
@@ -47,9 +57,60 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     warnings
 }
 
+fn of_dumper(raw: &raw::Dump) -> Vec<Warning> {
+    let mut warnings = Warning::no_effects([
+        ("mydumper-path", is_other(&raw.mydumper_path, "./bin/mydumper"), "the worker reads the source itself"),
+        ("skip-tz-utc: false", raw.skip_tz_utc == Some(false), "the full copy always reads and writes in UTC"),
+    ]);
+    let extra = raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
+    let why = "the full copy writes no files, and connects with the settings of the source file";
+    warnings.extend(extra.ignored.iter().map(|flag| Warning::no_effect(&format!("extra-args: {flag}"), why)));
+    warnings
+}
+
+fn of_loader(raw: &raw::Load) -> Vec<Warning> {
+    const LOGICAL: &str = "it belongs to the physical import, and the full copy writes with SQL";
+    Warning::no_effects([
+        ("dir", is_other(&raw.dir, "./dumped_data") && !raw.dir.as_deref().is_some_and(unit::is_s3), COPY_IN_MEMORY),
+        ("sorting-dir-physical", is_other(&raw.sorting_dir_physical, ""), LOGICAL),
+        ("on-duplicate-physical", is_other(&raw.on_duplicate_physical, "none"), LOGICAL),
+        ("disk-quota-physical", is_other(&raw.disk_quota_physical, "0"), LOGICAL),
+        ("checksum-physical", is_other(&raw.checksum_physical, "off"), LOGICAL),
+        ("analyze", is_other(&raw.analyze, "off"), LOGICAL),
+        ("range-concurrency", raw.range_concurrency.is_some_and(|n| n > 0), LOGICAL),
+        ("compress-kv-pairs", is_other(&raw.compress_kv_pairs, ""), LOGICAL),
+        ("pd-addr", is_other(&raw.pd_addr, ""), LOGICAL),
+    ])
+}
+
+fn of_syncer(raw: &raw::Sync) -> Vec<Warning> {
+    const COMBINED: &str = "changes are always combined where the result is the same";
+    Warning::no_effects([
+        ("compact: false", raw.compact == Some(false), COMBINED),
+        ("multiple-rows: false", raw.multiple_rows == Some(false), COMBINED),
+    ])
+}
+
+fn is_other(given: &Option<String>, harmless: &str) -> bool {
+    given.as_deref().is_some_and(|text| !text.is_empty() && text != harmless)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_of_the_units_are_named() {
+        let dumper = ["mydumper-path: x", "skip-tz-utc: false", "extra-args: -F"];
+        let loader =
+            ["dir: /x", "checksum-physical: required", "analyze: required", "range-concurrency: 2", "pd-addr: x"];
+        for (section, keys) in [("mydumpers", &dumper[..]), ("loaders", &loader), ("syncers", &["compact: false"])] {
+            for key in keys {
+                let told = of(&crate::yaml::parse(&format!("{section}: {{a: {{{key}}}, b: {{{key}}}}}")).unwrap());
+                assert!(told.len() == 1 && told[0].0.contains(key.split(':').next().unwrap()), "{key}: {told:?}");
+            }
+        }
+    }
 
     #[test]
     fn each_key_without_effect_is_told_once_and_with_its_reason() {

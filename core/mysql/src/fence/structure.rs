@@ -97,7 +97,7 @@ pub fn as_of(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<T
     for row in rows.into_iter().filter(|row| row.from_sequence_number <= transaction) {
         newest.insert(row.table, row.create_sql);
     }
-    newest.retain(|_, create_sql| !create_sql.is_empty());
+    newest.retain(|_, create_sql| create_sql.starts_with("CREATE"));
     newest
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use dm_config::{SecretKey, secret};
 
-use crate::bench::Bench;
+use crate::bench::{Bench, refused, says};
 
 pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();
@@ -46,4 +46,19 @@ pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
         ensure!(secret::is_encrypted(password.trim_matches('\'')), "{text}");
     }
     Ok(())
+}
+
+pub(super) async fn keys_without_effect(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let source = |more: &str| bench.file("keys.yaml", &(bench.source_text("keys") + more));
+    refused(&dmctl.json(&["operate-source", "create", &source("enable-relay: true")?]).await?, 60010)?;
+    says(
+        &dmctl.ok(&["operate-source", "create", &source("enable: false")?]).await?["msg"],
+        &["`enable: false` has no effect"],
+    )?;
+    let text = bench.task("keys", "all", &["keys"], "keys") + "ignore-checking-items: [all]\n";
+    let task = |args: &str| bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")));
+    says(&dmctl.ok(&["check-task", &task("-F 9")?]).await?, &["`enable: false`", "`timezone`", "`extra-args: -F`"])?;
+    refused(&dmctl.json(&["check-task", &task("--snapshot 9")?]).await?, 60010)?;
+    dmctl.ok(&["operate-source", "stop", "keys"]).await.map(drop)
 }

@@ -1,0 +1,135 @@
+//! `extra-args` of `mydumpers`: flags of DM's dump tool. Each one is followed, named as without effect, or refused.
+
+/// How the full copy finds its snapshot position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Consistency {
+    /// Without a lock where the server tells the position of a view; else `Flush`, else `Lock`, else `None`.
+    #[default]
+    Auto,
+    /// `FLUSH TABLES WITH READ LOCK` for the snapshot position.
+    Flush,
+    /// `LOCK TABLES … READ` for the snapshot position.
+    Lock,
+    /// Without a lock: a moment at which nothing is written is looked for.
+    None,
+}
+
+/// A value that is given here wins over the key of `mydumpers`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ExtraArgs {
+    pub threads: Option<u32>,
+    pub rows: Option<u64>,
+    /// `--where`
+    pub filter: Option<String>,
+    pub consistency: Consistency,
+    /// Flags that have no effect here.
+    pub ignored: Vec<String>,
+}
+
+impl ExtraArgs {
+    /// The error is the word that cannot be followed.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut args = Self::default();
+        let mut words = words(text).into_iter().peekable();
+        while let Some(word) = words.next() {
+            let (flag, mut value) = match word.split_once('=') {
+                Some((flag, value)) if flag.starts_with('-') => (flag.to_owned(), Some(value.to_owned())),
+                Some(_) | None => (word.clone(), None),
+            };
+            let refuse = || word.clone();
+            let takes_value = !matches!(
+                flag.as_str(),
+                "-W" | "--no-views" | "--no-locks" | "--escape-backslash" | "--transactional-consistency"
+            );
+            if takes_value && value.is_none() {
+                value = words.next_if(|next| !next.starts_with('-'));
+            }
+            let number = || value.as_deref().and_then(|text| text.parse::<u64>().ok()).filter(|n| *n > 0);
+            match flag.as_str() {
+                "-t" | "--threads" => {
+                    args.threads = Some(number().and_then(|n| u32::try_from(n).ok()).ok_or_else(refuse)?);
+                }
+                "-r" | "--rows" => args.rows = Some(number().ok_or_else(refuse)?),
+                "--where" => args.filter = Some(value.ok_or_else(refuse)?),
+                "--no-locks" => args.consistency = Consistency::None,
+                "--consistency" => {
+                    args.consistency = match value.as_deref() {
+                        Some("auto") => Consistency::Auto,
+                        Some("flush") => Consistency::Flush,
+                        Some("lock") => Consistency::Lock,
+                        Some("none") => Consistency::None,
+                        Some(_) | None => return Err(refuse()),
+                    };
+                }
+                // They concern files and how these are written.
+                "-F"
+                | "--filesize"
+                | "-s"
+                | "--statement-size"
+                | "-W"
+                | "--no-views"
+                | "--escape-backslash"
+                | "--transactional-consistency"
+                | "--ca"
+                | "--cert"
+                | "--key"
+                | "-o"
+                | "--output"
+                | "--filetype"
+                | "--compress"
+                | "--params" => args.ignored.push(flag),
+                // -B, -T, -f and --snapshot would copy other rows than the rules say.
+                _ => return Err(refuse()),
+            }
+        }
+        Ok(args)
+    }
+}
+
+/// Splits a text into words as a shell does: at blanks, with single and double quotes.
+fn words(text: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote = None;
+    for c in text.chars() {
+        match quote {
+            Some(end) if c == end => quote = None,
+            Some(_) => word.get_or_insert_default().push(c),
+            None if c == '\'' || c == '"' => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            None if c.is_whitespace() => words.extend(word.take()),
+            None => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_selects_rows_is_honoured() {
+        let options = ExtraArgs::parse("--consistency none -t 2 --rows=50 --where \"a > 1 AND b = 'x y'\"").unwrap();
+        assert_eq!(options.consistency, Consistency::None);
+        assert_eq!((options.threads, options.rows), (Some(2), Some(50)));
+        assert_eq!(options.filter.as_deref(), Some("a > 1 AND b = 'x y'"));
+    }
+
+    #[test]
+    fn what_concerns_files_is_ignored_by_name() {
+        let options = ExtraArgs::parse("-F 64MiB --escape-backslash --no-views --no-locks").unwrap();
+        assert_eq!(options.ignored, ["-F", "--escape-backslash", "--no-views"]);
+        assert_eq!(options.consistency, Consistency::None);
+    }
+
+    #[test]
+    fn what_would_copy_other_rows_is_refused() {
+        for text in ["-B shop", "--snapshot 4000", "-T a.b", "--consistency snapshot", "-r", "-r 0", "stray"] {
+            assert!(ExtraArgs::parse(text).is_err(), "{text}");
+        }
+    }
+}
