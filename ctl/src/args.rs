@@ -34,6 +34,12 @@ pub(crate) enum Command {
     /// Manages or shows binlog operations
     #[command(subcommand)]
     Binlog(Binlog),
+    /// Shows or changes the table structures by which the binlog is decoded
+    #[command(subcommand)]
+    BinlogSchema(BinlogSchema),
+    /// `binlog-schema` as DM 2.0 spelled it
+    #[command(hide = true)]
+    OperateSchema(OperateSchema),
     /// Encrypts plaintext to ciphertext
     Encrypt { plaintext: String },
     /// `evict`/`cancel-evict` the leader
@@ -276,6 +282,53 @@ pub(crate) struct BinlogArgs {
     pub(crate) task: String,
     /// statements, separated by `;`; quotes around them may be left out
     pub(crate) sqls: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BinlogSchema {
+    /// Shows a table's structure; without a table or a database, the names that have one
+    List { task: String, database: Option<String>, table: Option<String> },
+    /// Sets the structure of a table's next rows; the task must be paused
+    Update {
+        task: String,
+        database: String,
+        table: String,
+        #[command(flatten)]
+        structure: NewStructure,
+    },
+    /// Forgets a table's structure, so that it is read from the source; the task must be paused
+    Delete { task: String, database: String, table: String },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NewStructure {
+    /// a file with a CREATE TABLE statement
+    pub(crate) file: Option<String>,
+    /// take the structure that the source's table has now
+    #[arg(long)]
+    pub(crate) from_source: bool,
+    /// take the structure that the target's table has now
+    #[arg(long)]
+    pub(crate) from_target: bool,
+    /// has no effect: the structure is always stored
+    #[arg(long = "flush")]
+    _flush: bool,
+    /// has no effect: there are no shard DDL locks
+    #[arg(long = "sync")]
+    _sync: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OperateSchema {
+    /// get, set or remove
+    pub(crate) operation: String,
+    pub(crate) task: String,
+    #[arg(short = 'd', long)]
+    pub(crate) database: String,
+    #[arg(short = 't', long)]
+    pub(crate) table: String,
+    #[command(flatten)]
+    pub(crate) structure: NewStructure,
 }
 
 #[derive(Debug, Args)]

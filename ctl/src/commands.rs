@@ -2,6 +2,7 @@
 
 mod backup;
 mod binlog;
+mod binlog_schema;
 mod check_task;
 mod config;
 mod cutover;
@@ -56,7 +57,7 @@ impl Answer {
 }
 
 /// Commands of DM that this version does not have, and that have no replacement.
-const NOT_BUILT: [&str; 12] = [
+const NOT_BUILT: [&str; 10] = [
     "start-relay",
     "stop-relay",
     "pause-relay",
@@ -65,8 +66,6 @@ const NOT_BUILT: [&str; 12] = [
     "shard-ddl-lock",
     "show-ddl-locks",
     "unlock-ddl-lock",
-    "binlog-schema",
-    "operate-schema",
     "validation",
     "decrypt",
 ];
@@ -89,6 +88,8 @@ pub(crate) async fn run(globals: &Globals, command: Command) -> Result<Answer> {
         Command::OfflineMember(args) => offline_member::run(globals, args).await,
         Command::Config(command) => config::run(globals, command).await,
         Command::Binlog(command) => binlog::run(globals, command).await,
+        Command::BinlogSchema(command) => binlog_schema::run(globals, command).await,
+        Command::OperateSchema(args) => binlog_schema::operate_schema(globals, args).await,
         Command::HandleError(args) => binlog::handle_error(globals, args).await,
         Command::GetConfig(args) => config::get(globals, &args.kind, args.which).await,
         Command::GetTaskConfig(args) => config::get(globals, "task", args).await,

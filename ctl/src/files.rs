@@ -45,7 +45,7 @@ fn refuse_bad_yaml(error: Option<Error>) -> Result<()> {
     }
 }
 
-fn read(path: &str) -> Result<String> {
+pub(crate) fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("error in get file content: can't read file {path}"))
 }
 

@@ -4,6 +4,7 @@
 //! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
 
 pub mod binlog;
+pub mod binlog_schema;
 pub mod config;
 mod cutover;
 pub mod encrypt;

@@ -72,6 +72,8 @@ pub enum Error {
     DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::Refusal },
     #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
     PasswordKey { key: &'static str },
+    #[error("structure of {table}: {why}")]
+    Structure { table: dm_model::TableName, why: String },
     #[error("operation {op} is not one of {expected}")]
     BadOperation { op: String, expected: &'static str },
     #[error("`{text}` is not a valid {what}")]
@@ -141,6 +143,7 @@ impl Coded for Error {
             Self::Transfer(error) => error.code(),
             Self::Database(error) => error.code(),
             Self::DmCheckpoint { refusal, .. } => refusal.code(),
+            Self::Structure { .. } => master(60569, Level::Medium, "Please correct this and repeat the command."),
             Self::PasswordKey { .. } => master(
                 60567,
                 Level::High,
@@ -285,6 +288,7 @@ impl Error {
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }
             | Self::PasswordKey { .. }
+            | Self::Structure { .. }
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }
             | Self::Rejected(_) => tonic::Status::invalid_argument(text),

@@ -8,6 +8,7 @@
 pub mod activity;
 pub mod applier;
 pub mod chunk;
+pub mod current_structure;
 pub mod ddl;
 pub mod fact;
 pub mod intent;

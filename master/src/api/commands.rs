@@ -6,7 +6,9 @@ use tonic::{Request, Response, Status};
 
 use super::cutover::{self, CutoverStream};
 use super::{Found, READ_LIMIT, Service, check_size, is_unreachable, marked, no_leader};
-use super::{binlog, config, encrypt, leader, member, placement, source, start_task, status, task, update_task};
+use super::{
+    binlog, binlog_schema, config, encrypt, leader, member, placement, source, start_task, status, task, update_task,
+};
 use crate::{
     authority::{Role, Rpc},
     backup::{self, BackupStream},
@@ -50,6 +52,7 @@ commands! {
     GetCfg         Reader   read  get_cfg(GetCfgRequest) -> GetCfgResponse                            = config::get;
     ListConfigs    Operator write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
     HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
+    OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse       = binlog_schema::operate;
     TransferLeader Operator write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;
     TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse    = placement::transfer;

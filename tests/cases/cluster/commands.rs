@@ -121,7 +121,6 @@ async fn unbuilt_commands_say_so(bench: &Bench) -> Result<()> {
         &["start-relay", "-s", "a", "w"][..],
         &["purge-relay", "-s", "a", "-f", "mysql-bin.000002"],
         &["shard-ddl-lock"],
-        &["binlog-schema", "list", "t", "d", "t"],
         &["validation", "status", "t"],
         &["config", "master", "master1"],
         &["get-config", "worker", "worker1"],

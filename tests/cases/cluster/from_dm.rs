@@ -1,5 +1,7 @@
 //! What a user of DM brings along: tasks that DM has run, and exported files. And the way back.
 
+#[path = "from_dm/binlog_schema.rs"]
+mod binlog_schema;
 #[path = "from_dm/files.rs"]
 mod files;
 #[path = "from_dm/recorded.rs"]
@@ -27,6 +29,7 @@ async fn from_dm() {
     cases.run("DM runs at the same time", Box::pin(way_back::dm_runs_too(&bench))).await;
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
     cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;
+    cases.run("binlog-schema", Box::pin(binlog_schema::tells_what_rows_mean(&bench))).await;
     Box::pin(recorded::all(&mut cases, &bench, &bench.target)).await;
     cases.end();
 }

@@ -195,7 +195,7 @@ impl Coded for Error {
                 Internal,
                 Level::High,
                 "make the target table fit the rows as of this location and resume, or filter the table, or copy it again \
-                 (`start-task --remove-meta`); `binlog-schema update` is not built yet",
+                 (`start-task --remove-meta`); `binlog-schema update` sets the structure of these rows",
             ),
             Self::TargetMissing { .. } => Code::new(
                 36070,

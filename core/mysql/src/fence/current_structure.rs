@@ -1,0 +1,65 @@
+//! The stored structures with which a subtask goes on, for `binlog-schema`.
+//!
+//! An owner reads them only when it begins or resumes, so they may be changed only while the subtask is paused.
+
+use std::collections::BTreeMap;
+
+use dm_fence::{Resume, StreamId};
+use dm_model::TableName;
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{
+    FenceTarget,
+    row::{self, Contents, Lock, Which},
+    structure::{self, StructureRow},
+    tables,
+};
+use crate::{Error, Result, text::literal};
+
+const DOING: &str = "change the stored structure";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum Outcome {
+    Replaced,
+    /// The full copy, or a transaction that is committed above the low watermark, depends on what is stored.
+    InUse,
+}
+
+/// The CREATE TABLE of every known table.
+pub async fn list(target: &FenceTarget) -> Result<BTreeMap<TableName, String>> {
+    let (conn, resume, rows) = begin(target, Lock::Without).await?;
+    let _closed = conn.disconnect().await;
+    Ok(structure::as_of(rows, resume.map(|resume| resume.low_watermark).unwrap_or_default()))
+}
+
+/// With an empty `create_sql` the table is not known any more, and replication asks the source for it.
+pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<Outcome> {
+    let (mut conn, Some(resume), rows) = begin(target, Lock::ForUpdate).await? else { return Ok(Outcome::InUse) };
+    let low = resume.low_watermark;
+    let mut replaced = rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
+    if replaced.any(|row| row.copied.is_some() || resume.committed_above.contains(row.from_sequence_number)) {
+        return Ok(Outcome::InUse);
+    }
+    let delete_later = format!(
+        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > {low}",
+        target.table(tables::STRUCTURE),
+        target.condition(),
+        literal(&table.schema),
+        literal(&table.table)
+    );
+    let row = StructureRow { table: table.clone(), from_sequence_number: low, create_sql, copied: None };
+    for sql in [delete_later.into_bytes(), structure::put(target, &row).sql, b"COMMIT".to_vec()] {
+        conn.query_drop(sql).await.map_err(Error::query(DOING))?;
+    }
+    let _closed = conn.disconnect().await;
+    Ok(Outcome::Replaced)
+}
+
+async fn begin(target: &FenceTarget, lock: Lock) -> Result<(Conn, Option<Resume>, Vec<StructureRow>)> {
+    let mut conn = target.connector().connect().await?;
+    conn.query_drop("BEGIN").await.map_err(Error::execute("BEGIN"))?;
+    let progress = row::read(&mut conn, target, Which::All, lock, Contents::Trusted).await?.rows;
+    let rows = structure::load(&mut conn, target).await?;
+    Ok((conn, dm_fence::resume(&progress, StreamId::MAIN), rows))
+}

@@ -1,0 +1,44 @@
+//! `binlog-schema list|update|delete`, and its old name `operate-schema`.
+
+use anyhow::{Result, bail};
+use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
+
+use super::{Answer, connect, rpc};
+use crate::{
+    app::Globals,
+    args::{BinlogSchema, OperateSchema},
+    files,
+};
+
+pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Answer> {
+    let mut request = OperateSchemaRequest { sources: globals.sources.clone(), ..OperateSchemaRequest::default() };
+    let (op, task, database, table) = match command {
+        BinlogSchema::List { task, database, table } => {
+            (SchemaOp::GetSchema, task, database.unwrap_or_default(), table.unwrap_or_default())
+        }
+        BinlogSchema::Update { task, database, table, structure } => {
+            match (structure.file, structure.from_source, structure.from_target) {
+                (Some(file), false, false) => request.schema = files::read(&file)?,
+                (None, true, false) => request.from_source = true,
+                (None, false, true) => request.from_target = true,
+                _ => bail!("give exactly one of a schema file, --from-source and --from-target"),
+            }
+            (SchemaOp::SetSchema, task, database, table)
+        }
+        BinlogSchema::Delete { task, database, table } => (SchemaOp::RemoveSchema, task, database, table),
+    };
+    let request = OperateSchemaRequest { op: op.into(), task: files::task_name(&task)?, database, table, ..request };
+    let response = rpc(connect(globals).await?.operate_schema(request).await)?;
+    Answer::json(&response, "pb.OperateSchemaResponse", response.result)
+}
+
+pub(super) async fn operate_schema(globals: &Globals, args: OperateSchema) -> Result<Answer> {
+    let OperateSchema { operation, task, database, table, structure } = args;
+    let command = match operation.as_str() {
+        "get" => BinlogSchema::List { task, database: Some(database), table: Some(table) },
+        "set" => BinlogSchema::Update { task, database, table, structure },
+        "remove" => BinlogSchema::Delete { task, database, table },
+        other => bail!("invalid operate '{other}' on schema: use get, set or remove"),
+    };
+    run(globals, command).await
+}

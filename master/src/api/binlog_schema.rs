@@ -1,0 +1,149 @@
+//! `binlog-schema list|update|delete`: the structures by which the rows in the binlog are decoded.
+//!
+//! They are in the target, so the leader reads and changes them there. No worker is asked.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_config::SubtaskConfig;
+use dm_ddl::{
+    SqlMode,
+    table::{IndexOn, Table, parse_create},
+};
+use dm_model::{Stage, SubtaskId, TableName, TaskName, UnitKind};
+use dm_mysql::{
+    Connector, Purpose,
+    fence::{
+        FenceTarget,
+        current_structure::{self, Outcome},
+    },
+    schema,
+};
+use dm_proto::pb::{OperateSchemaRequest, OperateSchemaResponse, SchemaOp};
+use dm_state::State;
+use tokio::time::timeout;
+
+use super::{status::unknown_task, task::select, wait};
+use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, precheck::look};
+
+/// For one source.
+const LIMIT: Duration = Duration::from_secs(60);
+
+pub(super) async fn operate(
+    context: &Context,
+    leading: &Leading,
+    request: OperateSchemaRequest,
+) -> OperateSchemaResponse {
+    let refuse = |msg| OperateSchemaResponse { result: false, msg, sources: Vec::new() };
+    let Ok(task) = TaskName::parse(request.task.clone()) else { return refuse(unknown_task(&request.task)) };
+    let done = async {
+        let _latch = context.latches.take(&task)?;
+        let state = leading.read().await?;
+        let Some(ids) = select(&state, &task, &request.sources)? else {
+            return Ok(refuse(unknown_task(&request.task)));
+        };
+        let mut sources = Vec::new();
+        for id in ids {
+            let done = timeout(LIMIT, Box::pin(one(context, leading, &state, &id, &request))).await;
+            let done =
+                done.unwrap_or_else(|_| Err(Error::TargetSilent { task: task.clone(), seconds: LIMIT.as_secs() }));
+            sources.push(wait::element(&state, &id, done.is_ok(), done.unwrap_or_else(|error| error.text())));
+        }
+        Ok::<_, Error>(OperateSchemaResponse { result: true, msg: String::new(), sources })
+    };
+    done.await.unwrap_or_else(|error| refuse(error.text()))
+}
+
+async fn one(
+    context: &Context,
+    leading: &Leading,
+    state: &State,
+    id: &SubtaskId,
+    request: &OperateSchemaRequest,
+) -> Result<String, Error> {
+    let subtask = config_of(context, state, id)?;
+    let target = look::meta_tables(&subtask).await?;
+    let table = TableName::new(&request.database, &request.table);
+    let create_sql = match request.op() {
+        SchemaOp::GetSchema => return list(&target, &table).await,
+        SchemaOp::SetSchema => new_structure(&subtask, &table, request).await?.to_create_sql(&table),
+        SchemaOp::RemoveSchema => list(&target, &table).await.map(|_| String::new())?,
+        SchemaOp::InvalidSchemaOp => {
+            return Err(Error::BadOperation {
+                op: request.op().as_str_name().to_owned(),
+                expected: "list, update, delete",
+            });
+        }
+    };
+    if !is_paused(leading, state, id) {
+        return Err(refusal(&table, "the subtask must be paused in unit Sync; use `pause-task` first"));
+    }
+    match current_structure::replace(&target, &table, create_sql).await? {
+        Outcome::Replaced => Ok(String::new()),
+        Outcome::InUse => Err(refusal(
+            &table,
+            "the full copy or a later transaction has written with it; let replication go on first",
+        )),
+    }
+}
+
+fn is_paused(leading: &Leading, state: &State, id: &SubtaskId) -> bool {
+    let Some((subtask, latest)) = state.subtask(id).zip(leading.statuses.latest(id)) else { return false };
+    let unit = latest.report.unit.or(subtask.progress.as_ref().map(|progress| progress.unit));
+    subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch)
+        && latest.report.stage == Some(Stage::Paused)
+        && unit == Some(UnitKind::Sync)
+}
+
+/// A table's structure; or, where a part of the name is empty, the possible names as JSON.
+async fn list(target: &FenceTarget, table: &TableName) -> Result<String, Error> {
+    let mut known = current_structure::list(target).await?;
+    let names: BTreeSet<&String> = match (table.schema.as_str(), table.table.as_str()) {
+        ("", _) => known.keys().map(|name| &name.schema).collect(),
+        (schema, "") => known.keys().filter(|name| name.schema == schema).map(|name| &name.table).collect(),
+        _ => {
+            return known
+                .remove(table)
+                .ok_or_else(|| refusal(table, "none is stored; it is found with the table's next row"));
+        }
+    };
+    Ok(serde_json::json!(names).to_string())
+}
+
+async fn new_structure(
+    subtask: &SubtaskConfig,
+    table: &TableName,
+    request: &OperateSchemaRequest,
+) -> Result<Table, Error> {
+    let rules = subtask.rules()?;
+    if !rules.block_allow.allows_table(table) {
+        return Err(refusal(table, "the task does not replicate this table; use its name in the source"));
+    }
+    let routed = rules.router.route_table(table, subtask.id.source.as_str()).map_err(dm_config::Error::from)?;
+    let text = if request.from_source || request.from_target {
+        let (server, name) =
+            if request.from_source { (&subtask.from, table) } else { (&subtask.target, &routed.table) };
+        let mut conn = Connector::new(server, Purpose::Check).connect().await?;
+        let text = schema::create_table(&mut conn, name).await;
+        let _closed = conn.disconnect().await;
+        text?.ok_or_else(|| refusal(table, format!("the server has no table {name}")))?
+    } else {
+        request.schema.clone()
+    };
+    let (_, _, mut structure) =
+        parse_create(&text, SqlMode::default()).map_err(|error| refusal(table, error.to_string()))?;
+    if !structure.charsets_resolved() {
+        return Err(refusal(table, "the statement must name the charset of its text columns; add `DEFAULT CHARSET=…`"));
+    }
+    // The binlog does not have the columns that the route adds.
+    let is_added = |name: &str| routed.extracted.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
+    structure.columns.retain(|column| !is_added(&column.name));
+    structure.indexes.retain_mut(|index| {
+        index.parts.retain(|part| !matches!(&part.on, IndexOn::Column(name) if is_added(name)));
+        !index.parts.is_empty()
+    });
+    Ok(structure)
+}
+
+fn refusal(table: &TableName, why: impl Into<String>) -> Error {
+    Error::Structure { table: table.clone(), why: why.into() }
+}

@@ -1,0 +1,49 @@
+//! `binlog-schema` resolves the error whose workaround names it.
+
+use anyhow::{Result, ensure};
+use dm_tests::pair::end_of_log;
+
+use crate::bench::{Bench, refused, says};
+
+pub(super) async fn tells_what_rows_mean(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let run =
+        async |line: &str| anyhow::Ok(dmctl.json(&line.split(' ').collect::<Vec<_>>()).await?["sources"][0].clone());
+    // Two columns of one type change places after a row, and both servers have the new order.
+    let moved = "ALTER TABLE told.t MODIFY w TEXT AFTER v";
+    let created = ["CREATE DATABASE told", "CREATE TABLE told.t (id INT PRIMARY KEY, w TEXT, v TEXT)"];
+    bench.at_source(&created).await?;
+    bench.at_target(&[created[0], created[1], moved]).await?;
+    let at = end_of_log(&bench.source).await?.position;
+    bench.at_source(&["INSERT INTO told.t VALUES (1, 'w', 'v')", moved]).await?;
+    let meta = format!("    meta: {{binlog-name: {}, binlog-pos: {}}}\n    block-allow-list", at.file, at.offset);
+    let task = bench.task("told", "incremental", &["src"], "told").replace("    block-allow-list", &meta);
+    dmctl.json(&["start-task", &bench.file("told.yaml", &task)?]).await?;
+    says(&bench.wait_error("told").await?, &["36027", "binlog-schema update"])?;
+
+    for bad in ["DROP TABLE t", created[1]] {
+        refused(&run(&format!("binlog-schema update told told t {}", bench.file("t.sql", bad)?)).await?, 60569)?;
+    }
+    let file = bench.file("t.sql", &format!("{} CHARSET=utf8mb4;\n", created[1]))?;
+    dmctl.ok(&["binlog-schema", "update", "told", "told", "t", &file, "--flush=true", "--sync=false"]).await?;
+    dmctl.ok(&["resume-task", "told"]).await?;
+    bench.same_rows("told").await?;
+    ensure!(run("binlog-schema list told").await?["msg"] == r#"["told"]"#);
+    ensure!(run("binlog-schema list told told").await?["msg"] == r#"["t"]"#);
+    says(&run("binlog-schema delete told told t").await?, &["60569", "pause-task"])?;
+
+    dmctl.ok(&["pause-task", "told"]).await?;
+    bench.at_target(&["ALTER TABLE told.t ADD only_here INT"]).await?;
+    for (flag, has_it) in [("--from-target", true), ("--from-source", false)] {
+        dmctl.ok(&["binlog-schema", "update", "told", "told", "t", flag]).await?;
+        let shown = run("operate-schema get -s src told -d told -t t").await?.to_string();
+        ensure!(shown.contains("CREATE TABLE") && shown.contains("only_here") == has_it, "{flag}: {shown}");
+    }
+    dmctl.ok(&["binlog-schema", "delete", "told", "told", "t"]).await?;
+    refused(&run("binlog-schema list told told t").await?, 60569)?;
+    bench.at_target(&["ALTER TABLE told.t DROP only_here"]).await?;
+    dmctl.ok(&["resume-task", "told"]).await?;
+    bench.at_source(&["INSERT INTO told.t VALUES (2, 'v', 'w')"]).await?;
+    bench.same_rows("told").await?;
+    dmctl.ok(&["stop-task", "told"]).await.map(drop)
+}
