@@ -7,7 +7,9 @@ mod cascades;
 pub mod expressions;
 pub mod from_dm;
 pub mod items;
+pub mod layout;
 pub mod look;
+pub mod probes;
 pub mod tables;
 pub mod verdict;
 
@@ -55,6 +57,8 @@ pub async fn run(
     }
     checks.extend(items::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &is_ignored));
+    checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
+    checks.extend(probes::of_task(subtasks, &seen, &is_ignored).await);
     Ok(Verdict::new(checks, limits))
 }
 

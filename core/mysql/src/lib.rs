@@ -16,6 +16,7 @@ pub mod foreign_keys;
 pub mod inspector;
 pub mod packet;
 pub mod privileges;
+pub mod probe;
 pub mod redact;
 pub mod replica;
 pub mod schema;

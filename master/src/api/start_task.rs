@@ -73,7 +73,8 @@ pub(super) async fn check(
     let limits = Limits::of(request.err_cnt, request.warn_cnt);
     let checked = async {
         let state = leading.read().await?;
-        let parsed = parse(context, &state, request.task, &request.start_time)?;
+        let mut parsed = parse(context, &state, request.task, &request.start_time)?;
+        from_dm::forget_passed_meta(&mut parsed.subtasks).await;
         let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits).await?;
         if !verdict.is_passed() {
             return Ok(pb::CheckTaskResponse { result: false, msg: verdict.text() });
@@ -95,7 +96,7 @@ async fn try_start(
     leading: &Arc<Leading>,
     request: pb::StartTaskRequest,
 ) -> Result<pb::StartTaskResponse, Refused> {
-    let parsed = parse(context, &leading.read().await?, request.task, &request.start_time)?;
+    let mut parsed = parse(context, &leading.read().await?, request.task, &request.start_time)?;
     let task = parsed.task.name.clone();
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
@@ -108,6 +109,9 @@ async fn try_start(
     let unbound: Vec<_> = new.iter().map(|id| &id.source).filter(|id| state.worker_of(id).is_none()).cloned().collect();
     if !unbound.is_empty() {
         return Err(Error::Rejected(Rejection::SourcesNotBound { sources: unbound }).into());
+    }
+    if !request.remove_meta {
+        from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
     let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, Limits::default()).await?;
     if !verdict.is_passed() {

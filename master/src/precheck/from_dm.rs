@@ -83,6 +83,26 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: Flags) 
     Ok(plans)
 }
 
+/// Removes `meta` from subtasks that have a checkpoint, DM's or our copy. They do not begin at `meta`, so its binlog may be purged.
+pub async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
+    for subtask in subtasks {
+        if subtask.meta.is_none() {
+            continue;
+        }
+        let read = async {
+            let target = look::meta_tables(subtask).await?;
+            let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
+            let global = tables::read_global(&mut conn, &target).await;
+            let _closed = conn.disconnect().await;
+            Ok(global?)
+        };
+        // the precheck reports a target that cannot be read
+        if matches!(limited(subtask, Box::pin(read)).await, Ok(Some(_))) {
+            subtask.meta = None;
+        }
+    }
+}
+
 /// `None` when the start has nothing to do with DM.
 async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, Situation)>, Error> {
     let target = look::meta_tables(subtask).await?;
@@ -95,7 +115,8 @@ async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, S
         stored.forget_gtids();
     }
     let Flags { accepts_replay, has_start_time } = flags;
-    let mut situation = Situation { accepts_replay, has_start_time, ..Situation::default() };
+    let flush_interval_secs = subtask.sync.checkpoint_flush_interval.as_secs();
+    let mut situation = Situation { flush_interval_secs, accepts_replay, has_start_time, ..Situation::default() };
     if accepts_replay || plan::is_needed(&stored, &situation) {
         (situation.own, situation.replay) = import::own_progress(&mut conn, &target).await?;
     }

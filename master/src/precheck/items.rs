@@ -210,7 +210,7 @@ fn row_image(facts: &ServerFacts) -> Vec<Finding> {
     vec![Finding::fail(format!("binlog_row_image is {}, and should be FULL", facts.row_image))]
 }
 
-/// A GTID set is not checked here: the source itself names what is missing when it is asked for the binlog.
+/// Only the file: the offset and the GTID set need questions to the server.
 fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
     if meta.binlog_name.is_empty() || binlogs.contains(&meta.binlog_name) {
         return Vec::new();

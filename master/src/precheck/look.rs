@@ -120,6 +120,9 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
             let structure = structure(&create, &facts);
             tables.push(SourceTable { name: entry.name, target, extracted, structure });
+            if tables.len() % 500 == 0 {
+                tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads structures");
+            }
         }
     }
     let binlogs = match &subtask.meta {

@@ -4,6 +4,8 @@
 mod binlog_schema;
 #[path = "from_dm/files.rs"]
 mod files;
+#[path = "from_dm/precheck.rs"]
+mod precheck;
 #[path = "from_dm/recorded.rs"]
 mod recorded;
 #[path = "from_dm/way_back.rs"]
@@ -30,6 +32,8 @@ async fn from_dm() {
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
     cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;
     cases.run("binlog-schema", Box::pin(binlog_schema::tells_what_rows_mean(&bench))).await;
+    cases.run("precheck items", Box::pin(precheck::items(&bench))).await;
+    cases.run("precheck of binlog_db", Box::pin(precheck::binlog_db(&bench))).await;
     Box::pin(recorded::all(&mut cases, &bench, &bench.target)).await;
     cases.end();
 }

@@ -45,5 +45,7 @@ pub(super) async fn tells_what_rows_mean(bench: &Bench) -> Result<()> {
     dmctl.ok(&["resume-task", "told"]).await?;
     bench.at_source(&["INSERT INTO told.t VALUES (2, 'v', 'w')"]).await?;
     bench.same_rows("told").await?;
-    dmctl.ok(&["stop-task", "told"]).await.map(drop)
+    dmctl.ok(&["stop-task", "told"]).await?;
+    // a task with a checkpoint does not need the binlog of its `meta` any more
+    dmctl.ok(&["check-task", &bench.file("told.yaml", &task.replace(&at.file, "purged.000001"))?]).await.map(drop)
 }

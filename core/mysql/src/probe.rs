@@ -1,0 +1,48 @@
+//! Questions of the precheck that only a server can answer. None of them changes anything.
+
+use dm_model::TableName;
+use mysql_async::{Conn, Row, prelude::Queryable};
+
+use crate::{Error, Result, ServerFacts, error_number, text::literal};
+
+/// The lists of `binlog_do_db` and `binlog_ignore_db`.
+pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec<String>; 2]> {
+    let has_new_words = facts.flavor == dm_model::Flavor::MySql && facts.is_at_least(8, 2);
+    let sql = if has_new_words { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
+    let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
+    Ok(["Binlog_Do_DB", "Binlog_Ignore_DB"].map(|column| {
+        let list: String = row.as_ref().and_then(|row| row.get_opt(column)?.ok()).unwrap_or_default();
+        list.split_terminator(',').map(str::to_owned).collect()
+    }))
+}
+
+/// How many connections the server allows, and how many of them others use. A limit of 0 means none.
+pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
+    const DOING: &str = "count the connections";
+    let limit: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await.map_err(Error::query(DOING))?;
+    let used: Option<(String, u64)> =
+        conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await.map_err(Error::query(DOING))?;
+    Ok((limit.unwrap_or_default(), used.map_or(0, |(_, n_used)| n_used.saturating_sub(1))))
+}
+
+/// Whether an event begins at this offset of a binlog file.
+pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<bool> {
+    const WRONG_OFFSET: u16 = 1220;
+    // The error comes after the header of the result, so the rows must be read.
+    match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {} FROM {offset} LIMIT 1", literal(file))).await {
+        // MySQL goes on to the next event.
+        Ok(rows) => Ok(rows.first().and_then(|row| row.get_opt("Pos")?.ok()) == Some(offset)),
+        Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Ok(false),
+        Err(source) => Err(Error::Query { doing: "read the binlog", source }),
+    }
+}
+
+/// What the server says against a condition on a table. The query is only prepared, never executed.
+pub async fn condition_error(conn: &mut Conn, table: &TableName, condition: &str) -> Result<Option<String>> {
+    const DOING: &str = "try the task's `where`";
+    match conn.prep(format!("SELECT 1 FROM {table} WHERE ({condition})")).await {
+        Ok(statement) => conn.close(statement).await.map(|()| None).map_err(Error::query(DOING)),
+        Err(mysql_async::Error::Server(error)) => Ok(Some(error.message)),
+        Err(source) => Err(Error::Query { doing: DOING, source }),
+    }
+}

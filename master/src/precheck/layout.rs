@@ -1,0 +1,118 @@
+//! Checks of how the source's tables fit together and into their targets: shards, extracted columns, keys, ghost tables. Pure.
+
+use std::collections::BTreeMap;
+
+use dm_checkpoint::plan::keys_separate;
+use dm_config::{SubtaskConfig, TaskConfig};
+use dm_ddl::table::Table;
+use dm_model::TableName;
+use regex::RegexSet;
+
+use super::{
+    look::{Both, SourceTable},
+    verdict::{Check, Finding},
+};
+
+/// A source table whose structure and route are known.
+struct Routed<'a> {
+    /// With its source, for messages.
+    name: String,
+    table: &'a SourceTable,
+    structure: &'a Table,
+    /// `None` when the target table does not exist yet.
+    target: Option<&'a Table>,
+}
+
+pub fn of_task(
+    task: &TaskConfig,
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    is_ignored: &dyn Fn(&str) -> bool,
+) -> Vec<Check> {
+    let mut by_target: BTreeMap<&TableName, Vec<Routed<'_>>> = BTreeMap::new();
+    for (subtask, both) in subtasks.iter().zip(seen) {
+        let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
+        for table in &source.tables {
+            let (Ok(at), Ok(structure)) = (&table.target, &table.structure) else { continue };
+            let target = target.tables.get(at).and_then(|table| table.as_ref().ok());
+            let name = format!("{} of {}", table.name, subtask.id.source);
+            by_target.entry(at).or_default().push(Routed { name, table, structure, target });
+        }
+    }
+    let tables = || by_target.values().flatten();
+    let merged = || by_target.iter().filter(|(_, shards)| shards.len() > 1);
+    let mut checks = Vec::new();
+    let mut add = |item: &str, name, desc, findings: Vec<Finding>| {
+        checks.extend((!is_ignored(item)).then(|| Check::new(name, desc, findings, "", String::new())));
+    };
+    let findings = tables().flat_map(extracted_columns).collect();
+    add("table_schema", "extracted columns check", "check the columns that routes add", findings);
+    let findings = merged().filter_map(|(at, shards)| differences(at, shards)).collect();
+    add(
+        "schema_of_shard_tables",
+        "sharding table consistency checking",
+        "check whether merged tables are alike",
+        findings,
+    );
+    let findings = merged().filter_map(|(at, shards)| counters(at, shards)).collect();
+    add(
+        "auto_increment_ID",
+        "sharding table auto-increment checking",
+        "check whether keys of shards can collide",
+        findings,
+    );
+    let keyless = tables().filter(|it| it.structure.primary_key().is_none());
+    let findings = naming("tables without a primary key", keyless).into_iter().collect();
+    add("primary_key", "primary key existence check", "check whether every table has a primary key", findings);
+    if let (true, Ok(ghosts)) =
+        (task.mode.has_sync() && task.online_ddl.enabled, RegexSet::new(&task.online_ddl.shadow_table_rules))
+    {
+        let text =
+            "an online schema change is in progress; let it finish before a new task starts, or drop its ghost table";
+        let findings = naming(text, tables().filter(|it| ghosts.is_match(&it.table.name.table))).into_iter().collect();
+        add("online_ddl", "online ddl checker", "check whether ghost tables exist", findings);
+    }
+    checks
+}
+
+fn extracted_columns(routed: &Routed<'_>) -> Vec<Finding> {
+    let finding = |(column, _): &(String, String)| {
+        let problem = match (routed.structure.column(column), routed.target.and_then(|target| target.column(column))) {
+            (Some(_), _) => "the source's table has it already",
+            (None, None) => "the target table must exist and have it",
+            (None, Some(_)) => return None,
+        };
+        Some(Finding::fail(format!("the route of {} extracts column `{column}`: {problem}", routed.name)))
+    };
+    routed.table.extracted.iter().filter_map(finding).collect()
+}
+
+/// Only a warning: a target table that was made by hand may fit all of them.
+fn differences(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
+    let shape = |table: &Table| {
+        let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));
+        (columns.collect::<Vec<_>>(), table.unique_keys().map(|key| key.parts.clone()).collect::<Vec<_>>())
+    };
+    let (first, others) = shards.split_first()?;
+    let wanted = shape(first.structure);
+    let text = format!("shards of {at} have other columns or unique keys than {}", first.name);
+    naming(&text, others.iter().filter(|it| shape(it.structure) != wanted))
+}
+
+fn counters(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
+    let first = shards.first()?;
+    let counter = first.structure.columns.iter().find(|column| column.auto_increment)?;
+    let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
+    (!keys_separate(first.target.unwrap_or(first.structure), &extracted)).then(|| {
+        Finding::warn(format!(
+            "shards of {at} count `{}` by AUTO_INCREMENT: make sure that their keys differ",
+            counter.name
+        ))
+    })
+}
+
+/// One warning for all these tables, if there are any.
+fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a Routed<'a>>) -> Option<Finding> {
+    let names: Vec<&str> = tables.map(|it| it.name.as_str()).collect();
+    (!names.is_empty()).then(|| Finding::warn(format!("{text}: {}", names.join(", "))))
+}

@@ -1,0 +1,155 @@
+//! Checks that ask a server a question of their own. If it cannot be answered, the result is a warning.
+
+use std::collections::BTreeSet;
+
+use dm_config::{SubtaskConfig, db::DbConfig, task::extra_args::ExtraArgs};
+use dm_model::{BinlogPosition, GtidSet, error::Chain};
+use dm_mysql::{Connector, Purpose, probe, schema};
+use futures::{FutureExt, future::BoxFuture};
+use tokio::time::timeout;
+
+use super::{
+    look::{Both, LIMIT, Source},
+    verdict::{Check, Finding, State},
+};
+
+const ENCRYPTION_HEADER_BYTES: u64 = 512;
+
+type Findings = dm_mysql::Result<Vec<Finding>>;
+
+/// The name in `ignore-checking-items`, the name and the description in the answer, and the check.
+type Probe<'a> = (&'static str, &'static str, &'static str, BoxFuture<'a, Findings>);
+
+pub async fn of_task(
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    is_ignored: &(dyn Fn(&str) -> bool + Sync),
+) -> Vec<Check> {
+    let mut probes = Vec::new();
+    for (subtask, both) in subtasks.iter().zip(seen) {
+        let Ok(source) = &both.source else { continue };
+        probes.extend(of_source(subtask, source).map(|probe| (probe, format!("source {}", subtask.id.source))));
+    }
+    if let Some(first) = subtasks.first() {
+        // Appliers are opened only when there is work for them, so a smaller limit may be enough.
+        let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 2).sum();
+        let check = connections(&first.target, n_needed, State::Warn).boxed();
+        let desc = "check whether the target allows enough connections";
+        probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
+    }
+    probes.retain(|((item, ..), _)| !is_ignored(item));
+    let mut checks = Vec::new();
+    for ((_, name, desc, check), extra) in probes {
+        let findings = match timeout(LIMIT, check).await {
+            Ok(Ok(findings)) => findings,
+            Ok(Err(error)) => vec![Finding::warn(format!("not checked: {}", Chain(&error)))],
+            Err(_) => vec![Finding::warn("not checked: the server does not answer")],
+        };
+        checks.push(Check::new(name, desc, findings, "", extra));
+    }
+    checks
+}
+
+fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a Source) -> impl Iterator<Item = Probe<'a>> {
+    let mut probes = Vec::new();
+    if subtask.mode.has_sync() {
+        let desc = "check whether the source logs the replicated schemas";
+        probes.push(("binlog_db", "binlog_do_db/binlog_ignore_db check", desc, binlog_db(subtask, source).boxed()));
+    }
+    if subtask.meta.is_some() {
+        let desc = "check whether the binlog can be read from `meta` on";
+        probes.push(("meta_position", "meta position check", desc, meta(subtask, source).boxed()));
+    }
+    if subtask.mode.has_dump() {
+        let extra = ExtraArgs::parse(&subtask.dump.extra_args).unwrap_or_default();
+        let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
+        let (desc, check) =
+            ("check whether the source allows enough connections", connections(&subtask.from, n_needed, State::Fail));
+        probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
+        let text = extra.filter.unwrap_or_else(|| subtask.dump.condition.clone());
+        if !text.trim().is_empty() {
+            let desc = "check whether `where` fits every table";
+            probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, text).boxed()));
+        }
+    }
+    probes.into_iter()
+}
+
+async fn binlog_db(subtask: &SubtaskConfig, source: &Source) -> Findings {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let [only, ignored] = probe::binlog_schemas(&mut conn, &source.facts).await?;
+    let _closed = conn.disconnect().await;
+    let has = |list: &[String], schema: &str| {
+        list.iter().any(|name| {
+            name == schema || (source.facts.lower_case_table_names > 0 && name.eq_ignore_ascii_case(schema))
+        })
+    };
+    let mut schemas: BTreeSet<&str> = source.tables.iter().map(|table| table.name.schema.as_str()).collect();
+    // A server with the first list does not look at the second.
+    schemas.retain(|schema| if only.is_empty() { has(&ignored, schema) } else { !has(&only, schema) });
+    let setting = if only.is_empty() { "binlog_ignore_db" } else { "binlog_do_db" };
+    let finding = |schema| {
+        Finding::fail(format!("changes of `{schema}` are not in the binlog because of the source's {setting}"))
+    };
+    Ok(schemas.into_iter().map(finding).collect())
+}
+
+/// `too_few`: how bad it is if even the server's limit is too small.
+async fn connections(server: &DbConfig, n_needed: u64, too_few: State) -> Findings {
+    let mut conn = Connector::new(server, Purpose::Check).connect().await?;
+    let (limit, n_used) = probe::connections(&mut conn).await?;
+    let _closed = conn.disconnect().await;
+    if limit == 0 || n_used + n_needed <= limit {
+        return Ok(Vec::new());
+    }
+    let text =
+        format!("the task asks for up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
+    Ok(vec![Finding::new(if n_needed > limit { too_few } else { State::Warn }, text)])
+}
+
+/// Another check reports a missing file.
+async fn meta(subtask: &SubtaskConfig, source: &Source) -> Findings {
+    let Some(meta) = &subtask.meta else { return Ok(Vec::new()) };
+    let flavor = source.facts.flavor;
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let problem = match GtidSet::parse(flavor, &meta.binlog_gtid) {
+        Err(error) => Some(format!("`binlog-gtid` is not valid: {error}")),
+        Ok(set) if subtask.enable_gtid && !set.is_empty() => {
+            let (executed, purged) =
+                (schema::gtid_executed(&mut conn, flavor).await?, schema::gtid_purged(&mut conn, flavor).await?);
+            match (executed.contains_set(&set), set.contains_set(&purged)) {
+                (false, _) => {
+                    Some(format!("`binlog-gtid` has transactions that the source lacks: {}", set.minus(&executed)))
+                }
+                (true, false) => {
+                    Some(format!("the source has purged transactions after `binlog-gtid`: {}", purged.minus(&set)))
+                }
+                (true, true) => None,
+            }
+        }
+        Ok(_) => {
+            let offset = u64::from(meta.binlog_pos).max(BinlogPosition::FIRST_OFFSET);
+            let file = schema::binary_logs(&mut conn).await?.into_iter().find(|file| file.name == meta.binlog_name);
+            let is_wrong = match file {
+                // The size of an encrypted file includes a header, which positions do not count.
+                Some(file) if [offset, offset + ENCRYPTION_HEADER_BYTES].contains(&file.n_bytes) => false,
+                Some(file) => !probe::is_event_start(&mut conn, &file.name, offset).await?,
+                None => false,
+            };
+            is_wrong.then(|| format!("no event begins at {offset} of {}", meta.binlog_name))
+        }
+    };
+    let _closed = conn.disconnect().await;
+    Ok(problem.map(Finding::fail).into_iter().collect())
+}
+
+async fn condition(subtask: &SubtaskConfig, source: &Source, text: String) -> Findings {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let mut findings = Vec::new();
+    for table in &source.tables {
+        let error = probe::condition_error(&mut conn, &table.name, &text).await?;
+        findings.extend(error.map(|error| Finding::fail(format!("`where` does not fit {}: {error}", table.name))));
+    }
+    let _closed = conn.disconnect().await;
+    Ok(findings)
+}

@@ -1,0 +1,78 @@
+//! Each item of DM's precheck finds its problem, and `ignore-checking-items` switches it off.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Server, ServerKind, ServerOptions, pair::end_of_log};
+
+use crate::bench::{Bench, source_text};
+
+pub(super) async fn items(bench: &Bench) -> Result<()> {
+    bench
+        .at_source(&[
+            "CREATE DATABASE pre",
+            "CREATE TABLE pre.s1 (id INT AUTO_INCREMENT PRIMARY KEY, v INT)",
+            "CREATE TABLE pre.s2 (id INT AUTO_INCREMENT PRIMARY KEY, v TEXT)",
+            "CREATE TABLE pre.u (k INT NOT NULL UNIQUE)",
+            "CREATE TABLE pre._s1_gho LIKE pre.s1",
+        ])
+        .await?;
+    let plain = bench.task("pre", "all", &["src"], "pre");
+    let with = |key: &str| plain.replace("    block-allow-list", &format!("    {key}\n    block-allow-list"));
+    let route = "schema-pattern: pre, table-pattern: 's?', target-schema: pre, target-table: s";
+    let merged = |more: &str| format!("{}routes: {{r: {{{route}{more}}}}}\n", with("route-rules: [r]"));
+    let extracting =
+        |column: &str| merged(&format!(", extract-table: {{table-regexp: 's(.)', target-column: {column}}}"));
+    let file = end_of_log(&bench.source).await?.position.file;
+    let from =
+        |meta: &str| with(&format!("meta: {{binlog-name: {file}, {meta}}}")).replace("mode: all", "mode: incremental");
+    let filtered = |text: &str| {
+        let filter = format!("expression-filter: {{e: {{schema: pre, table: s2, insert-value-expr: {text}}}}}\n");
+        with("expression-filters: [e]") + &filter
+    };
+    let mut failures = Vec::new();
+    for (item, task, text, passes) in [
+        ("schema_of_shard_tables", merged(""), "other columns or unique keys", true),
+        ("auto_increment_ID", merged(""), "by AUTO_INCREMENT", true),
+        ("primary_key", plain.clone(), "without a primary key: `pre`.`u`", true),
+        ("online_ddl", plain.clone(), "ghost table: `pre`.`_s1_gho`", true),
+        ("conn_number", plain.replace("threads: 2", "threads: 900"), "up to 902 connections", false),
+        ("conn_number", plain.replace("worker-count: 2", "worker-count: 900"), "loader_conn_number_checker", true),
+        ("table_schema", extracting("shard"), "must exist and have it", false),
+        ("table_schema", extracting("v"), "has it already", false),
+        ("table_schema", plain.replace("threads: 2", "where: id > 1"), "does not fit `pre`.`u`", false),
+        ("meta_position", from("binlog-pos: 5"), "no event begins at 5", false),
+        ("meta_position", from("binlog-pos: 999999999"), "no event begins", false),
+        ("meta_position", from("binlog-gtid: nonsense"), "is not valid", false),
+        ("meta_position", from("binlog-gtid: '3e11fa47-71ca-11e1-9e33-c80aa9429562:1'"), "the source lacks", false),
+        ("all", filtered("v < 'a'"), "at character 3", false),
+        ("all", filtered("v = 'a'"), "DM compares bytes", true),
+        ("all", filtered("gone = 1"), "leaves out nothing", true),
+    ] {
+        failures.extend(finds(bench, item, &task, text, passes).await.err().map(|error| format!("{error:#}")));
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+pub(super) async fn binlog_db(bench: &Bench) -> Result<()> {
+    let source = Server::start(ServerKind::MariaDb, ServerOptions::default().with("--binlog-do-db=other")).await?;
+    source.execute(&["CREATE DATABASE unlogged", "CREATE TABLE unlogged.t (id INT PRIMARY KEY)"]).await?;
+    bench.dmctl().ok(&["operate-source", "create", &bench.file("quiet.yaml", &source_text("quiet", &source))?]).await?;
+    finds(
+        bench,
+        "binlog_db",
+        &bench.task("pre", "all", &["quiet"], "unlogged"),
+        "`unlogged` are not in the binlog",
+        false,
+    )
+    .await?;
+    bench.dmctl().ok(&["operate-source", "stop", "quiet"]).await.map(drop)
+}
+
+async fn finds(bench: &Bench, item: &str, task: &str, text: &str, passes: bool) -> Result<()> {
+    let answer = bench.dmctl().json(&["check-task", &bench.file("pre.yaml", task)?]).await?;
+    ensure!(answer["result"] == passes && answer.to_string().contains(text), "{text}: {answer}");
+    let ignoring = bench.file("pre.yaml", &format!("{task}ignore-checking-items: [{item}]\n"))?;
+    let answer = bench.dmctl().ok(&["check-task", &ignoring]).await?;
+    ensure!(!answer.to_string().contains(text), "{item} is ignored: {answer}");
+    Ok(())
+}
