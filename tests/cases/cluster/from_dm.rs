@@ -11,7 +11,7 @@ mod recorded;
 #[path = "from_dm/way_back.rs"]
 mod way_back;
 
-use dm_tests::{ServerKind, cluster::Options};
+use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
 
 use super::{bench::Bench, cases::Cases};
 
@@ -36,4 +36,15 @@ async fn from_dm() {
     cases.run("precheck of binlog_db", Box::pin(precheck::binlog_db(&bench))).await;
     Box::pin(recorded::all(&mut cases, &bench, &bench.target)).await;
     cases.end();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recorded_states_on_tidb() -> anyhow::Result<()> {
+    dm_tests::require_tidb!();
+    let mut cases = Cases::begin("from DM, into TiDB");
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let target = Server::start(Version::TIDB, ServerOptions::default()).await?;
+    Box::pin(recorded::all(&mut cases, &bench, &target)).await;
+    cases.end();
+    Ok(())
 }

@@ -12,8 +12,7 @@ use dm_rules::{
 
 use crate::{
     batch::StoredStructure, error_op::Operator, expression_filter::ExpressionFilters, literal::Dialect,
-    overlap_filter::Copied, safe_mode::Holder,
-    sqlgen::Mode, views::Views, xa::Xid,
+    overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode, views::Views, xa::Xid,
 };
 
 /// The rules of a subtask.

@@ -156,7 +156,9 @@ impl Reader {
         let is_filtered_by = |column| filter.as_ref().is_some_and(|filter| filter.reads(rows.kind, column));
         let parent = if is_parent { Some(self.parent(routed, place)?) } else { None };
         let is_referred = |column| parent.as_ref().is_some_and(|parent| parent.is_referred(column));
-        let reader = rows.reader_without(&table.plan, |column| way.can_do_without(column) && !is_referred(column) && !is_filtered_by(column));
+        let reader = rows.reader_without(&table.plan, |column| {
+            way.can_do_without(column) && !is_referred(column) && !is_filtered_by(column)
+        });
         let mut reader = reader.map_err(|cause| match cause {
             dm_binlog::Error::PartialImage { .. } => self.error(&Error::PartialImage { table: routed.source.clone() }),
             cause => self.error(&Error::Decode(cause)),
