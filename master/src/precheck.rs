@@ -1,7 +1,7 @@
-//! The precheck of a task: what source and target must be able to do, checked before anything is written.
+//! The precheck of a task: what source and target must be able to do, checked before the task starts.
 //!
-//! First [`look`] asks the servers, all sources at the same time. Then the checks judge the answers; they are pure
-//! functions. If a server could not be asked, the task fails the precheck.
+//! First [`look`] asks the servers, all sources at the same time, and [`trial`] tries the new tables in a scratch schema.
+//! Then the checks judge the answers; they are pure functions. If a server could not be asked, the task fails the precheck.
 
 mod cascades;
 pub mod expressions;
@@ -11,6 +11,8 @@ pub mod layout;
 pub mod look;
 pub mod probes;
 pub mod tables;
+mod translation;
+pub mod trial;
 pub mod verdict;
 
 use std::time::Duration;
@@ -42,13 +44,19 @@ pub async fn run(
     if is_ignored("all") {
         return Ok(if warnings.is_empty() { Verdict::skipped() } else { Verdict::new(vec![keys(warnings)], limits) });
     }
-    let looking = join_all(subtasks.iter().map(look::look));
+    let tries_tables = !is_ignored("table_schema");
+    let looking = join_all(subtasks.iter().map(|subtask| async move {
+        let seen = look::look(subtask).await;
+        let trials = if tries_tables { trial::run(subtask, &seen).await } else { trial::Trials::default() };
+        (seen, trials)
+    }));
     let Ok(seen) = timeout(LIMIT, looking).await else {
         return Ok(Verdict::new(
             vec![Check::failed("precheck", "whether the servers answer", "no answer within 30 min", "")],
             limits,
         ));
     };
+    let (seen, trials): (Vec<_>, Vec<_>) = seen.into_iter().unzip();
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
     let mut checks = vec![keys(warnings)];
     for (subtask, seen) in subtasks.iter().zip(&seen) {
@@ -56,7 +64,7 @@ pub async fn run(
         checks.extend(seen.source.as_ref().ok().and_then(|source| expressions::check(subtask, source)));
     }
     checks.extend(items::of_target(subtasks, &seen, &is_ignored));
-    checks.extend(tables::of_task(task, subtasks, &seen, &is_ignored));
+    checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, &is_ignored).await);
     Ok(Verdict::new(checks, limits))

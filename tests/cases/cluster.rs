@@ -34,6 +34,8 @@ mod membership;
 mod operators;
 #[path = "cluster/placing.rs"]
 mod placing;
+#[path = "cluster/precheck.rs"]
+mod precheck;
 #[path = "cluster/refusals.rs"]
 mod refusals;
 #[path = "cluster/secrets.rs"]

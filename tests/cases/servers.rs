@@ -1,5 +1,7 @@
 //! The behaviour of servers on which we rely: how they compare texts, how users log in, and what they refuse.
 
+#[path = "servers/charsets.rs"]
+mod charsets;
 #[path = "servers/collations.rs"]
 mod collations;
 #[path = "servers/login.rs"]
@@ -8,5 +10,9 @@ mod login;
 mod reserved;
 #[path = "servers/settings.rs"]
 mod settings;
+#[path = "servers/substitutes.rs"]
+mod substitutes;
+#[path = "servers/translation.rs"]
+mod translation;
 #[path = "servers/workarounds.rs"]
 mod workarounds;

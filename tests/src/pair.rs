@@ -147,7 +147,11 @@ impl Pair {
         Ok(run)
     }
 
-    async fn spawn_with(&self, operators: Vec<Operator>) -> Result<Run> {
+    /// As [`spawn`](Self::spawn), with operators.
+    ///
+    /// # Errors
+    /// As [`spawn`](Self::spawn).
+    pub async fn spawn_with(&self, operators: Vec<Operator>) -> Result<Run> {
         let epoch = self.epoch.fetch_add(1, Ordering::Relaxed) + 1;
         let mut task_yaml = self.task_yaml();
         let is_unsaid = self.mode == "incremental" && self.start_time.is_none() && !self.instance.contains("meta:");

@@ -9,6 +9,7 @@
 pub mod config;
 pub mod end;
 pub mod ownership;
+mod schema_defaults;
 pub mod snapshot;
 pub mod source;
 pub mod sync;

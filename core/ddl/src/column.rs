@@ -1,6 +1,8 @@
 //! Column types and column definitions. Attributes that say nothing about a column's structure are read and dropped;
 //! what is not known at all is noted as not modelled.
 
+use std::ops::Range;
+
 use dm_model::Flavor;
 
 use crate::error::Error;
@@ -29,6 +31,10 @@ pub struct ColumnDef {
     pub default_null: bool,
     /// The last token of its type.
     pub(crate) type_end: Span,
+    /// The tokens of its type. The name is the token before them.
+    pub(crate) type_run: Range<usize>,
+    /// The tokens of each attribute.
+    pub(crate) attribute_runs: Vec<Range<usize>>,
 }
 
 /// Our own keyword in stored structures, see [`Column::left_out`].
@@ -103,13 +109,18 @@ impl Parser<'_> {
             explicit_null: false,
             default_null: false,
             type_end: Span { start: 0, end: 0 },
+            type_run: self.at..self.at,
+            attribute_runs: Vec::new(),
         };
         self.data_type(&mut def)?;
+        def.type_run.end = self.at;
         if let Some(token) = self.source.lexed.tokens.get(self.at - 1) {
             def.type_end = token.span;
         }
         while !self.at_item_end() && !self.is_any(0, &["FIRST", "AFTER"]) && !self.at_partitioning() {
+            let start = self.at;
             self.attribute(&mut def)?;
+            def.attribute_runs.push(start..self.at);
         }
         if def.column.data_type == DataType::Year {
             def.column.unsigned = false;

@@ -15,6 +15,8 @@ pub struct CreateTable {
     pub temporary: bool,
     pub if_not_exists: bool,
     pub elements: Vec<Element>,
+    /// The tokens of each element.
+    pub(crate) element_runs: Vec<Range<usize>>,
     pub options: Vec<TableOption>,
     /// Index of the LIKE source among the statement's tables.
     pub like: Option<usize>,
@@ -65,7 +67,9 @@ impl Parser<'_> {
         if self.is_symbol(0, '(') && !self.at_query(1) {
             self.at += 1;
             loop {
+                let start = self.at;
                 create.elements.push(self.element()?);
+                create.element_runs.push(start..self.at);
                 if !self.take_symbol(',') {
                     break;
                 }

@@ -21,7 +21,7 @@ pub mod statement;
 pub mod table;
 pub mod timestamp;
 pub mod tracker;
-mod wording;
+pub mod translate;
 pub mod zone_use;
 
 pub use charset_defaults::CharsetDefaults;

@@ -1,7 +1,7 @@
 //! Names that are free in the source and reserved words in the target.
 //!
 //! `rank`, `groups` and `window` name columns in MySQL 5.7 without quotes; 8.0 takes them in quotes only. The words are those that some
-//! server from MySQL 5.7 and MariaDB 10.11 on takes as a bare name and another does not, found by asking them
+//! server from MySQL 5.7 and MariaDB 10.11 on, or TiDB, takes as a bare name and another does not, found by asking them
 //! (`tests/cases/servers/reserved.rs` asks again). Some of them are also words of the grammar: these are told by their neighbours.
 
 use crate::lexer::{Span, Token, TokenKind};
@@ -9,7 +9,8 @@ use crate::parser::Source;
 use crate::piece::Piece;
 use crate::statement::Body;
 
-const WORDS: [&str; 63] = [
+const WORDS: [&str; 67] = [
+    "ARRAY",
     "CUBE",
     "CUME_DIST",
     "CURRENT_ROLE",
@@ -27,6 +28,7 @@ const WORDS: [&str; 63] = [
     "GROUPING",
     "GROUPS",
     "IGNORE_DOMAIN_IDS",
+    "ILIKE",
     "INTERSECT",
     "IO_AFTER_GTIDS",
     "IO_BEFORE_GTIDS",
@@ -70,6 +72,8 @@ const WORDS: [&str; 63] = [
     "STORED",
     "SYSTEM",
     "TABLESAMPLE",
+    "TIDB_CURRENT_TSO",
+    "UNTIL",
     "VECTOR",
     "VIRTUAL",
     "WINDOW",
@@ -111,6 +115,7 @@ impl Source {
             token.is_some_and(|token| words.iter().any(|word| self.raw(token).eq_ignore_ascii_case(word)))
         };
         match word {
+            "ARRAY" => is(after, &[")"]) && !is(before, &["(", ","]),
             "GENERATED" => is(after, &["ALWAYS"]),
             "STORED" | "VIRTUAL" => is(before, &[")"]),
             "SYSTEM" => is(after, &["VERSIONING"]),

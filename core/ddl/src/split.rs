@@ -1,5 +1,5 @@
 //! One statement per table: for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays whole,
-//! because its clauses may depend on each other; [`Piece::apart`] is for targets that refuse such an ALTER. Where the
+//! because its clauses may depend on each other; [`translate`](crate::translate) splits it for TiDB. Where the
 //! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name gets its schema. A statement that is no
 //! DDL stays one piece with its own text.
 
@@ -9,7 +9,7 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use crate::alter::{AlterClause, AlterTable, Change};
-use crate::create_table::{CreateTable, Element};
+use crate::create_table::CreateTable;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds_of_clauses};
 use crate::lexer::Span;
@@ -141,18 +141,6 @@ impl Piece {
         let Some(text) = split.alter_table_with(alter, kept) else { return Ok(None) };
         Ok(Some(Self { statement: parse(&text, &self.statement.source.context)? }))
     }
-
-    /// One statement for each change, for a target that refuses an ALTER with several clauses. Clauses that remove and
-    /// add the same name stay together. Statements other than ALTER are returned as they are.
-    ///
-    /// # Errors
-    /// As [`parse`]; it does not fail for a statement that was parsed before.
-    pub fn apart(&self) -> Result<Vec<Self>, Error> {
-        let Body::AlterTable(alter) = &self.statement.body else { return Ok(vec![self.clone()]) };
-        let split = Split { statement: &self.statement, names: qualify(&self.statement, "")? };
-        let texts = split.alter_table_apart(alter);
-        texts.iter().map(|text| Ok(Self { statement: parse(text, &self.statement.source.context)? })).collect()
-    }
 }
 
 struct Split<'a> {
@@ -276,70 +264,6 @@ impl Split<'_> {
                 self.names.get(*to).map(|name| format!("RENAME TO {name}")).unwrap_or_default()
             }
             _ => self.slice(&clause.run),
-        }
-    }
-
-    /// One statement for each clause, and for each column of a list. Clauses that remove and add the same name stay
-    /// together.
-    fn alter_table_apart(&self, alter: &AlterTable) -> Vec<String> {
-        let Some(mut subject) = self.names.first().cloned() else { return Vec::new() };
-        let clauses = what(alter);
-        let mut texts = Vec::new();
-        for together in names::runs(&clauses) {
-            let mut changes: Vec<String> = together.iter().flat_map(|clause| self.clause(clause)).collect();
-            if together.len() > 1 {
-                changes = vec![changes.join(", ")];
-            }
-            texts.extend(changes.iter().map(|text| format!("{} {text}", head(alter, &subject))));
-            let renamed = together.iter().rev().find_map(|clause| match clause.change {
-                Change::RenameTable { to } => self.names.get(to),
-                _ => None,
-            });
-            if let Some(name) = renamed {
-                subject = name.clone();
-            }
-        }
-        texts
-    }
-
-    fn clause(&self, clause: &AlterClause) -> Vec<String> {
-        match &clause.change {
-            Change::AddList { if_not_exists, elements } => elements
-                .iter()
-                .map(|listed| {
-                    let text = self.slice(&listed.run);
-                    match listed.element {
-                        Element::Column(_) if *if_not_exists => format!("ADD COLUMN IF NOT EXISTS {text}"),
-                        Element::Column(_) => format!("ADD COLUMN {text}"),
-                        Element::Constraint(_) => format!("ADD {text}"),
-                    }
-                })
-                .collect(),
-            Change::RenameTable { to } => {
-                self.names.get(*to).map(|name| format!("RENAME TO {name}")).into_iter().collect()
-            }
-            Change::AddColumn { .. }
-            | Change::AddConstraint(_)
-            | Change::DropColumn { .. }
-            | Change::ModifyColumn { .. }
-            | Change::ChangeColumn { .. }
-            | Change::RenameColumn { .. }
-            | Change::SetDefault { .. }
-            | Change::SetVisibility { .. }
-            | Change::DropIndex { .. }
-            | Change::DropPrimaryKey
-            | Change::DropForeignKey { .. }
-            | Change::DropConstraint { .. }
-            | Change::Check
-            | Change::RenameIndex { .. }
-            | Change::IndexVisibility { .. }
-            | Change::ConvertCharset { .. }
-            | Change::Options(_)
-            | Change::Partition(_)
-            | Change::Ttl { .. }
-            | Change::Hint
-            | Change::Inert
-            | Change::NotModelled => vec![self.slice(&clause.run)],
         }
     }
 }

@@ -217,6 +217,17 @@ impl Statement {
         self.kind.treatment()
     }
 
+    /// The table behind `INSERT INTO` or `DELETE FROM`, if its schema is written, too.
+    pub fn written_table(&self) -> Option<dm_model::TableName> {
+        let mut parser = Parser::new(&self.source);
+        if !parser.take(&["INSERT", "INTO"]) && !parser.take(&["DELETE", "FROM"]) {
+            return None;
+        }
+        parser.table(TableRole::Target).ok()?;
+        let name = parser.tables.pop()?;
+        Some(dm_model::TableName::new(name.schema?, name.table))
+    }
+
     /// A CREATE TABLE whose rows come from a query in the text. Only sessions that log statements write it.
     pub fn fills_by_query(&self) -> bool {
         matches!(&self.body, Body::CreateTable(create) if create.select)

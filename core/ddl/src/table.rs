@@ -10,7 +10,7 @@ mod charset;
 mod difference;
 mod identity;
 mod parse;
-mod print;
+pub(crate) mod print;
 #[cfg(test)]
 mod tests;
 

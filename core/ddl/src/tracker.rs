@@ -43,6 +43,13 @@ pub struct SchemaDefaults {
     pub collation: Option<String>,
 }
 
+impl SchemaDefaults {
+    /// A table without columns that has these defaults: in this form they are stored with the structures.
+    pub fn to_table(&self) -> Table {
+        Table { charset: self.charset.clone(), collation: self.collation.clone(), ..Table::default() }
+    }
+}
+
 /// Source tables by name. `Clone` it to be able to return to a state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tracker {

@@ -4,32 +4,12 @@
 
 use std::collections::BTreeMap;
 
+pub use dm_ddl::translate::Product;
 use dm_fence::ServerRun;
 use dm_model::Flavor;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};
-
-/// Which program a server is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Product {
-    MySql,
-    MariaDb,
-    TiDb,
-}
-
-impl Product {
-    /// From `VERSION()` and `@@version_comment`. TiDB's setting `server-version` changes only the first.
-    pub fn of(version: &str, comment: &str) -> Self {
-        if comment.starts_with("TiDB") || version.to_ascii_lowercase().contains("tidb") {
-            return Self::TiDb;
-        }
-        match Flavor::of_version(version) {
-            Flavor::MySql => Self::MySql,
-            Flavor::MariaDb => Self::MariaDb,
-        }
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerFacts {

@@ -13,6 +13,7 @@ pub mod ddl;
 pub mod fact;
 pub mod intent;
 mod lost_commit;
+mod mode_hint;
 pub mod open;
 pub mod outcome;
 pub mod prepared;

@@ -4,6 +4,7 @@
 //! dm-fence decides; this crate executes and returns what happened as values. It does not decode rows or binlog events.
 //! Errors have the server's number and DM's code; `error_number` decides which errors may be retried.
 
+pub mod capabilities;
 pub mod checkpoint;
 pub mod connector;
 pub mod ddl_jobs;
@@ -20,6 +21,7 @@ pub mod probe;
 pub mod redact;
 pub mod replica;
 pub mod schema;
+pub mod scratch;
 pub mod script;
 pub mod session_setup;
 pub mod text;

@@ -20,7 +20,7 @@ pub const APPLIER_IDLE_TRANSACTION_TIMEOUT: u32 = 5;
 /// and with `ALLOW_INVALID_DATES`, since the source may have such dates. With `NO_AUTO_VALUE_ON_ZERO`, or a 0 would
 /// become the next number. No mode that changes how SQL is parsed (`ANSI_QUOTES`, `PIPES_AS_CONCAT`,
 /// `NO_BACKSLASH_ESCAPES`, …).
-const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES";
+pub(crate) const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES";
 
 /// The same for sessions that make the target's schemas and tables: what the source has is not judged anew, as an ENUM with two members that
 /// its collation calls equal.

@@ -10,10 +10,11 @@ use dm_config::SubtaskConfig;
 use dm_ddl::{
     sql_mode::SqlMode,
     table::{Table, parse_create},
+    translate::Capabilities,
 };
 use dm_model::{ClusterId, Epoch, TableName, error::Chain};
 use dm_mysql::{
-    Connector, Error, Purpose, ServerFacts, ddl_jobs, facts,
+    Connector, Error, Purpose, ServerFacts, capabilities, ddl_jobs, facts,
     fence::FenceTarget,
     privileges::{Grants, grants},
     schema,
@@ -53,6 +54,15 @@ pub struct Source {
     pub tables: Vec<SourceTable>,
     /// The binlog files, oldest first. They are read only when the task starts at a certain one.
     pub binlogs: Vec<String>,
+    pub schemas: Vec<SourceSchema>,
+    pub capabilities: Capabilities,
+}
+
+/// A schema that the task includes.
+pub struct SourceSchema {
+    pub name: String,
+    pub target: String,
+    pub create_sql: String,
 }
 
 pub struct SourceTable {
@@ -60,6 +70,7 @@ pub struct SourceTable {
     pub target: Result<TableName, String>,
     /// The columns that its route adds, with their values.
     pub extracted: Vec<(String, String)>,
+    pub create_sql: String,
     pub structure: Result<Table, String>,
 }
 
@@ -72,6 +83,8 @@ pub struct Target {
     pub tables: BTreeMap<TableName, Result<Table, String>>,
     /// Triggers on them.
     pub triggers: BTreeMap<TableName, Vec<String>>,
+    pub schemas: Vec<String>,
+    pub capabilities: Capabilities,
 }
 
 /// Reads the source, and then those tables of the target to which its tables go.
@@ -107,7 +120,8 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
-    let mut tables = Vec::new();
+    let capabilities = capabilities::of_source(&mut conn, &facts).await?;
+    let (mut tables, mut schemas) = (Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         for entry in schema::tables(&mut conn, None).await? {
@@ -119,9 +133,18 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
             let target = target.map(|target| target.table).map_err(|error| error.to_string());
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
             let structure = structure(&create, &facts);
-            tables.push(SourceTable { name: entry.name, target, extracted, structure });
+            tables.push(SourceTable { name: entry.name, target, extracted, create_sql: create, structure });
             if tables.len() % 500 == 0 {
                 tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads structures");
+            }
+        }
+        for name in schema::schemas(&mut conn).await? {
+            // Other checks report a wrong route and missing privileges.
+            if rules.block_allow.allows_schema(&name)
+                && let Ok(target) = rules.router.route_schema(&name)
+                && let Ok(Some(create_sql)) = schema::create_schema(&mut conn, &name).await
+            {
+                schemas.push(SourceSchema { name, target, create_sql });
             }
         }
     }
@@ -131,7 +154,7 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(Source { facts, grants, tables, binlogs })
+    Ok(Source { facts, grants, tables, binlogs, schemas, capabilities })
 }
 
 async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>) -> Result<Target, Error> {
@@ -161,8 +184,10 @@ async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>) -> Resu
             triggers.entry(name.clone()).or_default().push(trigger);
         }
     }
+    let schemas = schema::schemas(&mut conn).await?;
+    let capabilities = capabilities::of_target(&mut conn, &facts).await?;
     let _ = conn.disconnect().await;
-    Ok(Target { facts, grants, denied, tables, triggers })
+    Ok(Target { facts, grants, denied, tables, triggers, schemas, capabilities })
 }
 
 fn structure(create: &str, facts: &ServerFacts) -> Result<Table, String> {

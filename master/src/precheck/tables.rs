@@ -10,6 +10,8 @@ use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
 use super::{
     cascades,
     look::{Both, SourceTable, Target},
+    translation,
+    trial::Trials,
     verdict::{Check, Finding, State},
 };
 
@@ -23,13 +25,14 @@ pub fn of_task(
     task: &TaskConfig,
     subtasks: &[SubtaskConfig],
     seen: &[Both],
+    trials: &[Trials],
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
     let mut checks = vec![routes(task, subtasks, seen)];
     if is_ignored("table_schema") {
         return checks;
     }
-    for (subtask, both) in subtasks.iter().zip(seen) {
+    for ((subtask, both), trials) in subtasks.iter().zip(seen).zip(trials) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         let parents = Parents::of(subtask, &source.facts);
         let mut problems = Problems::default();
@@ -41,7 +44,11 @@ pub fn of_task(
                 problems.add(State::Warn, table, problem);
             }
         }
-        let mut findings = problems.findings();
+        for (table, difference) in translation::differences(trials) {
+            problems.add(State::Warn, table, difference);
+        }
+        let mut findings = translation::refusals(trials);
+        findings.extend(problems.findings());
         findings.extend(triggers(target));
         if source.tables.is_empty() {
             findings
@@ -146,6 +153,11 @@ fn structure(problems: &mut Problems, source: &SourceTable, target: &Target, par
         problems.add(State::Fail, name, text);
     }
     let Ok(at) = &source.target else { return };
+    if target.facts.is_tidb {
+        for text in translation::changed_values(table, target.tables.get(at).and_then(|it| it.as_ref().ok())) {
+            problems.add(State::Warn, name, text);
+        }
+    }
     match target.tables.get(at) {
         None => {}
         Some(Err(error)) => {

@@ -1,7 +1,6 @@
 //! Which kinds of statements histories contain, and which errors of a task are known.
 
 use anyhow::{Result, ensure};
-use dm_tests::Version;
 
 use super::{ddl, world::Servers};
 
@@ -9,23 +8,11 @@ use super::{ddl, world::Servers};
 pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
 
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
-const REFUSED: &[(&str, fn(Servers) -> bool, &str)] = &[
-    (
-        "the target's TIMESTAMP has no room for it",
-        |servers| servers.source.kind != servers.target.kind,
-        "MariaDB has the first second of 1970, MySQL does not",
-    ),
-    (
-        "ERROR 3109",
-        |servers| servers.source.kind != servers.target.kind,
-        "MariaDB computes columns from AUTO_INCREMENT ones, MySQL does not",
-    ),
-    (
-        "ERROR 1265",
-        |servers| servers.target == Version::MYSQL_5_7,
-        "a single statement cannot be lenient in MySQL 5.7, which the empty value of an ENUM needs",
-    ),
-];
+const REFUSED: &[(&str, fn(Servers) -> bool, &str)] = &[(
+    "the target's TIMESTAMP has no room for it",
+    |servers| servers.source.kind != servers.target.kind,
+    "MariaDB has the first second of 1970, MySQL does not",
+)];
 
 /// `DM_WITHOUT=truncate,view` leaves kinds out, `DM_ONLY=…` leaves all others out.
 #[derive(Debug, Clone, Default)]

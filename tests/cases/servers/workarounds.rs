@@ -127,33 +127,3 @@ async fn every_workaround_works_on_mysql() -> Result<()> {
 async fn every_workaround_works_on_mariadb() -> Result<()> {
     every_workaround_works(ServerKind::MariaDb).await
 }
-
-/// MariaDB computes columns from AUTO_INCREMENT ones, MySQL does not.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_column_computed_from_an_automatic_one_needs_a_plain_one_in_mysql() -> Result<()> {
-    let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MySql, true).await?;
-    pair.mode = "all";
-    let table = |name: &str, automatic: &str, more: &str| {
-        format!("CREATE TABLE app.{name} (id INT NOT NULL {automatic} PRIMARY KEY, v INT{more})")
-    };
-    let computed = ", g INT AS (id % 10) VIRTUAL";
-    pair.on_source(&["CREATE DATABASE app", &table("copied", "AUTO_INCREMENT", computed)]).await?;
-    pair.on_source(&["INSERT INTO app.copied (v) VALUES (7), (8)"]).await?;
-    let failed = async |run: dm_tests::subtask::Run| -> Result<()> {
-        let report = run.failure().await?.report;
-        ensure!(report.workaround.starts_with(workaround::of(3109).context("no workaround")?), "{report}");
-        Ok(())
-    };
-    failed(pair.spawn().await?).await?;
-    pair.on_target(&[&table("copied", "", computed)]).await?;
-    let run = pair.begin().await?;
-    pair.on_source(&[&table("t", "AUTO_INCREMENT", ""), "INSERT INTO app.t (v) VALUES (1)"]).await?;
-    pair.settle_same(&run, &["app"]).await?;
-
-    pair.on_source(&["ALTER TABLE app.t ADD g INT AS (id % 10) VIRTUAL", "INSERT INTO app.t (v) VALUES (2)"]).await?;
-    failed(run).await?;
-    pair.on_target(&["ALTER TABLE app.t MODIFY id INT NOT NULL"]).await?;
-    let run = pair.begin().await?;
-    pair.settle_same(&run, &["app"]).await?;
-    run.drain().await
-}

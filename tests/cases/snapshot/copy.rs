@@ -32,7 +32,7 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     ensure!(bench.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dst'").await? == 5);
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await? > 20, "tables were split");
-    ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_table_structure").await? == 5);
+    ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table <> ''").await? == 5);
     ensure!(
         handover.copied.tests.len() == 5
             && handover.copied.tests.iter().all(|(_, test)| matches!(test, TableFilter::Single(_)))

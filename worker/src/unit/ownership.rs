@@ -9,10 +9,11 @@ use std::{
 };
 
 use dm_config::{SubtaskConfig, subtask::Rules};
+use dm_ddl::translate::{Capabilities, Translator};
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{Location, Pauses, error::Retry};
 use dm_mysql::{
-    Connector, Purpose,
+    Connector, Purpose, capabilities, facts,
     fence::{Applier, Contents, FenceTarget, TakeoverOptions, TakeoverReport, appliers_present, fact, take_over},
 };
 use dm_rules::OtherSources;
@@ -40,6 +41,7 @@ pub struct Ownership {
     pub source: Source,
     pub target: Arc<FenceTarget>,
     pub takeover: TakeoverReport,
+    pub translator: Arc<Translator>,
     /// What a complete full copy has left in the target; `None` when there was none.
     pub copy: Option<FullCopy>,
 }
@@ -73,7 +75,8 @@ impl Ownership {
             source.flavor,
         );
         let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
-        check_appliers(&target).await?;
+        let supported = inspect_target(&target).await?;
+        let translator = Arc::new(capabilities::translator(source.capabilities.clone(), supported, config.collation));
         let options = TakeoverOptions {
             n_appliers: n_appliers(config),
             slicing: Slicing::FIRST,
@@ -86,7 +89,7 @@ impl Ownership {
         info!(resume = ?takeover.taken.resume, n_killed = takeover.taken.n_killed, "target taken over");
         let Resolved { config, rules, online_ddl, others } = resolved.clone();
         let context = context.clone();
-        Ok(Self { context, config, rules, online_ddl, others, source, target, takeover, copy: None })
+        Ok(Self { context, config, rules, online_ddl, others, source, target, takeover, translator, copy: None })
     }
 
     /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and
@@ -108,19 +111,22 @@ impl Ownership {
         }
     }
 }
-/// A takeover creates missing rows. Before it does, this checks whether some were deleted.
-async fn check_appliers(target: &FenceTarget) -> Result<(), Leave> {
+/// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
+/// supports.
+async fn inspect_target(target: &FenceTarget) -> Result<Capabilities, Leave> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     let mut n_tries = 0;
     let mut pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
-    let (present, n_known) = loop {
+    let (present, n_known, supported) = loop {
         n_tries += 1;
         let asked = async {
             let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
             let present = async {
                 let present = appliers_present(&mut conn, target).await?;
-                Ok::<_, dm_mysql::Error>((present, fact::load(&mut conn, target).await?.n_appliers))
+                let facts = facts(&mut conn).await?;
+                let supported = capabilities::of_target(&mut conn, &facts).await?;
+                Ok::<_, dm_mysql::Error>((present, fact::load(&mut conn, target).await?.n_appliers, supported))
             }
             .await;
             // if the connection does not close, the server ends it
@@ -136,7 +142,7 @@ async fn check_appliers(target: &FenceTarget) -> Result<(), Leave> {
         }
     };
     match missing_applier(&present, n_known) {
-        None => Ok(()),
+        None => Ok(supported),
         Some(report) => Err(Failure::new(report).into()),
     }
 }

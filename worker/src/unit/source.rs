@@ -36,6 +36,7 @@ pub struct Source {
     /// The configured flavor, else the server's.
     pub flavor: Flavor,
     pub charsets: SourceCharsets,
+    pub capabilities: dm_ddl::translate::Capabilities,
     /// The task reads by GTID set if there is one, else by file and offset.
     by_gtid: bool,
     server_id: u32,
@@ -50,11 +51,11 @@ impl Source {
     pub async fn connect(config: &SubtaskConfig, cluster: &ClusterId) -> dm_mysql::Result<Self> {
         let connector = Connector::new(&config.from, Purpose::SourceRead);
         let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
-        let found = facts(&mut conn).await;
+        let facts = facts(&mut conn).await?;
+        let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
         let charsets = charsets::read(&mut conn).await;
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
-        let facts = found?;
         let cluster = cluster.as_str();
         let second = format!("{cluster}/second");
         Ok(Self {
@@ -67,6 +68,7 @@ impl Source {
             connector,
             facts,
             charsets: charsets?,
+            capabilities: capabilities?,
         })
     }
 

@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchId(pub u64);
 
-/// A source structure that a transaction stores in `dm_table_structure`.
+/// A source structure that a transaction stores in `dm_table_structure`. With an empty table name: a schema's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredStructure {
     /// The source table.
@@ -147,6 +147,10 @@ pub struct DdlCommand {
     pub effect: DdlEffect,
     /// Server error numbers that mean that the piece already had its effect.
     pub ignorable: &'static [u16],
+    /// What to report if the target answers that it does not support the piece.
+    pub if_unsupported: Option<dm_ddl::translate::Unsupported>,
+    /// Those of the DDL's translation; only its first piece has them.
+    pub warnings: Vec<String>,
     /// The progress in the transaction that marks the piece as done. Its `transactions` is empty except for the last
     /// piece.
     pub done: Progress,
@@ -167,6 +171,8 @@ pub struct SkipDdl {
     /// Always 0.
     pub piece: u32,
     pub origin_sql: String,
+    /// Those of a translation that has left nothing to execute.
+    pub warnings: Vec<String>,
     pub done: Progress,
     pub structures: Vec<StoredStructure>,
     pub obsolete: Vec<ObsoleteVersions>,

@@ -1,9 +1,12 @@
 //! The configuration of an engine. Everything is compiled and checked before.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_checkpoint::replay::Replay;
-use dm_ddl::{Timestamps, tracker::SchemaDefaults};
+use dm_ddl::{Timestamps, tracker::SchemaDefaults, translate::Translator};
 use dm_fence::{ProgressRow, Resume, Slicing};
 use dm_model::{Flavor, SourceId, TableName};
 use dm_rules::{
@@ -34,8 +37,8 @@ pub struct Config {
     pub expression_filters: ExpressionFilters,
     /// The target's dialect.
     pub dialect: Dialect,
-    /// As [`source_version`](Self::source_version).
-    pub target_version: Option<u32>,
+    /// Translates DDL for the target.
+    pub translator: Arc<Translator>,
     /// The target checks foreign keys.
     pub parent_keys: bool,
     /// Neither does the source log what foreign keys change, nor does the target do it.

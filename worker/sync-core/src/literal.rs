@@ -133,7 +133,9 @@ impl Plan {
             DataType::Set { members } => set_kind(members, &target.data_type),
             DataType::Json => Kind::Json,
             DataType::Geometry { .. } => Kind::Geometry,
-            DataType::Vector { .. } => Kind::Vector { as_text: dialect == Dialect::TiDb },
+            DataType::Vector { .. } => Kind::Vector {
+                as_text: dialect == Dialect::TiDb && matches!(target.data_type, DataType::Vector { .. }),
+            },
             DataType::Uuid => Kind::Uuid,
             DataType::Inet4 => Kind::Inet4,
             DataType::Inet6 => Kind::Inet6,
@@ -316,9 +318,18 @@ fn value_name(value: &Value<'_>) -> &'static str {
     }
 }
 
+/// Whether the target shows these members of a DDL. A server stores `?` for a character that the column's charset lacks.
+pub(crate) fn same_members(written: &[String], shown: &[String]) -> bool {
+    let is_shown_as = |(written, shown): (&String, &String)| {
+        written.chars().count() == shown.chars().count()
+            && written.chars().zip(shown.chars()).all(|(own, its)| own == its || (its == '?' && !own.is_ascii()))
+    };
+    written.len() == shown.len() && written.iter().zip(shown).all(is_shown_as)
+}
+
 fn enum_kind(members: &[String], target: &DataType) -> Kind {
     let literals = match target {
-        DataType::Enum { members: theirs } if theirs == members => Vec::new(),
+        DataType::Enum { members: theirs } if same_members(members, theirs) => Vec::new(),
         DataType::Enum { members: theirs } => {
             let literal = |member: &String| match theirs.iter().position(|their| their == member) {
                 Some(index) => (index + 1).to_string().into_bytes(),
@@ -334,7 +345,7 @@ fn enum_kind(members: &[String], target: &DataType) -> Kind {
 
 fn set_kind(members: &[String], target: &DataType) -> Kind {
     let same_bits = match target {
-        DataType::Set { members: theirs } => theirs.starts_with(members),
+        DataType::Set { members: theirs } => theirs.starts_with(members) || same_members(members, theirs),
         _ => !is_text(target),
     };
     Kind::Set { members: if same_bits { Vec::new() } else { members.to_vec() } }

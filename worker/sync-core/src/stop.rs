@@ -2,6 +2,7 @@
 //!
 //! Defines the engine's errors and the format of their messages. Every data error contains its location in the source.
 
+use dm_ddl::translate::Refusal;
 use dm_fence::SequenceNumber;
 use dm_model::{
     Location, TableName,
@@ -93,6 +94,8 @@ pub enum Error {
     Route(#[source] dm_rules::Error),
     #[error("cannot understand the statement")]
     ParseDdl(#[from] dm_ddl::Error),
+    #[error(transparent)]
+    Translate(#[from] Refusal),
     #[error("the statement's text is not valid in the charset of its client ({charset})")]
     Unreadable { charset: &'static str },
     #[error("{table} is replicated and {filtered} is not: the statement moves rows or names between them")]
@@ -235,6 +238,7 @@ impl Coded for Error {
                 Level::High,
                 "please check the `routes` config in task configuration file",
             ),
+            Self::Translate(refusal) => refusal.code(),
             Self::ParseDdl(_) => Code::new(36067, SyncUnit, Internal, Level::High, SKIP),
             Self::Unreadable { .. } => Code::new(
                 60023,
@@ -307,7 +311,11 @@ impl RunError {
 
     /// An error of a DDL event, which `binlog skip` and `binlog replace` can resolve.
     pub fn at_ddl(error: &Error, span: Span, sql: &str) -> Self {
-        Self::of_ddl_report(Report::of(error, Retry::Never), span, sql)
+        let report = match error {
+            Error::Translate(Refusal::Unsupported(unsupported)) => unsupported.to_report(),
+            other => Report::of(other, Retry::Never),
+        };
+        Self::of_ddl_report(report, span, sql)
     }
 
     /// An error from elsewhere that belongs to the event at `span`.

@@ -92,7 +92,7 @@ pub struct Trial<'a> {
 
 impl Trial<'_> {
     pub fn schema_defaults(&self, schema: &str) -> Option<&SchemaDefaults> {
-        self.structures.tracker.schema_defaults(schema)
+        self.structures.tracker.schema_defaults(schema).filter(|defaults| **defaults != SchemaDefaults::default())
     }
 
     pub fn table(&self, table: &TableName) -> Option<&Table> {
@@ -138,10 +138,12 @@ impl Structures {
         structures
     }
 
-    /// What schemas give to tables that name no charset. DDL in the log changes it.
+    /// What schemas give to tables that name no charset. Stored defaults win, and DDL in the log changes them.
     pub fn set_schema_defaults(&mut self, schemas: &[(String, SchemaDefaults)]) {
         for (schema, defaults) in schemas {
-            self.tracker.set_schema_defaults(schema, defaults.clone());
+            if self.tracker.schema_defaults(schema).is_none() {
+                self.tracker.set_schema_defaults(schema, defaults.clone());
+            }
         }
     }
 
@@ -165,7 +167,16 @@ impl Structures {
             return Vec::new();
         }
         self.version += 1;
+        let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
+        let old_defaults = defaults(&self.tracker);
         let changed = self.tracker.apply(piece);
+        let new_defaults = defaults(&self.tracker);
+        let of_schema = piece.database().filter(|_| new_defaults != old_defaults).map(|schema| StoredStructure {
+            table: TableName::new(schema, ""),
+            from_sequence_number: transaction,
+            structure: new_defaults.map(Arc::new),
+            tool_table: None,
+        });
         if runs == Runs::Elsewise {
             self.leave_out(&piece.added_columns(), &changed);
         }
@@ -174,7 +185,7 @@ impl Structures {
             let structure = self.tracker.table(&table).cloned().map(Arc::new);
             StoredStructure { table, from_sequence_number: transaction, structure, tool_table: None }
         };
-        changed.into_iter().map(stored).collect()
+        changed.into_iter().map(stored).chain(of_schema).collect()
     }
 
     /// The target may lack these columns.
@@ -311,6 +322,10 @@ impl Structures {
             None => self.tool_tables.remove(&table),
         };
         match structure.as_deref() {
+            _ if table.table.is_empty() => {
+                let Table { charset, collation, .. } = structure.as_deref().cloned().unwrap_or_default();
+                self.tracker.set_schema_defaults(&table.schema, SchemaDefaults { charset, collation });
+            }
             Some(structure) => self.tracker.put(table, structure.clone()),
             None => self.tracker.remove(&table),
         }

@@ -19,7 +19,6 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     let syncer = |given: fn(&raw::Sync) -> bool| syncers.iter().any(|syncer| given(syncer));
     let is_s3 = |loader: &&raw::Load| loader.dir.as_deref().is_some_and(unit::is_s3);
     let flushes_later = raw.experimental.as_ref().is_some_and(|raw| raw.async_checkpoint_flush == Some(true));
-    let is_strict = raw.collation_compatible.as_deref() == Some("strict");
     let has_zone = raw.timezone.as_deref().is_some_and(|zone| !zone.is_empty());
     let mut warnings: Vec<Warning> = [
         ("clean-dump-file: false", raw.clean_dump_file == Some(false), COPY_IN_MEMORY),
@@ -31,7 +30,6 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
             syncer(|raw| raw.safe_mode_duration.is_some()),
             "no change is repeated after a start; if the target has rows already, set `safe-mode: true`",
         ),
-        ("collation_compatible: strict", is_strict, "a DDL keeps the collations that it was written with"),
         ("timezone", has_zone, IN_UTC),
     ]
     .into_iter()

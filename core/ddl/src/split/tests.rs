@@ -10,11 +10,16 @@ fn texts_in(sql: &str, context: &ParseContext) -> String {
     }
 }
 
-/// The same for a target that refuses an ALTER of several clauses.
-fn check_apart(sqls: &[&str], expected: &Expect) {
-    let whole = sqls.iter().flat_map(|sql| pieces(sql, &ParseContext::default(), "def").unwrap());
-    let apart = whole.flat_map(|piece| piece.apart().unwrap());
-    expected.assert_eq(&apart.map(|piece| format!("{}\n", piece.text())).collect::<String>());
+/// One statement for each run of clauses about which a filter is asked.
+fn check_runs(sqls: &[&str], expected: &Expect) {
+    let mut all = String::new();
+    for piece in sqls.iter().flat_map(|sql| pieces(sql, &ParseContext::default(), "def").unwrap()) {
+        let Body::AlterTable(alter) = &piece.statement.body else { panic!("no ALTER") };
+        for run in names::runs(&what(alter)) {
+            all += &format!("{}\n", piece.with_clauses(run).unwrap().unwrap().text());
+        }
+    }
+    expected.assert_eq(&all);
 }
 
 fn check(sqls: &[&str], expected: &Expect) {
@@ -116,52 +121,8 @@ fn alter_stays_whole_without_hints() {
 }
 
 #[test]
-fn alter_can_be_taken_apart() {
-    check_apart(
-        &[
-            "ALTER TABLE s.t ADD COLUMN (a INT, b INT DEFAULT (1+2), KEY k (a)), ALGORITHM=INPLACE, LOCK=NONE",
-            "alter table t add column c1 int, rename to t2, drop column c2, add foreign key (x) references p(y)",
-            "ALTER TABLE t ADD a INT /*!80023 INVISIBLE */, MODIFY b INT AFTER a",
-            "ALTER TABLE t ADD a INT /*!80000 , ADD b INT */",
-            "ALTER TABLE t /*!80000 ADD a INT, ADD b INT */",
-            "alter table t lock = default remove partitioning",
-            "alter table t default charset=latin1 collate latin1_bin, comment 'x'",
-            "alter table t exchange partition p with table u",
-            "alter table t force, algorithm=copy",
-            "alter table t algorithm=copy",
-            "alter table t add a int remove partitioning",
-            "ALTER TABLE IF EXISTS t ADD COLUMN IF NOT EXISTS a INT",
-        ],
-        &expect![[r"
-            ALTER TABLE `s`.`t` ADD COLUMN a INT
-            ALTER TABLE `s`.`t` ADD COLUMN b INT DEFAULT (1+2)
-            ALTER TABLE `s`.`t` ADD KEY k (a)
-            ALTER TABLE `def`.`t` add column c1 int
-            ALTER TABLE `def`.`t` RENAME TO `def`.`t2`
-            ALTER TABLE `def`.`t2` drop column c2
-            ALTER TABLE `def`.`t2` add foreign key (x) references `def`.`p`(y)
-            ALTER TABLE `def`.`t` ADD a INT /*!80023 INVISIBLE */
-            ALTER TABLE `def`.`t` MODIFY b INT AFTER a
-            ALTER TABLE `def`.`t` ADD a INT
-            ALTER TABLE `def`.`t` ADD b INT
-            ALTER TABLE `def`.`t` ADD a INT
-            ALTER TABLE `def`.`t` ADD b INT
-            ALTER TABLE `def`.`t` remove partitioning
-            ALTER TABLE `def`.`t` default charset=latin1 collate latin1_bin
-            ALTER TABLE `def`.`t` comment 'x'
-            ALTER TABLE `def`.`t` exchange partition p with table `def`.`u`
-            ALTER TABLE `def`.`t` force
-            ALTER TABLE `def`.`t` algorithm=copy
-            ALTER TABLE `def`.`t` add a int
-            ALTER TABLE `def`.`t` remove partitioning
-            ALTER TABLE /*M! IF EXISTS */ `def`.`t` ADD COLUMN IF NOT EXISTS a INT
-        "]],
-    );
-}
-
-#[test]
 fn clauses_that_give_and_take_one_name_stay_together() {
-    check_apart(
+    check_runs(
         &[
             "alter table t rename column a to b, rename column b to a, comment 'x'",
             "alter table t add x int, change a b int, add y int, change `B` a int, drop z",
@@ -183,11 +144,11 @@ fn clauses_that_give_and_take_one_name_stay_together() {
             ALTER TABLE `def`.`t` add index i (b), drop index i
             ALTER TABLE `def`.`t` drop index i
             ALTER TABLE `def`.`t` add index i (b)
-            ALTER TABLE `def`.`t` ADD COLUMN a int, ADD COLUMN b int unique, drop column a
+            ALTER TABLE `def`.`t` add (a int, b int unique), drop column a
             ALTER TABLE `def`.`t` rename index i to j, rename index j to i
             ALTER TABLE `def`.`t` drop primary key, add primary key (id, x)
             ALTER TABLE `def`.`t` rename column a to b, RENAME TO `def`.`t2`, drop column b
-            ALTER TABLE `def`.`t2` add index (b)
+            ALTER TABLE `def`.`t` add index (b)
             ALTER TABLE `def`.`t` add constraint f foreign key (a) references `def`.`p` (x), drop foreign key f
             ALTER TABLE `def`.`t` add a int
             ALTER TABLE `def`.`t` add index (a)

@@ -136,7 +136,7 @@ pub(crate) fn foreign_key(key: &ForeignKey) -> String {
     format!("{symbol}FOREIGN KEY ({}) REFERENCES {parent}{parent_columns}{actions}", names(&key.columns))
 }
 
-fn data_type(data_type: &DataType) -> String {
+pub(crate) fn data_type(data_type: &DataType) -> String {
     let members = |members: &[String]| members.iter().map(|m| quote_text(m)).collect::<Vec<_>>().join(",");
     let fsp = |name: &str, fsp: u8| if fsp == 0 { name.to_owned() } else { format!("{name}({fsp})") };
     match data_type {

@@ -250,7 +250,7 @@ impl Applier {
         };
         fail_point::pass("fence");
         let expected = self.expected_commits();
-        let affected = match self.send(&attempt, &guard, statements).await {
+        let affected = match self.send_in_modes(&attempt, &guard, statements).await {
             Ok(affected) => affected,
             Err(outcome) => return outcome,
         };
@@ -286,6 +286,40 @@ impl Applier {
                     (outcome, _) => outcome,
                 }
             }
+        }
+    }
+
+    /// As [`send`](Self::send). A server that ignores hints for the SQL mode gets statements that set it.
+    async fn send_in_modes(
+        &mut self,
+        attempt: &Attempt,
+        guard: &str,
+        statements: &[Statement],
+    ) -> Result<Vec<u64>, ApplierOutcome> {
+        let settings = || super::mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
+        let takes_hints = self.connected.as_ref().is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
+        if takes_hints || settings().all(|setting| setting.is_none()) {
+            return self.send(attempt, guard, statements).await;
+        }
+        let (mut all, mut places) = (Vec::new(), Vec::new());
+        for (at, setting) in settings().enumerate() {
+            all.extend(setting.map(Statement::new));
+            if let Some(statement) = statements.get(at) {
+                places.push(all.len());
+                all.push(statement.clone());
+            }
+        }
+        let sent = self.send(attempt, guard, &all).await;
+        if sent.is_err() {
+            // The session may have been left without strict mode.
+            self.abandon();
+        }
+        match sent {
+            Ok(affected) => Ok(places.iter().filter_map(|at| affected.get(*at).copied()).collect()),
+            Err(ApplierOutcome::Data { number, statement, error }) => {
+                Err(ApplierOutcome::Data { number, statement: places.partition_point(|at| *at < statement), error })
+            }
+            Err(outcome) => Err(outcome),
         }
     }
 

@@ -76,7 +76,7 @@ pub async fn others_have(conn: &mut Conn, target: &FenceTarget, schema: &str, ta
     let same = |column: &str, name: &str| format!("LOWER({column}) = LOWER({})", literal(name));
     let is_named = match table {
         Some(table) => format!("{} AND {}", same("s.src_schema", schema), same("s.src_table", table)),
-        None => same("s.src_schema", schema),
+        None => format!("{} AND s.src_table <> ''", same("s.src_schema", schema)),
     };
     // the newest structure of a table that is gone is empty
     let sql = format!(
@@ -103,6 +103,13 @@ pub fn as_of(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<T
 
 /// All structures of the subtask, by table and transaction.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StructureRow>> {
+    let mut rows = load_with_schemas(conn, target).await?;
+    rows.retain(|row| !row.table.table.is_empty());
+    Ok(rows)
+}
+
+/// As [`load`], with the defaults of schemas. These have an empty table name.
+pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StructureRow>> {
     const TABLE: &str = tables::STRUCTURE;
     let sql = format!(
         "SELECT src_schema, src_table, from_sequence_number, create_sql, src_created, src_table_id, target_was_empty \

@@ -77,6 +77,12 @@ pub enum Error {
         #[source]
         source: dm_ddl::Error,
     },
+    #[error("{table} cannot be created in the target")]
+    Translate {
+        table: TableName,
+        #[source]
+        source: dm_ddl::translate::Refusal,
+    },
     #[error(transparent)]
     Route(#[from] dm_rules::Error),
     #[error("rows of {table} cannot be copied to {target}")]
@@ -177,6 +183,7 @@ impl Error {
                 Retry::Backoff
             }
             Self::Structure { .. }
+            | Self::Translate { .. }
             | Self::Route(_)
             | Self::Mapping { .. }
             | Self::Plan { .. }
@@ -201,6 +208,7 @@ impl Coded for Error {
     fn code(&self) -> Code {
         match self {
             Self::Database(error) => error.code(),
+            Self::Translate { source, .. } => source.code(),
             Self::Route(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
             Self::Structure { .. }

@@ -153,6 +153,11 @@ impl Snapshot<'_> {
     async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), Leave> {
         let target = &self.ownership.target;
         let mut statements: Vec<Statement> = old.iter().map(|table| chunk::remove(target, table)).collect();
+        // A plan that replaces all others says from where replication reads the binlog.
+        if !plans.is_empty() && old.len() == locked(&self.ledger).tables().count() {
+            let from = self.ownership.takeover.taken.resume.low_watermark;
+            statements.extend(crate::unit::schema_defaults::put_all(self.ownership, from));
+        }
         for plan in &plans {
             statements.push(self.structure_row(plan));
             statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
@@ -334,9 +339,12 @@ impl Snapshot<'_> {
         let target = &routed.target.table;
         let there = target::structure(to, target).await?;
         let is_empty = target::is_empty(to, target).await?;
+        // The target's table was made from the translated structure.
+        let translated = |table: &Table| self.ownership.translator.structure(table).unwrap_or_else(|| table.clone());
+        let then = self.known.get(name).map(|then| translated(&then.structure));
         let leftover = Leftover {
-            then: self.known.get(name).map(|then| &then.structure),
-            now,
+            then: then.as_ref(),
+            now: &translated(now),
             target: there.as_ref(),
             is_alone: routed.is_alone,
             is_begun: locked(&self.ledger).is_begun(name),

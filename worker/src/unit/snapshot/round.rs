@@ -222,6 +222,10 @@ impl Snapshot<'_> {
             copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;
         let verb = match self.options.on_duplicate {
             _ if snapshot_positions::must_replace(structure, target_structure, begun) => Verb::Replace,
+            // Only a substitute collation could make two of these rows equal. That must be an error, not a lost row.
+            _ if routed.is_alone && known.found_empty && self.ownership.translator.may_merge_keys(structure) => {
+                Verb::Insert
+            }
             OnDuplicate::Replace => Verb::Replace,
             OnDuplicate::Ignore => Verb::InsertIgnore,
             OnDuplicate::Error => Verb::Insert,

@@ -1,9 +1,9 @@
 //! The target's schemas and tables: created where they are missing, checked where they exist.
 //!
-//! The statements are the source's own with routed names. Several workers may create the same table at the same time.
+//! The statements are the source's, translated and routed. Several workers may create the same table at the same time.
 //! Nothing is dropped or altered.
 
-use dm_ddl::{CharsetDefaults, ParseContext, Piece, pieces, table::Table};
+use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
 use dm_mysql::{ServerFacts, schema};
 use dm_rules::route::Target;
@@ -33,8 +33,8 @@ pub(super) async fn ensure_schemas(
             continue;
         }
         let Some(sql) = schema::create_schema(from, &schema).await? else { continue };
-        let text = in_words_of_target(ownership, &sql, &schema, |piece| piece.rename_database(&|_| target.clone()))
-            .map_err(|source| Error::Structure { table: TableName::new(schema.as_str(), ""), source })?;
+        let text =
+            translated(ownership, &sql, &TableName::new(schema.as_str(), "*"))?.rename_database(&|_| target.clone());
         run(to, &text).await.map_err(|source| Error::CreateSchema { schema: target.clone(), source })?;
         info!(schema = %target, "target schema created");
     }
@@ -69,8 +69,7 @@ async fn make_sequence(from: &mut Conn, to: &mut Conn, name: &TableName, ownersh
     let sql = format!("SELECT next_not_cached_value FROM {name}");
     let next: Option<i64> = from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
     let (Some((_, create)), Some(next)) = (found, next) else { return Ok(()) };
-    let text = in_words_of_target(ownership, &create, &name.schema, |piece| piece.rename(&to_name))
-        .map_err(|source| Error::Structure { table: name.clone(), source })?;
+    let text = translated(ownership, &create, name)?.rename(&to_name);
     run(to, &text).await?;
     Ok(run(to, &format!("SELECT SETVAL({}, {next}, 0)", to_name(name))).await?)
 }
@@ -86,8 +85,7 @@ pub(super) async fn ensure_table(
     let mut found = schema::create_table(to, &target.table).await?;
     if found.is_none() {
         let to_name = |name: &TableName| if name == table { target.table.clone() } else { target_of(ownership, name) };
-        let text = in_words_of_target(ownership, create_sql, &table.schema, |piece| piece.rename(&to_name))
-            .map_err(|source| Error::Structure { table: table.clone(), source })?;
+        let text = translated(ownership, create_sql, table)?.rename(&to_name);
         let failed = |source| Error::CreateTable { table: table.clone(), target: target.table.clone(), source };
         run(to, &text).await.map_err(failed)?;
         info!(%table, target = %target.table, "target table created");
@@ -129,22 +127,14 @@ fn target_of(ownership: &Ownership, table: &TableName) -> TableName {
     routed.map_or_else(|| table.clone(), |target| target.table)
 }
 
-/// What the source says of an object, with the names that `rename` gives, for the target: charsets mean there what they mean here.
-fn in_words_of_target(
-    ownership: &Ownership,
-    sql: &str,
-    schema: &str,
-    rename: impl Fn(&Piece) -> String,
-) -> Result<String, dm_ddl::Error> {
-    let (source, target) = (&ownership.source, &ownership.takeover.facts);
-    let context = ParseContext { flavor: source.flavor, ..ParseContext::default() };
-    let all = pieces(sql, &context, schema)?;
-    let Some(piece) = all.first() else { return Ok(sql.to_owned()) };
-    let defaults = CharsetDefaults { server: None, utf8mb4: source.charsets.utf8mb4.clone() };
-    // TiDB knows few collations, and gets the text as DM sends it.
-    let piece = if target.is_tidb { piece.clone() } else { piece.with_charsets(&defaults, None)? };
-    let piece = piece.in_words_of(target.flavor, Some(target.version_in_comments()), None)?;
-    Ok(piece.as_ref().map_or_else(|| sql.to_owned(), rename))
+/// The source's CREATE statement of a table, a sequence or a schema, for the target.
+fn translated(ownership: &Ownership, sql: &str, name: &TableName) -> Result<Piece, Error> {
+    let translation = ownership.translator.translate_create(sql, &name.schema);
+    let (piece, warnings) = translation.map_err(|source| Error::Translate { table: name.clone(), source })?;
+    for warning in warnings {
+        warn!(difference = %format_args!("{name}: {warning}"), "DDL translated for the target");
+    }
+    Ok(piece)
 }
 
 async fn run(conn: &mut Conn, sql: &str) -> Result<(), dm_mysql::Error> {

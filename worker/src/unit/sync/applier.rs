@@ -305,7 +305,11 @@ impl ApplierTask {
         let update = self.update(None, command.done.clone())?;
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
         let tell = move |ddl: RunningDdl| shared.running_ddls.begin(number, ddl);
-        let mut run = DdlRun::new(self.shared.intents.get(&(command.transaction, command.piece)).cloned());
+        log_translation(&command.warnings);
+        // `binlog replace` numbers its statements from 0 again, also if some steps of the replaced DDL are done.
+        let found = self.shared.intents.get(&(command.transaction, command.piece));
+        let found = found.filter(|it| it.state != dm_fence::IntentState::Done || it.statement == command.sql);
+        let mut run = DdlRun::new(found.cloned());
         let mut retry = Retries::new(None);
         let outcome = loop {
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
@@ -314,8 +318,13 @@ impl ApplierTask {
                     break DdlOutcome::Committed;
                 }
                 ApplierOutcome::Data { number, statement, error } => {
-                    let outcome = ApplierOutcome::Data { number, statement, error };
-                    break DdlOutcome::Refused(report_of(&outcome));
+                    let report = report_of(&ApplierOutcome::Data { number, statement, error });
+                    break DdlOutcome::Refused(match &command.if_unsupported {
+                        Some(reason) if dm_ddl::translate::Unsupported::ERROR_NUMBERS.contains(&number) => {
+                            reason.to_report().with_cause(report.raw_cause)
+                        }
+                        Some(_) | None => report,
+                    });
                 }
                 ApplierOutcome::Undecided { statement } => {
                     break DdlOutcome::Refused(report_of(&ApplierOutcome::Undecided { statement }));
@@ -328,6 +337,7 @@ impl ApplierTask {
     }
 
     async fn skip(&mut self, skip: &SkipDdl) -> Result<What, ApplierEnd> {
+        log_translation(&skip.warnings);
         let piece = DdlPiece {
             transaction: skip.transaction,
             piece: skip.piece,
@@ -449,6 +459,12 @@ fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
         position: command.start.clone(),
         settings: settings(command, source_zone),
         ignorable: command.ignorable,
+    }
+}
+
+fn log_translation(warnings: &[String]) {
+    for difference in warnings {
+        warn!(%difference, "DDL translated for the target");
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
             zone: config.timezone.as_ref().and_then(|zone| zone.rules()),
         },
         dialect: dialect(ownership),
-        target_version: Some(ownership.takeover.facts.version_in_comments()),
+        translator: ownership.translator.clone(),
         parent_keys,
         cascades: ownership.applies_cascades(),
         mode,

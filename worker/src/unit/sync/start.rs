@@ -38,6 +38,7 @@ use crate::{
     unit::{
         end::{Failure, Leave},
         ownership::{FullCopy, Ownership},
+        schema_defaults,
         source::{file_identity, start_time},
         target::{no_appliers, triggers, writer::Refusal},
     },
@@ -87,7 +88,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let target = &ownership.target;
     let Tables { merges, targets, children, source_zone, views } = Tables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-    let structures = structures::load(&mut conn, target).await?;
+    let mut structures = structures::load(&mut conn, target).await?;
     let facts = fact::load(&mut conn, target).await?;
     let mut replay = replay::load(&mut conn, target).await?;
     let stored = prepared::load(&mut conn, target).await?;
@@ -104,6 +105,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
     // From another place on they may be prepared once more.
     let is_reset = matches!(first, First::Reset { .. });
+    structures.retain(|stored| !is_reset || !stored.table.table.is_empty());
     let stored = if is_reset { Vec::new() } else { stored };
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
@@ -237,7 +239,8 @@ async fn persist(
         First::Fresh(location) => {
             if let Some(row) = rows.first_mut() {
                 let progress = Progress { low_watermark_location: location, ..unchanged(row) };
-                write(ownership, row, progress, &[]).await?;
+                let defaults = schema_defaults::put_all(ownership, row.low_watermark);
+                write(ownership, row, progress, &defaults).await?;
             }
             Ok(())
         }
@@ -255,6 +258,7 @@ async fn persist(
                     statements.extend(used.map(|fact| fact::put(&ownership.target, &fact)));
                     statements.extend(leaves_copy.then(|| fact::put(&ownership.target, &Fact::CopyLeft)));
                     statements.push(prepared::clear(&ownership.target));
+                    statements.extend(schema_defaults::put_all(ownership, highest));
                 }
                 let progress = Progress {
                     low_watermark: highest,

@@ -25,7 +25,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 use super::log_ahead::LogAhead;
-use crate::unit::{end::Failure, target::refuse_engine};
+use crate::unit::{end::Failure, schema_defaults, target::refuse_engine};
 
 /// How often a question is repeated after a lost connection.
 const TRIES: u32 = 5;
@@ -166,7 +166,11 @@ impl Reader {
 }
 
 fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
-    parse_create(text, SqlMode::default()).map(|(_, _, structure)| structure).map_err(|error| {
+    let parsed = match table.table.as_str() {
+        "" => schema_defaults::parse(text),
+        _ => parse_create(text, SqlMode::default()).map(|(_, _, structure)| structure),
+    };
+    parsed.map_err(|error| {
         Report::new(UNREADABLE, Retry::Never, format!("cannot read the structure of {table}"))
             .with_cause(error.to_string())
     })
@@ -174,7 +178,7 @@ fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
 
 /// The structures that earlier owners have stored.
 pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StoredStructure>, Failure> {
-    let rows = structure::load(conn, target).await?;
+    let rows = structure::load_with_schemas(conn, target).await?;
     rows.into_iter()
         .map(|row| {
             // A table of an online schema change tool has JSON in place of a structure.
@@ -208,7 +212,13 @@ pub(super) fn put(
             from_sequence_number: stored.from_sequence_number,
             create_sql: match &stored.tool_table {
                 Some(known) => serde_json::to_string(known).expect("invariant: it has only texts and numbers"),
-                None => stored.structure.as_ref().map(|s| s.to_create_sql(&stored.table)).unwrap_or_default(),
+                None => match &stored.structure {
+                    Some(defaults) if stored.table.table.is_empty() => {
+                        schema_defaults::to_create_sql(&stored.table.schema, defaults)
+                    }
+                    Some(structure) => structure.to_create_sql(&stored.table),
+                    None => String::new(),
+                },
             },
             copied: None,
         };

@@ -9,6 +9,7 @@ mod decision;
 mod renames;
 mod rules;
 mod sharing;
+mod translation;
 
 use std::collections::BTreeMap;
 
@@ -53,7 +54,8 @@ impl Reader {
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
         let mut structures = self.follow(&decision, transaction, runs);
         structures.extend(self.follow_online_change(&online));
-        if self.numbering.was_committed(transaction) || (decision.parts.is_empty() && structures.is_empty()) {
+        let is_empty = decision.parts.is_empty() && decision.warnings.is_empty() && structures.is_empty();
+        if self.numbering.was_committed(transaction) || is_empty {
             self.counters.n_ddls_skipped += 1;
             self.end_ddl(Work::Nothing, src_ts);
             return Ok(Flow::Done);
@@ -61,8 +63,9 @@ impl Reader {
         let ddl = Ddl {
             scope: self.scope(&decision.parts, &event.text.session),
             pieces: decision.parts,
+            warnings: decision.warnings,
             origin_sql: event.text.sql.clone(),
-            session: event.text.session.clone(),
+            session: translation::session(event),
             span: self.stream.span(),
             gtid: self.stream.transaction().and_then(|transaction| transaction.gtid.clone()),
             src_ts,
@@ -114,7 +117,10 @@ impl Reader {
                     self.catalog.source_gone(&entry.table);
                 }
             }
-            let replicated = changed.into_iter().filter(|entry| self.config.block_allow.allows_table(&entry.table));
+            let rules = &self.config.block_allow;
+            let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
+                if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
+            });
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
         }
         newest.into_values().collect()

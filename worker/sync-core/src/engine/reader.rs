@@ -109,6 +109,7 @@ pub(super) enum Work {
 pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
     pub(super) scope: DdlScope,
+    pub(super) warnings: Vec<String>,
     pub(super) origin_sql: String,
     pub(super) session: DdlSession,
     pub(super) span: Span,
@@ -126,6 +127,7 @@ pub(super) struct Part {
     pub(super) effect: DdlEffect,
     pub(super) zone_use: ZoneUse,
     pub(super) ignorable: &'static [u16],
+    pub(super) if_unsupported: Option<dm_ddl::translate::Unsupported>,
 }
 
 /// Whether the source's log still comes from the same server.

@@ -314,6 +314,15 @@ pub(super) fn structure(create: &str) -> Table {
     parse_create(create, SqlMode::default()).unwrap().2
 }
 
+/// For a MySQL that has every feature.
+fn translator(shape: Shape) -> dm_ddl::translate::Translator {
+    use dm_ddl::translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
+    let source = Capabilities::new(if shape.flavor() == Flavor::MariaDb { Product::MariaDb } else { Product::MySql });
+    let features = Feature::PROBES.map(|(feature, _)| feature).into();
+    let target = Capabilities { features, ..Capabilities::new(Product::MySql) };
+    Translator { servers: Servers { source, target }, policy: CollationPolicy::Loose }
+}
+
 pub(super) fn config(shape: Shape) -> Config {
     Config {
         source: SourceId::parse("source-1").unwrap(),
@@ -322,7 +331,7 @@ pub(super) fn config(shape: Shape) -> Config {
         timestamps: dm_ddl::Timestamps::Plain,
         charsets: crate::engine::SourceCharsets::default(),
         views: crate::engine::Views::default(),
-        target_version: None,
+        translator: translator(shape).into(),
         case_sensitive: true,
         block_allow: BlockAllowList::default(),
         router: Router::default(),

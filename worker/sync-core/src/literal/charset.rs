@@ -3,6 +3,8 @@
 //! Determines a column's charset and converts its bytes to UTF-8. Bytes that are invalid in their charset are written
 //! as they are, in hexadecimal with the charset's introducer. Nothing is replaced, and there are no errors.
 
+mod differences;
+
 use std::borrow::Cow;
 
 use dm_ddl::table::{Column, Table};
@@ -59,7 +61,9 @@ impl Name {
 
 /// The charset's name of a column: its own, its collation's, or the table's.
 pub(crate) fn name_of<'a>(table: &'a Table, column: &'a Column) -> Option<&'a str> {
-    let of_collation = |collation: &'a Option<String>| collation.as_deref().map(charset_of_collation);
+    let of_collation = |collation: &'a Option<String>| {
+        collation.as_deref().map(charset_of_collation).filter(|name| *name != "uca1400")
+    };
     column
         .charset
         .as_deref()
@@ -154,23 +158,22 @@ impl Charset {
             "macroman" => Some(encoding_rs::MACINTOSH),
             _ => None,
         };
-        // MySQL and MariaDB convert with their own tables, which differ from ours for rare characters; TiDB has none.
-        Self::Other { name: Name::new(&lower), decode, transcode: dialect == Dialect::TiDb }
+        // MySQL and MariaDB convert the charsets that they have; TiDB takes only UTF-8.
+        let transcode = dialect == Dialect::TiDb || (dialect == Dialect::MariaDb && lower == "gb18030");
+        Self::Other { name: Name::new(&lower), decode, transcode }
     }
 
     /// Appends the literal of a column's bytes.
-    pub(super) fn write(self, bytes: &[u8], out: &mut Vec<u8>) {
+    pub fn write(self, bytes: &[u8], out: &mut Vec<u8>) {
         let direct = match self {
             Self::Utf8 => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
             Self::Latin1 | Self::Utf16 | Self::Utf16Le | Self::Utf32 => self.decode(bytes),
             Self::Binary => None,
-            Self::Other { transcode, decode, .. } => {
-                if bytes.iter().all(|byte| is_plain_ascii(*byte)) || (transcode && decode.is_some()) {
-                    self.decode(bytes)
-                } else {
-                    None
-                }
+            Self::Other { .. } if bytes.iter().all(|byte| is_plain_ascii(*byte)) => self.decode(bytes),
+            Self::Other { name, decode, transcode: true } => {
+                differences::decode(name.as_bytes(), decode, bytes).map(Cow::Owned)
             }
+            Self::Other { transcode: false, .. } => None,
         };
         match direct {
             Some(text) => {

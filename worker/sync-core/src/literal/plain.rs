@@ -127,6 +127,17 @@ pub(super) fn inet4(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 
 pub(super) fn inet6(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let whole: [u8; 16] = padded(bytes)?;
-    write_to(out, format_args!("'{}'", Ipv6Addr::from(whole)));
+    // The text is the one that MariaDB prints: in a text column, it has to find the row that the full copy has written.
+    let groups = Ipv6Addr::from(whole).segments();
+    let zeros = |start: &usize| groups.iter().skip(*start).take_while(|group| **group == 0).count();
+    let start = (0..groups.len()).rev().max_by_key(zeros).unwrap_or(0);
+    let hex = |groups: &[u16]| groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":");
+    let [.., a, b, c, d] = whole;
+    match (start, zeros(&start)) {
+        (_, 0) => write_to(out, format_args!("'{}'", hex(&groups))),
+        (0, 6) => write_to(out, format_args!("'::{a}.{b}.{c}.{d}'")),
+        (0, 5) if groups[5] == 0xffff => write_to(out, format_args!("'::ffff:{a}.{b}.{c}.{d}'")),
+        (_, n) => write_to(out, format_args!("'{}::{}'", hex(&groups[..start]), hex(&groups[start + n..]))),
+    }
     Ok(())
 }

@@ -10,7 +10,11 @@ use std::borrow::Cow;
 use dm_ddl::table::{Column, DataType, Table};
 
 use super::Spec;
-use crate::literal::{Dialect, charset::Charset};
+use crate::literal::{
+    Dialect,
+    charset::{Charset, name_of},
+    same_members,
+};
 
 /// The target's `sql_mode` for such a statement: that of its session without the strict modes.
 const SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
@@ -53,7 +57,14 @@ impl Strictness {
 /// True when the target's column can store every value of the source's column unchanged.
 fn holds_all(spec: &Spec<'_>, source: &Column, target: &Column) -> bool {
     let charset = |table: &Table, column: &Column| Charset::of_column(table, column, spec.dialect);
-    let has_charset = || charset(spec.source_structure, source) == charset(spec.target_structure, target);
+    // utf8mb4 has all characters, but they may take more of a TEXT's bytes.
+    let is_widened = name_of(spec.target_structure, target) == Some("utf8mb4")
+        && (source.data_type != target.data_type || text_size(&source.data_type).is_none_or(|size| size == 4));
+    let has_charset = || {
+        !source.data_type.has_charset()
+            || is_widened
+            || charset(spec.source_structure, source) == charset(spec.target_structure, target)
+    };
     let has_sign = source.unsigned == target.unsigned && source.zerofill == target.zerofill;
     let is_wide = match (&source.data_type, &target.data_type) {
         (source, target) if source == target => true,
@@ -62,11 +73,25 @@ fn holds_all(spec: &Spec<'_>, source: &Column, target: &Column) -> bool {
             DataType::Char { n_chars: to } | DataType::VarChar { n_chars: to },
         ) => from <= to,
         (DataType::Enum { members: from }, DataType::Enum { members: to }) => {
-            from.iter().all(|member| to.contains(member))
+            from.iter().all(|member| to.contains(member)) || same_members(from, to)
         }
+        (DataType::Set { members: from }, DataType::Set { members: to }) => same_members(from, to),
+        // The substitutes for types that the target lacks.
+        (DataType::Uuid, DataType::Char { n_chars: 36.. })
+        | (DataType::Inet4, DataType::VarChar { n_chars: 15.. })
+        | (DataType::Inet6, DataType::VarChar { n_chars: 39.. })
+        | (DataType::Geometry { .. }, DataType::LongBlob)
+        | (DataType::VarChar { .. }, DataType::MediumText) => true,
+        (DataType::Json, DataType::LongText) => is_widened,
+        (from, to) if text_size(from).is_some() => text_size(from) < text_size(to),
         (from, to) => integer_width(from).zip(integer_width(to)).is_some_and(|(from, to)| from <= to),
     };
     is_wide && has_sign && has_charset() && (target.nullable || !source.nullable)
+}
+
+fn text_size(data_type: &DataType) -> Option<u8> {
+    let sizes = [DataType::TinyText, DataType::Text, DataType::MediumText, DataType::LongText];
+    (1..).zip(sizes).find(|(_, known)| known == data_type).map(|(size, _)| size)
 }
 
 fn integer_width(data_type: &DataType) -> Option<u8> {

@@ -3,9 +3,9 @@
 //! The decision depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
 //! earlier piece of the same statement are evaluated on a copy of the structures.
 
-use dm_ddl::{Piece, Treatment, as_given};
+use dm_ddl::{Piece, StatementKind, Treatment, as_given, statement::Body};
 use dm_fence::DdlEffect;
-use dm_model::{Flavor, TableName};
+use dm_model::TableName;
 
 use super::{DdlEvent, Part, renames::together};
 use crate::{
@@ -13,7 +13,6 @@ use crate::{
     changed_tables::changed_tables,
     chunk::timeline::{Place, Rank, Unordered},
     engine::{Config, Error, reader::Text},
-    literal::Dialect,
     overlap_filter::OverlapFilter,
     sharing::Sharing,
     structures::Trial,
@@ -25,6 +24,8 @@ use crate::{
 pub(super) struct Decision {
     /// What runs in the target, in order.
     pub(super) parts: Vec<Part>,
+    /// How the translation makes the target differ from the source.
+    pub(super) warnings: Vec<String>,
     /// The pieces that change the source's structures, executed or not.
     pub(super) followed: Vec<Piece>,
 }
@@ -94,18 +95,25 @@ impl Judge<'_> {
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
-            // The target's defaults are its own: what the source took for granted is said. TiDB knows few collations, and gets the
-            // text as DM sends it.
+            // The target's defaults are its own: what the source took for granted is said.
             let schema = piece.target().and_then(|table| self.structures.schema_defaults(&table.schema));
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
-            let piece = if self.config.dialect == Dialect::TiDb { piece } else { written_out.clone() };
             if event.instead.is_none() {
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
-                let parts = self.parts(&piece, &named, sql)?;
+                let parts = match self.kept(&written_out, &named, sql)? {
+                    Some(kept) => self.translated(&kept, &mut decision.warnings)?,
+                    None => Vec::new(),
+                };
                 if let (Some(charset), false) = (event.text.unreadable, parts.is_empty()) {
                     return Err(Error::Unreadable { charset });
                 }
                 decision.parts.extend(parts);
+            }
+            // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
+            let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
+            let is_known = piece.database().is_some_and(|schema| self.structures.schema_defaults(schema).is_some());
+            if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
+                continue;
             }
             self.structures.follow(&written_out);
             decision.followed.push(written_out);
@@ -117,26 +125,6 @@ impl Judge<'_> {
             return Err(Error::SwapReplay);
         }
         Ok(())
-    }
-
-    /// What is executed in the target for a piece. TiDB refuses many ALTER statements with several clauses that other
-    /// servers accept.
-    fn parts(&self, piece: &Piece, named: &[TableName], sql: &str) -> Result<Vec<Part>, Error> {
-        let before = piece.target().and_then(|table| self.structures.table(&table));
-        let flavor = match self.config.dialect {
-            Dialect::MariaDb => Flavor::MariaDb,
-            Dialect::MySql | Dialect::TiDb => Flavor::MySql,
-        };
-        let Some(piece) = piece.in_words_of(flavor, self.config.target_version, before)? else { return Ok(Vec::new()) };
-        let pieces = match self.config.dialect {
-            Dialect::TiDb => piece.apart()?,
-            Dialect::MySql | Dialect::MariaDb => vec![piece],
-        };
-        let mut parts = Vec::new();
-        for piece in &pieces {
-            parts.extend(self.part(piece, named, sql)?);
-        }
-        Ok(parts)
     }
 
     /// A statement from an operator is executed as it was given. It uses the source's names.

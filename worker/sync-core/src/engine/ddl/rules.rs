@@ -6,6 +6,7 @@ use dm_ddl::{
     index::Constraint,
     statement::{Body, TableRole},
     table::{Column, IndexKind},
+    translate::is_rebuild_table,
 };
 use dm_fence::DdlEffect;
 use dm_model::TableName;
@@ -22,9 +23,9 @@ enum Fate {
 }
 
 impl Judge<'_> {
-    /// A piece of the source's statement: block-allow list, event filter, online DDL, merged targets, route. `named`:
+    /// What the rules keep of a piece: block-allow list, event filter, online DDL, merged targets. `named`:
     /// the tables that the whole statement changes.
-    pub(super) fn part(&self, piece: &Piece, named: &[TableName], sql: &str) -> Result<Option<Part>, Error> {
+    pub(super) fn kept(&self, piece: &Piece, named: &[TableName], sql: &str) -> Result<Option<Piece>, Error> {
         if self.is_ignored(piece) {
             return Ok(None);
         }
@@ -46,13 +47,17 @@ impl Judge<'_> {
             return Ok(None);
         }
         match self.merged(piece, named)? {
-            Fate::Run => self.routed(piece).map(Some),
+            Fate::Run => Ok(Some(piece.clone())),
             Fate::Skip => Ok(None),
         }
     }
 
     /// A piece that an operator gave: it is routed and otherwise unchanged.
     pub(super) fn given_part(&self, piece: &Piece) -> Result<Option<Part>, Error> {
+        if piece.target().is_some_and(|table| is_rebuild_table(&table)) {
+            // A table that an earlier rebuild has left would have old rows.
+            return Ok(Some(Part { ignorable: &[], ..self.routed(piece)? }));
+        }
         if self.is_ignored(piece) {
             return Ok(None);
         }
@@ -164,7 +169,7 @@ impl Judge<'_> {
         Ok(false)
     }
 
-    fn routed(&self, piece: &Piece) -> Result<Part, Error> {
+    pub(super) fn routed(&self, piece: &Piece) -> Result<Part, Error> {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
             return Ok(Part {
@@ -174,23 +179,27 @@ impl Judge<'_> {
                 effect: DdlEffect::Structure,
                 zone_use: piece.zone_use(),
                 ignorable: ignorable(piece),
+                if_unsupported: None,
             });
         }
         let mut names = std::collections::BTreeMap::new();
         for (_, table) in piece.tables() {
             // A table that is only referred to and not replicated keeps its name.
-            let target = self.target_of(&table)?.unwrap_or_else(|| table.clone());
+            let target = self.target_of(&table)?.filter(|_| !is_rebuild_table(&table)).unwrap_or_else(|| table.clone());
             names.insert(table, target);
         }
         let changed = changed_tables(piece);
         let to = |table: &TableName| names.get(table).unwrap_or(table).clone();
+        // A DDL commits the fence by itself.
+        let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
         Ok(Part {
-            sql: piece.rename(&to),
-            targets: changed.iter().map(to).collect(),
+            sql: piece.rename(&to) + commit,
+            targets: changed.iter().map(to).chain(piece.statement().written_table()).collect(),
             target_schemas: Vec::new(),
             effect: effect(piece),
             zone_use: piece.zone_use(),
             ignorable: ignorable(piece),
+            if_unsupported: None,
         })
     }
 
@@ -212,6 +221,8 @@ fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
+        // Translations and rebuilds write only such changes of rows as may run twice.
+        None if piece.kind() == StatementKind::Dml => DdlEffect::Repeatable,
         Some(_) | None => DdlEffect::Structure,
     }
 }

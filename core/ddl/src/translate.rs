@@ -1,0 +1,202 @@
+//! Translates a DDL of the source into statements that the target accepts. The precheck, the full copy and replication
+//! all use it, for every kind of target (docs/operations/translation.md).
+//!
+//! A translation may change how a table compares, indexes or stores its values, and then has a warning. It never changes
+//! the values. The result depends only on the statement, the source's structure and the [`Capabilities`] of the
+//! servers, so a worker that takes over in the middle of the steps computes the same steps.
+
+mod alter;
+mod capabilities;
+mod collation;
+mod column;
+mod create;
+mod default_value;
+mod duplicates;
+mod editor;
+mod expression;
+mod guards;
+mod key;
+mod options;
+mod rebuild;
+mod refusal;
+mod rewrite;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use dm_model::TableName;
+
+pub use self::capabilities::{Capabilities, Feature, Product, Servers};
+pub use self::collation::{CollationPolicy, standard_name};
+pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
+pub use self::refusal::{Refusal, Unsupported};
+pub use self::rewrite::Subject;
+use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
+use crate::statement::{Body, parse};
+use crate::table::{IndexOn, Table, parse_create};
+use crate::{ParseContext, Piece, SqlMode, pieces};
+
+/// What the target executes for one piece of DDL.
+#[derive(Debug, Clone, Default)]
+pub struct Translation {
+    /// In order. Empty if the piece means nothing in the target.
+    pub steps: Vec<Step>,
+    /// How the target's table differs from the source's. They name no table, so that a report can group tables by them.
+    pub warnings: BTreeSet<String>,
+}
+
+/// One statement for the target. A DDL still has the source's table names.
+#[derive(Debug, Clone)]
+pub struct Step {
+    pub piece: Piece,
+    /// What to tell the operator if the target answers that it does not support the statement.
+    pub if_unsupported: Option<Unsupported>,
+}
+
+/// Translates between two servers.
+#[derive(Debug, Clone)]
+pub struct Translator {
+    pub servers: Servers,
+    pub policy: CollationPolicy,
+}
+
+impl Translator {
+    /// Translates a piece of the source's binlog.
+    ///
+    /// # Errors
+    /// The target has nothing that gives the same rows, or the policy forbids a substitute.
+    pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        match &piece.statement.body {
+            Body::Database(_) | Body::CreateTable(_) => self.definition(piece),
+            Body::AlterTable(_) => self.alter(piece, subject),
+            Body::CreateIndex { .. } => self.create_index(piece, subject),
+            Body::DropIndex { name, .. } if self.servers.is_to_tidb() && name.eq_ignore_ascii_case("PRIMARY") => {
+                self.alter(&piece.sibling(&format!("ALTER TABLE {} DROP PRIMARY KEY", piece.table()))?, subject)
+            }
+            Body::DropIndex { .. }
+            | Body::DropTable { .. }
+            | Body::RenameTable { .. }
+            | Body::TruncateTable
+            | Body::Head => Ok(Translation::of(Some(piece.clone()), BTreeSet::new())),
+        }
+    }
+
+    /// Translates what SHOW CREATE says in the source about an object of `schema`. Returns the statement and its warnings.
+    ///
+    /// # Errors
+    /// As [`translate`](Self::translate).
+    pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
+        let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
+        let piece = pieces(sql, &context, schema)?.pop().ok_or(crate::Error::Empty)?;
+        let mut translation = self.definition(&piece)?;
+        Ok((translation.steps.pop().ok_or(crate::Error::Empty)?.piece, translation.warnings))
+    }
+
+    /// The structure that the target gets for a table of the source; `None` if the translation is refused.
+    pub fn structure(&self, table: &Table) -> Option<Table> {
+        let (piece, _) = self.translate_create(&table.to_create_sql(&TableName::new("s", "t")), "s").ok()?;
+        parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
+    }
+
+    /// Whether a unique key of the table has a column whose collation the target lacks.
+    pub fn may_merge_keys(&self, table: &Table) -> bool {
+        let collation = |on: &IndexOn| {
+            let IndexOn::Column(name) = on else { return None };
+            let (at, _) = table.column(name)?;
+            let default = self.servers.source.charsets.get(&standard_name(table.column_charset(at)?));
+            table.column_collation(at).map(standard_name).or_else(|| default.cloned())
+        };
+        let mut collations = table.unique_keys().flat_map(|key| &key.parts).filter_map(|part| collation(&part.on));
+        collations.any(|name| !self.servers.target.collations.contains(&name))
+    }
+
+    fn definition(&self, piece: &Piece) -> Result<Translation, Refusal> {
+        let piece = without_version_comments(piece, self.servers.target.product)?;
+        let after = piece.structure_after(Subject::default());
+        let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, None, after.as_ref());
+        let text = match &piece.statement.body {
+            Body::Database(database) => rewrite.database(database)?,
+            Body::CreateTable(create) => Some(rewrite.create_table(create)?),
+            _ => Some(piece.text().to_owned()),
+        };
+        Ok(Translation::of(text.map(|text| piece.sibling(&text)).transpose()?, rewrite.warnings))
+    }
+
+    /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
+    fn create_index(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        let plain = without_version_comments(piece, self.servers.target.product)?;
+        let (text, is_portable) = key::as_alter(&plain);
+        let translation = self.alter(&piece.sibling(&text)?, subject)?;
+        let is_same = matches!(translation.steps.as_slice(), [step] if step.piece.text() == text);
+        if is_same && (is_portable || self.servers.source.product == self.servers.target.product) {
+            return Ok(Translation::of(Some(plain), translation.warnings));
+        }
+        Ok(translation)
+    }
+
+    fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        let piece = match self.servers.target.product {
+            Product::MariaDb => Some(piece.clone()),
+            Product::MySql | Product::TiDb => piece.without_guards(subject.before)?,
+        };
+        let Some(piece) = piece else { return Ok(Translation::default()) };
+        let piece = without_version_comments(&piece, self.servers.target.product)?;
+        let after = piece.structure_after(subject);
+        let mut rebuild = Rebuild::new(&piece, subject, after.as_ref(), |create| {
+            self.definition(create).ok()?.steps.pop().map(|step| step.piece)
+        });
+        let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, subject.before, after.as_ref());
+        let texts = match rewrite.alter_table(subject.target) {
+            Err(Refusal::Unsupported(unsupported)) if unsupported.advice.is_empty() => {
+                return Err(Refusal::Unsupported(rebuild.offer(unsupported)));
+            }
+            texts => texts?,
+        };
+        let mut steps = Vec::new();
+        for text in texts {
+            let piece = piece.sibling(&text)?;
+            let reason = self.servers.is_to_tidb().then(|| Unsupported::in_tidb(&piece, subject.before));
+            let if_unsupported = reason.map(|reason| rebuild.offer(reason));
+            rebuild.follow(&piece);
+            steps.push(Step { piece, if_unsupported });
+        }
+        Ok(Translation { steps, warnings: rewrite.warnings })
+    }
+}
+
+impl Translation {
+    fn of(piece: Option<Piece>, warnings: BTreeSet<String>) -> Self {
+        Self { steps: piece.into_iter().map(|piece| Step { piece, if_unsupported: None }).collect(), warnings }
+    }
+}
+
+impl Piece {
+    /// Another statement of the same session.
+    fn sibling(&self, sql: &str) -> Result<Self, crate::Error> {
+        Ok(Self { statement: parse(sql, &self.statement.source.context)? })
+    }
+
+    fn table(&self) -> TableName {
+        self.target().unwrap_or_else(|| TableName::new("", ""))
+    }
+
+    fn clauses(&self) -> &[crate::alter::AlterClause] {
+        match &self.statement.body {
+            Body::AlterTable(alter) => &alter.clauses,
+            _ => &[],
+        }
+    }
+
+    /// The source's structure after a CREATE TABLE or an ALTER TABLE, if it can be computed.
+    fn structure_after(&self, subject: Subject<'_>) -> Option<Table> {
+        let name = &self.table();
+        if let Body::CreateTable(create) = &self.statement.body {
+            return Table::of_create(create, name).ok();
+        }
+        let changes: Vec<_> = self.clauses().iter().map(|clause| &clause.change).collect();
+        let flavor = self.statement.source.context.flavor;
+        subject.before?.altered(&changes, crate::table::Setting { name, flavor, schema: subject.schema }).ok()
+    }
+}

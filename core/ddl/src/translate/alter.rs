@@ -1,0 +1,365 @@
+//! Translates the clauses of an ALTER TABLE. For MySQL and MariaDB they stay one statement; TiDB gets them in steps.
+
+use std::ops::Range;
+
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
+
+use super::capabilities::Feature;
+use super::expression::mentions;
+use super::refusal::{BY_HAND, Refusal, Unsupported};
+use super::rewrite::{Rewrite, charset_clause};
+use crate::alter::{AlterClause, Change, PartitionChange};
+use crate::column::ColumnDef;
+use crate::create_table::Element;
+use crate::index::Constraint;
+use crate::statement::Body;
+use crate::table::{Column, DataType, Table, print};
+
+/// Translated clauses.
+#[derive(Debug, Default)]
+struct Clauses {
+    /// Each is a statement of its own before the source's.
+    earlier: Vec<String>,
+    /// They replace the source's statement. A clause that is left out is empty.
+    main: Vec<String>,
+    /// Each is a statement of its own after that.
+    later: Vec<String>,
+}
+
+impl<'a> Rewrite<'a> {
+    /// The statements for the target. `target`: the table's name there, if it has another one.
+    pub(super) fn alter_table(&mut self, target: Option<&TableName>) -> Result<Vec<String>, Refusal> {
+        let Body::AlterTable(alter) = &self.piece.statement.body else { return Ok(Vec::new()) };
+        let table = self.piece.table();
+        let mut statements = Vec::new();
+        let keeps_ignore = alter.ignore && self.servers.is_to_mariadb();
+        if alter.ignore && !keeps_ignore {
+            statements.extend(self.delete_duplicates(target.unwrap_or(&table))?);
+        }
+        let ignore = if keeps_ignore { "IGNORE " } else { "" };
+        let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
+        let head = format!("ALTER {ignore}TABLE {guard}{table}");
+
+        let Clauses { earlier, main, later } = self.clauses()?;
+        let mut texts: Vec<String> = self.remove_auto_increment()?.into_iter().chain(earlier).collect();
+        match joined(&main) {
+            text if text.is_empty() => {}
+            text if self.servers.is_to_tidb() => {
+                texts.extend(self.steps(&self.piece.sibling(&format!("{head} {text}"))?)?)
+            }
+            text => texts.push(text),
+        }
+        statements.extend(texts.iter().chain(&later).map(|text| format!("{head} {text}")));
+        Ok(statements)
+    }
+
+    /// Translates a clause that is written in the source's SQL, but is not in its statement.
+    pub(super) fn extra_clause(&mut self, clause: &str) -> Result<String, Refusal> {
+        let piece = self.piece.sibling(&format!("ALTER TABLE {} {clause}", self.piece.table()))?;
+        let mut rewrite = Rewrite::new(self.servers, self.policy, &piece, self.before, self.after);
+        let clauses = rewrite.clauses()?;
+        self.warnings.append(&mut rewrite.warnings);
+        Ok(joined(&clauses.main))
+    }
+
+    fn clauses(&mut self) -> Result<Clauses, Refusal> {
+        let all = self.piece.clauses();
+        self.table_options(all.iter().filter(|it| matches!(it.change, Change::Options(_))).map(|it| it.run.clone()))?;
+        let mut clauses = Clauses::default();
+        let mut rename = None;
+        for clause in all {
+            self.clause(clause, &mut clauses)?;
+            if matches!(clause.change, Change::RenameTable { .. }) {
+                rename = Some(clauses.main.len());
+            }
+            clauses.main.push(self.editor.text(clause.run.clone()));
+        }
+        if let Some(at) = rename.filter(|_| !clauses.later.is_empty()) {
+            clauses.later.push(clauses.main.remove(at));
+        }
+        Ok(clauses)
+    }
+
+    /// Edits a clause, and adds the further clauses that it needs.
+    fn clause(&mut self, clause: &AlterClause, out: &mut Clauses) -> Result<(), Refusal> {
+        let (servers, run) = (self.servers, clause.run.clone());
+        match &clause.change {
+            Change::AddColumn { def, .. } => self.add_column(def, out)?,
+            Change::AddList { elements, if_not_exists } => {
+                for listed in elements {
+                    match &listed.element {
+                        Element::Column(def) => self.add_column(def, out)?,
+                        Element::Constraint(constraint) => self.constraint(constraint, listed.run.clone())?,
+                    }
+                }
+                let texts: Vec<String> = elements.iter().map(|it| self.editor.text(it.run.clone())).collect();
+                if !if_not_exists && (servers.is_to_tidb() || texts.iter().any(String::is_empty)) {
+                    out.main.extend(texts.iter().filter(|it| !it.is_empty()).map(|text| format!("ADD {text}")));
+                    self.editor.remove(run);
+                }
+            }
+            Change::AddConstraint(constraint) => self.add_constraint(constraint, run)?,
+            Change::NotModelled if self.editor.is(run.start + 1, &["VECTOR"]) => {
+                self.add_constraint(&Constraint::Other, run)?
+            }
+            Change::ModifyColumn { def, .. } => self.change_column(def, &def.column.name, out)?,
+            Change::ChangeColumn { def, old, .. } => self.change_column(def, old, out)?,
+            Change::RenameColumn { from, to } if servers.target_lacks(Feature::RenameColumn) => {
+                if let Some(column) = self.column_after(to) {
+                    let text = self.redefine(from, column)?;
+                    self.editor.replace(run, text);
+                }
+            }
+            Change::SetDefault { column, value: Some(_) } => self.set_default(column, run)?,
+            Change::SetVisibility { column, .. }
+                if servers.is_to_mariadb() || servers.target_lacks(Feature::InvisibleColumn) =>
+            {
+                self.warn(format!("the visibility of column `{column}` does not change"));
+                self.editor.remove(run);
+            }
+            Change::DropIndex { name, .. }
+            | Change::DropConstraint { name }
+            | Change::RenameIndex { from: name, .. }
+            | Change::IndexVisibility { name, .. }
+                if self.before.and_then(|table| self.missing_kind(table.index(name)?)).is_some() =>
+            {
+                self.editor.remove(run);
+            }
+            Change::IndexVisibility { name, visible } => {
+                let word = self.visibility_words().map(|words| if *visible { words.0 } else { words.1 });
+                if word.is_none() || servers.source.product != servers.target.product {
+                    let text = word.map(|word| format!("ALTER INDEX {} {word}", quote_identifier(name)));
+                    self.editor.replace(run, text.unwrap_or_default());
+                }
+            }
+            Change::DropConstraint { name } => self.drop_constraint(name, run, out),
+            Change::Check => self.change_check(run),
+            Change::ConvertCharset { charset, collation } => {
+                self.convert((charset.as_deref(), collation.as_deref()), run, out)?
+            }
+            Change::Partition(change) => self.partitions(*change, run)?,
+            Change::Hint if servers.source.product != servers.target.product => self.editor.remove(run),
+            Change::Inert
+                if servers.is_to_tidb() && self.editor.is(run.start, &["FORCE", "ENABLE", "DISABLE", "ORDER"]) =>
+            {
+                self.leave_out_clause(run);
+            }
+            Change::Inert if self.editor.is(run.start, &["SECONDARY_LOAD", "SECONDARY_UNLOAD"]) => {
+                self.leave_out_clause(run)
+            }
+            Change::DropColumn { .. }
+            | Change::RenameColumn { .. }
+            | Change::SetDefault { .. }
+            | Change::SetVisibility { .. }
+            | Change::DropIndex { .. }
+            | Change::DropPrimaryKey
+            | Change::DropForeignKey { .. }
+            | Change::RenameIndex { .. }
+            | Change::RenameTable { .. }
+            | Change::Options(_)
+            | Change::Ttl { .. }
+            | Change::Hint
+            | Change::Inert
+            | Change::NotModelled => {}
+        }
+        Ok(())
+    }
+
+    fn add_column(&mut self, def: &ColumnDef, out: &mut Clauses) -> Result<(), Refusal> {
+        self.column(def, None)?;
+        self.separate_constraints(def, out);
+        if let Some(run) = self.find_attribute(def, &["GENERATED", "AS"]).filter(|_| self.servers.is_to_tidb())
+            && self.editor.is(run.end - 1, &["STORED", "PERSISTENT"])
+        {
+            self.warn(format!("the generated column `{}` is VIRTUAL instead of STORED", def.column.name));
+            self.editor.replace(run.end - 1..run.end, "VIRTUAL");
+        }
+        out.later.extend(self.default_of_added(def)?);
+        Ok(())
+    }
+
+    fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), Refusal> {
+        let old = self.before.and_then(|table| table.column(old)).map(|(_, column)| column);
+        if let Some(old) = old.filter(|old| self.converts_otherwise(old, &def.column)) {
+            let (product, name) = (self.servers.target.product, &old.name);
+            let message = format!(
+                "{product} cannot convert the values of column `{name}` as the source does: it lacks their type or charset"
+            );
+            return Err(Refusal::Unsupported(Unsupported { message, advice: BY_HAND.to_owned() }));
+        }
+        self.column(def, old)?;
+        self.column_default(def);
+        self.separate_constraints(def, out);
+        Ok(())
+    }
+
+    /// TiDB takes no key or check inside the definition of an added or changed column.
+    fn separate_constraints(&mut self, def: &ColumnDef, out: &mut Clauses) {
+        let name = quote_identifier(&def.column.name);
+        for run in def.attribute_runs.iter().filter(|_| self.servers.is_to_tidb()) {
+            let text = self.editor.text(run.clone());
+            let (clause, rest) = match self.editor.word(run.start).as_str() {
+                _ if text.is_empty() => continue,
+                "PRIMARY" | "KEY" => (format!("ADD PRIMARY KEY ({name})"), "NOT NULL"),
+                "UNIQUE" => (format!("ADD UNIQUE ({name})"), ""),
+                "CONSTRAINT" | "CHECK" => (format!("ADD {text}"), ""),
+                "REFERENCES" if self.servers.leaves_mariadb() => (format!("ADD FOREIGN KEY ({name}) {text}"), ""),
+                _ => continue,
+            };
+            out.main.push(clause);
+            self.editor.replace(run.clone(), rest);
+        }
+    }
+
+    fn add_constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), Refusal> {
+        self.constraint(constraint, run.start + 1..run.end)?;
+        if self.editor.text(run.start + 1..run.end).is_empty() {
+            self.editor.remove(run);
+        }
+        Ok(())
+    }
+
+    fn set_default(&mut self, name: &str, run: Range<usize>) -> Result<(), Refusal> {
+        let Some(set) = self.editor.find(run.clone(), &["SET"]) else { return Ok(()) };
+        let column = self.column_after(name);
+        let data_type = column.map(|column| self.type_in_target(self.after, column));
+        match (self.default_in_target(name, set + 2..run.end, data_type.as_ref()), column) {
+            // Only MariaDB takes it in this clause.
+            (Some(value), Some(column)) if value.starts_with("CURRENT_TIMESTAMP") && !self.servers.is_to_mariadb() => {
+                let text = self.redefine(name, column)?;
+                self.editor.replace(run, text);
+            }
+            (Some(value), _) => self.editor.replace(set + 2..run.end, value),
+            (None, Some(column)) if column.nullable => self.editor.replace(set + 2..run.end, "NULL"),
+            (None, _) => self.editor.replace(set..run.end, "DROP DEFAULT"),
+        }
+        Ok(())
+    }
+
+    /// In TiDB, DROP CONSTRAINT means only checks. MySQL 5.7 does not know it.
+    fn drop_constraint(&mut self, name: &str, run: Range<usize>, out: &mut Clauses) {
+        if !self.servers.is_to_tidb() && !self.servers.target_lacks(Feature::Check) {
+            return;
+        }
+        let [foreign_key, index] =
+            ["FOREIGN KEY", "INDEX"].map(|kind| format!("DROP {kind} {}", quote_identifier(name)));
+        match self.before {
+            Some(table) if table.foreign_key(name).is_some() => self.editor.replace(run, foreign_key),
+            Some(table) if table.index(name).is_some() => self.editor.replace(run, index),
+            Some(_) => self.change_check(run),
+            // It may be any of them. A statement that finds nothing to drop is no error.
+            None if self.piece.clauses().len() == 1 => {
+                out.later.extend([foreign_key, index]);
+                self.change_check(run);
+            }
+            None => {
+                out.main.extend([foreign_key, index]);
+                self.change_check(run);
+            }
+        }
+    }
+
+    fn change_check(&mut self, run: Range<usize>) {
+        if self.servers.is_to_mariadb() && self.editor.is(run.start, &["DROP"]) {
+            self.editor.replace(run.start + 1..run.start + 2, "CONSTRAINT IF EXISTS");
+        } else if self.servers.is_to_mariadb() || self.servers.target_lacks(Feature::Check) {
+            self.leave_out_clause(run);
+        }
+    }
+
+    fn convert(
+        &mut self,
+        said: (Option<&str>, Option<&str>),
+        run: Range<usize>,
+        out: &mut Clauses,
+    ) -> Result<(), Refusal> {
+        let old = self.before.and_then(|table| self.table_collation(table));
+        if let Some(collation) = self.collation_to_write(said, old.as_deref())? {
+            self.editor.replace(run, format!("CONVERT TO {}", charset_clause(&collation)));
+        }
+        // MariaDB would also convert JSON columns, which are text there. They are BLOBs meanwhile.
+        if self.servers.is_to_mariadb()
+            && self.servers.source.product != self.servers.target.product
+            && self.after.is_some()
+        {
+            out.earlier.extend(self.retype_json(self.before, &DataType::LongBlob)?);
+            out.later.extend(self.retype_json(self.after, &DataType::Json)?);
+        }
+        // The source makes a TEXT larger when its characters grow. TiDB does not.
+        let Some(after) = self.after.filter(|_| self.servers.is_to_tidb()) else { return Ok(()) };
+        for column in &after.columns {
+            let size = |table, column| self.type_in_target(table, column).max_text_bytes();
+            let old = self.before.and_then(|table| table.column(&column.name));
+            if old.is_some_and(|(_, old)| size(self.before, old) < size(self.after, column)) {
+                out.later.push(self.redefine(&column.name, column)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// The clauses that give all JSON columns of the table a type.
+    fn retype_json(&mut self, table: Option<&Table>, to: &DataType) -> Result<Option<String>, Refusal> {
+        let mut clauses = Vec::new();
+        for column in table.iter().flat_map(|table| &table.columns).filter(|it| it.data_type == DataType::Json) {
+            clauses.push(self.redefine(&column.name, &Column { data_type: to.clone(), ..column.clone() })?);
+        }
+        Ok((!clauses.is_empty()).then(|| joined(&clauses)))
+    }
+
+    fn partitions(&mut self, change: PartitionChange, run: Range<usize>) -> Result<(), Refusal> {
+        self.partition_options(run.clone());
+        if !self.servers.is_to_tidb() {
+            return Ok(());
+        }
+        let moves_rows = matches!(change, PartitionChange::Truncate | PartitionChange::Exchange { .. });
+        let is_hashed = self.before.is_some_and(|it| mentions(&it.tail, "linear") || mentions(&it.tail, "key"));
+        if moves_rows && is_hashed && !self.editor.is(run.end - 1, &["ALL"]) {
+            let what = "tell which rows the source has in a partition by KEY or LINEAR HASH";
+            let reason = Unsupported::tidb_cannot(what, "partitioned-table/#key-partitioning");
+            return Err(Refusal::Unsupported(Unsupported { advice: BY_HAND.to_owned(), ..reason }));
+        }
+        if self.editor.is(run.start, &["REBUILD", "OPTIMIZE", "REPAIR", "CHECK", "ANALYZE"]) {
+            self.leave_out_clause(run);
+        }
+        Ok(())
+    }
+
+    /// The clause that takes AUTO_INCREMENT from a column before a generated column begins to use it.
+    fn remove_auto_increment(&mut self) -> Result<Option<String>, Refusal> {
+        let loses =
+            |it: &&Column| self.loses_auto_increment(self.after, it) && !self.loses_auto_increment(self.before, it);
+        let column = self.before.and_then(|table| table.columns.iter().find(loses));
+        column.map(|column| self.redefine(&column.name, column)).transpose()
+    }
+
+    /// A CHANGE that gives the column `name` this definition.
+    fn redefine(&mut self, name: &str, column: &Column) -> Result<String, Refusal> {
+        let definition = print::column(&Column { left_out: false, ..column.clone() });
+        self.extra_clause(&format!("CHANGE {} {definition}", quote_identifier(name)))
+    }
+
+    fn column_after(&self, name: &str) -> Option<&'a Column> {
+        self.after?.column(name).map(|(_, column)| column)
+    }
+
+    fn leave_out_clause(&mut self, run: Range<usize>) {
+        self.warn(format!("{} has no meaning in the target and is left out", self.editor.text(run.clone())));
+        self.editor.remove(run);
+    }
+}
+
+/// Partitioning follows the other clauses without a comma.
+fn joined(clauses: &[String]) -> String {
+    let mut text = String::new();
+    for clause in clauses.iter().filter(|clause| !clause.is_empty()) {
+        let first = clause.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
+        text.push_str(match first.as_str() {
+            _ if text.is_empty() => "",
+            "PARTITION" | "REMOVE" => " ",
+            _ => ", ",
+        });
+        text.push_str(clause);
+    }
+    text
+}

@@ -1,0 +1,119 @@
+//! Chooses the substitute for a collation that the target lacks.
+//!
+//! Texts that differ in the source must differ in the target, or two rows would have one key. So a substitute has the
+//! same rules, or the same rules for another version of Unicode, or it is binary. `latin1_swedish_ci` does not become
+//! `utf8mb4_general_ci`, which takes `a` and `ä` for equal. `tests/cases/servers/substitutes.rs` checks the choices.
+
+use super::capabilities::{Capabilities, Product};
+use crate::table::of_collation;
+
+/// The task's `collation_compatible`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CollationPolicy {
+    /// A collation that the target lacks gets a substitute.
+    Loose,
+    /// It is refused.
+    Strict,
+}
+
+/// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of them names them.
+const LANGUAGES: [(&str, &str); 21] = [
+    ("", ""),
+    ("cs_", "czech_"),
+    ("da_", "danish_"),
+    ("de_pb_", "german2_"),
+    ("eo_", "esperanto_"),
+    ("es_", "spanish_"),
+    ("es_trad_", "spanish2_"),
+    ("et_", "estonian_"),
+    ("hr_", "croatian_"),
+    ("hu_", "hungarian_"),
+    ("is_", "icelandic_"),
+    ("la_", "roman_"),
+    ("lt_", "lithuanian_"),
+    ("lv_", "latvian_"),
+    ("pl_", "polish_"),
+    ("ro_", "romanian_"),
+    ("sk_", "slovak_"),
+    ("sl_", "slovenian_"),
+    ("sv_", "swedish_"),
+    ("tr_", "turkish_"),
+    ("vi_", "vietnamese_"),
+];
+
+/// Charsets whose collations compare as the utf8mb4 collation of the same name does.
+const UNICODE: [&str; 7] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf16le", "utf32", "ascii"];
+
+/// The name of a charset or collation in lower case, with `utf8mb3` for `utf8`.
+pub fn standard_name(name: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    match name.strip_prefix("utf8") {
+        Some(rest) if rest.is_empty() || rest.starts_with('_') => format!("utf8mb3{rest}"),
+        Some(_) | None => name,
+    }
+}
+
+pub(super) fn charset_of(collation: &str) -> &str {
+    of_collation(collation).unwrap_or("utf8mb4")
+}
+
+impl Capabilities {
+    /// The collation itself if this server has it, otherwise its nearest substitute.
+    pub fn nearest_collation(&self, collation: &str) -> Option<String> {
+        // TiDB's latin1 columns hold UTF-8, but its functions and key prefixes count their bytes.
+        let is_usable = self.product != Product::TiDb || charset_of(collation) != "latin1";
+        if is_usable && self.collations.contains(collation) {
+            return Some(collation.to_owned());
+        }
+        self.substitute(collation, if is_usable { charset_of(collation) } else { "utf8mb4" })
+    }
+
+    /// The nearest collation of `charset` or of utf8mb4.
+    pub(super) fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
+        let (own, rules) = collation.split_once('_')?;
+        let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
+        candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
+        // One that ignores trailing spaces is the last choice for one that does not. MySQL 5.7 has no others.
+        candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
+        let mut names = candidates.iter().flat_map(|rules| [format!("{charset}_{rules}"), format!("utf8mb4_{rules}")]);
+        names.find(|name| self.collations.contains(name))
+    }
+}
+
+/// The warning for a substitute.
+pub(super) fn describe(from: &str, to: &str) -> String {
+    let mut text = format!("collation {from} becomes {to}");
+    if to.ends_with("_bin") && !from.ends_with("_bin") {
+        text.push_str(", which compares and sorts by code point ('a' and 'A' differ)");
+    }
+    if is_no_pad(from) && !is_no_pad(to) {
+        text.push_str("; keys that differ only in trailing spaces stop the task");
+    }
+    text
+}
+
+fn is_no_pad(name: &str) -> bool {
+    name.contains("nopad") || name.contains("0900")
+}
+
+/// The rules of a Unicode collation (its name without the charset), and those that are like them, nearest first.
+fn similar(rules: &str) -> Vec<String> {
+    let mut all = vec![rules.to_owned(), rules.replace("nopad_", "")];
+    for (short, long) in LANGUAGES {
+        for strength in ["ai_ci", "as_ci", "as_cs"] {
+            let family = [
+                format!("{short}0900_{strength}"),
+                format!("uca1400_{long}nopad_{strength}"),
+                format!("uca1400_{long}{strength}"),
+            ];
+            if !family.iter().any(|member| member == rules) {
+                continue;
+            }
+            let has_older = short.is_empty() && strength == "ai_ci";
+            all.extend(has_older.then(|| "unicode_520_ci".to_owned()));
+            all.extend(family);
+            all.extend(has_older.then(|| "unicode_520_nopad_ci".to_owned()));
+        }
+    }
+    all
+}

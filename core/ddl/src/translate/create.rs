@@ -1,0 +1,64 @@
+//! Translates CREATE TABLE, and CREATE and ALTER DATABASE.
+
+use super::refusal::Refusal;
+use super::rewrite::{Rewrite, charset_clause};
+use crate::StatementKind;
+use crate::create_table::{CreateTable, Element};
+use crate::statement::Database;
+
+impl Rewrite<'_> {
+    pub(super) fn create_table(&mut self, create: &CreateTable) -> Result<String, Refusal> {
+        let mut is_first = true;
+        for (element, run) in create.elements.iter().zip(&create.element_runs) {
+            match element {
+                Element::Column(def) => {
+                    self.column(def, None)?;
+                    self.column_default(def);
+                }
+                Element::Constraint(constraint) => self.constraint(constraint, run.clone())?,
+            }
+            if self.editor.text(run.clone()).is_empty() {
+                let comma = if is_first { run.end } else { run.start - 1 };
+                self.editor.remove(comma..comma + 1);
+            } else {
+                is_first = false;
+            }
+        }
+        if let Some(last) = create.element_runs.last().filter(|_| !create.select) {
+            let (start, end) = (last.end + 1, self.editor.all().end);
+            let partitions = self.editor.find(start..end, &["PARTITION"]).unwrap_or(end);
+            self.table_options(std::iter::once(start..partitions))?;
+            self.partition_options(partitions..end);
+        }
+        Ok(self.editor.text(self.editor.all()))
+    }
+
+    /// `None`: an ALTER of which nothing is left.
+    pub(super) fn database(&mut self, database: &Database) -> Result<Option<String>, Refusal> {
+        let tokens = &self.editor.source.lexed.tokens;
+        let first = tokens.iter().take_while(|token| token.span.start < database.name_span.end).count();
+        let collation = self.collation_to_write((database.charset.as_deref(), database.collation.as_deref()), None)?;
+        let mut start = first;
+        while start < tokens.len() {
+            let name = start + usize::from(self.editor.is(start, &["DEFAULT"]));
+            let n_words = if self.editor.is(name + 1, &["SET", "ONLY", "POLICY"]) { 2 } else { 1 };
+            let end = self.editor.value_end(name + n_words);
+            match self.editor.word(name).as_str() {
+                "CHARACTER" | "CHAR" | "CHARSET" | "COLLATE" if collation.is_some() => self.editor.remove(start..end),
+                "ENCRYPTION" => self.leave_out_option("ENCRYPTION", start..end),
+                "COMMENT" if !self.servers.is_to_mariadb() => self.leave_out_option("COMMENT", start..end),
+                "READ" => self.leave_out_option("READ ONLY", start..end),
+                _ => {}
+            }
+            start = end;
+        }
+        match collation {
+            Some(collation) => self.editor.append(first.saturating_sub(1), &charset_clause(&collation)),
+            None if self.piece.kind() == StatementKind::AlterDatabase && self.editor.text(first..start).is_empty() => {
+                return Ok(None);
+            }
+            None => {}
+        }
+        Ok(Some(self.editor.text(self.editor.all())))
+    }
+}

@@ -1,0 +1,176 @@
+//! Translates the default of a column.
+//!
+//! Replicated rows bring all their values, so a default that the target lacks can be left out. ADD COLUMN is the
+//! exception: there the default is also the value of the existing rows.
+
+use std::ops::Range;
+
+use dm_model::name::quote_identifier;
+
+use super::capabilities::{Feature, Product};
+use super::expression::{functions, is_volatile};
+use super::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
+use super::rewrite::Rewrite;
+use crate::column::ColumnDef;
+use crate::lexer::TokenKind;
+use crate::table::DataType;
+
+const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
+const ONLY_IN_MYSQL: [&str; 2] = ["uuid_to_bin", "bin_to_uuid"];
+const ONLY_IN_MARIADB: [&str; 5] = ["nextval", "next", "sys_guid", "uuid_v4", "uuid_v7"];
+/// The expressions that TiDB has as defaults in all its current releases.
+const IN_TIDB: [&str; 4] = ["uuid()", "rand()", "uuid_to_bin(uuid())", "uuid_to_bin(uuid(),1)"];
+const TODAY: [&str; 3] = ["curdate()", "current_date", "current_date()"];
+
+impl Rewrite<'_> {
+    /// Returns the tokens of the default's value if it is left out.
+    pub(super) fn column_default(&mut self, def: &ColumnDef) -> Option<Range<usize>> {
+        let data_type = self.type_in_target(self.after, &def.column);
+        if let Some(run) = self.find_attribute(def, &["ON"]).filter(|_| self.servers.leaves_mariadb())
+            && let Some(now) = self.current_timestamp(run.start + 2..run.end, Some(&data_type))
+        {
+            self.editor.replace(run.start + 2..run.end, now);
+        }
+        let run = self.find_attribute(def, &["DEFAULT"])?;
+        let value = run.start + 1..run.end;
+        match self.default_in_target(&def.column.name, value.clone(), Some(&data_type)) {
+            Some(text) if text == self.editor.text(value.clone()) => {}
+            Some(text) => self.editor.replace(value, text),
+            None => {
+                self.editor.remove(run);
+                return Some(self.without_parentheses(value));
+            }
+        }
+        None
+    }
+
+    /// The default of an added column. Returns a clause that has to follow in a statement of its own.
+    pub(super) fn default_of_added(&mut self, def: &ColumnDef) -> Result<Option<String>, Refusal> {
+        let column = &def.column;
+        let data_type = self.type_in_target(self.after, column);
+        let Some(value) = self.column_default(def) else {
+            if column.default.as_deref().is_some_and(is_volatile) {
+                self.warn(format!("existing rows get other values in column `{}` than in the source", column.name));
+            }
+            self.write_implicit_default(def, &data_type);
+            return Ok(None);
+        };
+        let literal = match self.compact(value.clone()).as_str() {
+            "json_array()" => "'[]'".to_owned(),
+            "json_object()" => "'{}'".to_owned(),
+            _ if self.is_literal(value.clone()) => self.editor.source.slice(value.clone()),
+            _ => {
+                let what = format!("fill the new column `{}` with its default expression", column.name);
+                return Err(Refusal::Unsupported(match self.servers.target.product {
+                    Product::TiDb => Unsupported::tidb_cannot(&what, DEFAULT_VALUES),
+                    other @ (Product::MySql | Product::MariaDb) => {
+                        Unsupported { message: format!("this {other} cannot {what}"), advice: String::new() }
+                    }
+                }));
+            }
+        };
+        // The column begins as a VARCHAR, which may have a default, and gets its type afterwards.
+        let then = format!("MODIFY {} {}", quote_identifier(&column.name), self.column_text(def));
+        let written = self.editor.text(def.type_run.clone());
+        let charset = written.find(" CHARACTER SET ").and_then(|at| written.get(at..)).unwrap_or_default();
+        let length = literal.len().max(255);
+        let first_type = match data_type {
+            DataType::Json => format!("VARCHAR({length}) CHARACTER SET utf8mb4"),
+            _ if data_type.has_charset() => format!("VARCHAR({length}){charset}"),
+            _ => format!("VARBINARY({length})"),
+        };
+        self.editor.replace(def.type_run.clone(), first_type);
+        self.editor.replace(value, format!("DEFAULT {literal}"));
+        Ok(Some(then))
+    }
+
+    /// Existing rows get the zero of the source's type, which is not the empty text of its substitute.
+    fn write_implicit_default(&mut self, def: &ColumnDef, data_type: &DataType) {
+        let column = &def.column;
+        let is_needed = column.default.is_none() && column.generated.is_none() && !column.nullable;
+        if let Some(run) = def.attribute_runs.last().filter(|_| is_needed && data_type.declared_length().is_some())
+            && *data_type != column.data_type
+        {
+            self.editor.append(run.end - 1, &format!("DEFAULT {}", implicit_default(&column.data_type)));
+        }
+    }
+
+    /// The value as the target takes it for a column of this type. `None`, with a warning, if it does not.
+    pub(super) fn default_in_target(
+        &mut self,
+        column: &str,
+        value: Range<usize>,
+        data_type: Option<&DataType>,
+    ) -> Option<String> {
+        let written = self.editor.text(value.clone());
+        let inner = self.without_parentheses(value.clone());
+        let bare = self.editor.text(inner.clone());
+        let calls = |names: &[&str]| functions(&bare).iter().any(|name| names.contains(&name.as_str()));
+        let has_expressions = !self.servers.target_lacks(Feature::ExpressionDefault);
+        let is_large =
+            data_type.is_some_and(|it| it.is_blob() || it.max_text_bytes().is_some() || *it == DataType::Json);
+        let compact = self.compact(inner.clone());
+        let text = if self.servers.is_to_mariadb() {
+            (!calls(&ONLY_IN_MYSQL)).then_some(written)
+        } else if !self.servers.leaves_mariadb() && (has_expressions || (inner == value && !is_large)) {
+            Some(written)
+        } else if compact == "null" || (self.is_literal(inner.clone()) && !is_large) {
+            Some(bare)
+        } else if let Some(now) = self.current_timestamp(inner, data_type) {
+            Some(now)
+        } else if self.servers.is_to_tidb() {
+            let is_today = TODAY.contains(&compact.as_str()) && data_type == Some(&DataType::Date);
+            (is_today || (IN_TIDB.contains(&compact.as_str()) && !is_large)).then(|| format!("({bare})"))
+        } else {
+            (has_expressions && !calls(&ONLY_IN_MARIADB)).then(|| format!("({bare})"))
+        };
+        if text.is_none() {
+            self.warn(format!("the default of column `{column}` is left out"));
+        }
+        text
+    }
+
+    /// CURRENT_TIMESTAMP with the precision of the column, if the value means that. MySQL and TiDB want it written.
+    fn current_timestamp(&self, value: Range<usize>, data_type: Option<&DataType>) -> Option<String> {
+        let (DataType::DateTime { fsp } | DataType::Timestamp { fsp }) = data_type? else { return None };
+        let precision = self.compact(value.start + 1..value.end);
+        let is_implied = ["", "()"].contains(&precision.as_str()) && (*fsp == 0 || self.servers.leaves_mariadb());
+        let is_now = self.editor.is(value.start, &NOW) && (is_implied || precision == format!("({fsp})"));
+        is_now.then(|| if *fsp == 0 { NOW[0].to_owned() } else { format!("{}({fsp})", NOW[0]) })
+    }
+
+    fn without_parentheses(&self, mut run: Range<usize>) -> Range<usize> {
+        while self.editor.is(run.start, &["("]) && self.editor.group_end(run.start) == run.end {
+            run = run.start + 1..run.end - 1;
+        }
+        run
+    }
+
+    fn is_literal(&self, mut run: Range<usize>) -> bool {
+        let has_prefix = self.editor.is(run.start, &["-", "+", "N", "DATE", "TIME", "TIMESTAMP"])
+            || self.editor.raw(run.start).starts_with('_');
+        run.start += usize::from(has_prefix && run.len() > 1);
+        run.all(|at| {
+            matches!(self.editor.kind(at), Some(TokenKind::Text | TokenKind::Number))
+                || self.editor.is(at, &["TRUE", "FALSE"])
+        })
+    }
+
+    /// In lower case and without spaces.
+    fn compact(&self, run: Range<usize>) -> String {
+        run.map(|at| self.editor.raw(at).to_ascii_lowercase()).collect()
+    }
+}
+
+/// What existing rows get in a new NOT NULL column without a default.
+pub(super) fn implicit_default(data_type: &DataType) -> &'static str {
+    match data_type {
+        DataType::Uuid => "'00000000-0000-0000-0000-000000000000'",
+        DataType::Inet4 => "'0.0.0.0'",
+        DataType::Inet6 => "'::'",
+        DataType::Json => "'null'",
+        DataType::Enum { .. } => "1",
+        other if other.takes_prefix() => "''",
+        _ => "0",
+    }
+}

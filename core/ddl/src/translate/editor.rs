@@ -1,0 +1,126 @@
+//! Edits a statement token by token. Text that is not edited keeps its bytes.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::capabilities::Product;
+use crate::lexer::{TokenKind, unquote_name};
+use crate::parser::Source;
+use crate::{Error, Piece};
+
+/// A statement and its edits. Positions are numbers of tokens; questions are about the text before the edits.
+pub(super) struct Editor<'a> {
+    pub(super) source: &'a Source,
+    replaced: BTreeMap<usize, String>,
+}
+
+impl<'a> Editor<'a> {
+    pub(super) fn new(piece: &'a Piece) -> Self {
+        Self { source: &piece.statement.source, replaced: BTreeMap::new() }
+    }
+
+    pub(super) fn all(&self) -> Range<usize> {
+        0..self.source.lexed.tokens.len()
+    }
+
+    pub(super) fn kind(&self, at: usize) -> Option<TokenKind> {
+        self.source.lexed.tokens.get(at).map(|token| token.kind)
+    }
+
+    pub(super) fn raw(&self, at: usize) -> &'a str {
+        self.source.lexed.tokens.get(at).map_or("", |token| self.source.raw(token))
+    }
+
+    /// The token in capitals and without quotes.
+    pub(super) fn word(&self, at: usize) -> String {
+        unquote_name(self.raw(at)).trim_matches('\'').to_ascii_uppercase()
+    }
+
+    /// Whether the token is one of these keywords or symbols.
+    pub(super) fn is(&self, at: usize, words: &[&str]) -> bool {
+        words.iter().any(|word| self.raw(at).eq_ignore_ascii_case(word))
+    }
+
+    pub(super) fn find(&self, mut run: Range<usize>, words: &[&str]) -> Option<usize> {
+        run.find(|at| self.is(*at, words))
+    }
+
+    /// The position behind the parenthesis that closes the one at `open`.
+    pub(super) fn group_end(&self, open: usize) -> usize {
+        let mut depth = 0;
+        let close = (open..self.all().end).find(|at| {
+            depth += i32::from(self.is(*at, &["("])) - i32::from(self.is(*at, &[")"]));
+            depth == 0
+        });
+        close.map_or(self.all().end, |at| at + 1)
+    }
+
+    /// The position behind `[=] value`, which begins at `at`.
+    pub(super) fn value_end(&self, at: usize) -> usize {
+        at + 1 + usize::from(self.is(at, &["="]))
+    }
+
+    pub(super) fn replace(&mut self, run: Range<usize>, text: impl Into<String>) {
+        let mut text = text.into();
+        for at in run {
+            self.replaced.insert(at, std::mem::take(&mut text));
+        }
+    }
+
+    pub(super) fn remove(&mut self, run: Range<usize>) {
+        self.replace(run, "");
+    }
+
+    /// Puts words behind a token, or behind what has replaced it.
+    pub(super) fn append(&mut self, at: usize, words: &str) {
+        let text = format!("{} {words}", self.text(at..at + 1));
+        self.replaced.insert(at, text.trim_start().to_owned());
+    }
+
+    /// The edited text of some tokens, without the marks of version comments.
+    pub(super) fn text(&self, run: Range<usize>) -> String {
+        let mut out = String::new();
+        let mut last = None;
+        for at in run {
+            let text = self.replaced.get(&at).map_or(self.raw(at), String::as_str);
+            if text.is_empty() {
+                continue;
+            }
+            if let Some(last) = last.replace(at) {
+                let is_edited = last + 1 != at || [last, at].iter().any(|at| self.replaced.contains_key(at));
+                let needs_space = is_edited && !out.ends_with(['(', '=']) && !text.starts_with([',', ')']);
+                out.push_str(match self.gap_before(at) {
+                    "" if needs_space => " ",
+                    gap => gap,
+                });
+            }
+            out.push_str(text);
+        }
+        out
+    }
+
+    /// The text before the edits, without line breaks between its tokens.
+    pub(super) fn single_line(&self) -> String {
+        self.all().flat_map(|at| [if self.gap_before(at).is_empty() { "" } else { " " }, self.raw(at)]).collect()
+    }
+
+    fn gap_before(&self, at: usize) -> &'a str {
+        let Some([before, token]) = self.source.lexed.tokens.get(at.saturating_sub(1)..=at) else { return "" };
+        let gap = self.source.text.get(before.span.end..token.span.start).unwrap_or_default();
+        let has_marks = before.comment != token.comment || ["/*!", "/*M!", "/*T!"].iter().any(|it| gap.contains(it));
+        if has_marks { " " } else { gap }
+    }
+}
+
+/// The statement as the source has read it. The target would execute other version comments than the source did. Comments
+/// for TiDB are opened for TiDB, and removed for others.
+pub(super) fn without_version_comments(piece: &Piece, target: Product) -> Result<Piece, Error> {
+    let mut editor = Editor::new(piece);
+    let source = editor.source;
+    for comment in source.lexed.comments.iter().filter(|_| target != Product::TiDb) {
+        if source.text.get(comment.open.start..).is_some_and(|text| text.starts_with("/*T!")) {
+            editor.remove(comment.first_token..comment.end_token);
+        }
+    }
+    piece.sibling(&editor.text(editor.all()))
+}

@@ -1,0 +1,58 @@
+//! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated for targets that lack them.
+
+use crate::alter::{AlterClause, Change};
+use crate::error::Error;
+use crate::index::Constraint;
+use crate::lexer::Span;
+use crate::piece::Piece;
+use crate::statement::{Body, parse};
+use crate::table::Table;
+
+impl Piece {
+    /// An ALTER without IF EXISTS and IF NOT EXISTS in its clauses: clauses that did nothing in the source are left out.
+    pub(super) fn without_guards(&self, before: Option<&Table>) -> Result<Option<Self>, Error> {
+        let Body::AlterTable(alter) = &self.statement.body else { return Ok(Some(self.clone())) };
+        if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) {
+            return Ok(Some(self.clone()));
+        }
+        let did_something = |clause: &&AlterClause| {
+            self.guard(clause).is_none() || before.is_none_or(|table| takes_effect(&clause.change, table))
+        };
+        let kept: Vec<&AlterClause> = alter.clauses.iter().filter(did_something).collect();
+        let Some(rest) = self.with_clauses(&kept)? else { return Ok(None) };
+        let Body::AlterTable(alter) = &rest.statement.body else { return Ok(Some(rest)) };
+        let guards = alter.clauses.iter().filter_map(|clause| rest.guard(clause));
+        let edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
+        Ok(Some(Self { statement: parse(&rest.edited(&edits), &rest.statement.source.context)? }))
+    }
+
+    fn guard(&self, clause: &AlterClause) -> Option<Span> {
+        let source = &self.statement.source;
+        let tokens = source.lexed.tokens.get(clause.run.clone())?;
+        let find = |word: &str| tokens.iter().find(|token| source.raw(token).eq_ignore_ascii_case(word));
+        Some(Span { start: find("IF")?.span.start, end: find("EXISTS")?.span.end }).filter(|it| it.start < it.end)
+    }
+}
+
+/// Whether a clause with IF EXISTS or IF NOT EXISTS had an effect on the table.
+fn takes_effect(change: &Change, table: &Table) -> bool {
+    match change {
+        Change::AddColumn { if_not_exists: true, def, .. } => table.column(&def.column.name).is_none(),
+        Change::DropColumn { if_exists: true, name } => table.column(name).is_some(),
+        Change::ModifyColumn { if_exists: true, def, .. } => table.column(&def.column.name).is_some(),
+        Change::ChangeColumn { if_exists: true, old, .. } => table.column(old).is_some(),
+        Change::DropIndex { if_exists: true, name } => table.index(name).is_some(),
+        Change::AddConstraint(Constraint::Index(def)) if def.if_not_exists && !def.index.name.is_empty() => {
+            table.index(&def.index.name).is_none()
+        }
+        Change::RenameColumn { from: name, .. } | Change::SetDefault { column: name, .. } => {
+            table.column(name).is_some()
+        }
+        Change::RenameIndex { from: name, .. } | Change::IndexVisibility { name, .. } => table.index(name).is_some(),
+        Change::DropForeignKey { name } => table.foreign_key(name).is_some(),
+        Change::AddConstraint(Constraint::ForeignKey(key)) => {
+            key.name.as_deref().is_none_or(|name| table.foreign_key(name).is_none())
+        }
+        _ => true,
+    }
+}

@@ -1,0 +1,123 @@
+//! Translates the options of tables and partitions.
+
+use std::ops::Range;
+
+use super::refusal::Refusal;
+use super::rewrite::{Rewrite, charset_clause};
+use crate::StatementKind;
+use crate::create_table::TableOption;
+use crate::parser::Parser;
+
+/// They need files, keys or plugins of the source's machine. The target decides itself how it stores a table.
+const STORAGE: [&str; 14] = [
+    "AUTOEXTEND_SIZE",
+    "COMPRESSION",
+    "DATA DIRECTORY",
+    "ENCRYPTED",
+    "ENCRYPTION",
+    "ENCRYPTION_KEY_ID",
+    "ENGINE_ATTRIBUTE",
+    "INDEX DIRECTORY",
+    "PAGE_COMPRESSED",
+    "PAGE_COMPRESSION_LEVEL",
+    "SECONDARY_ENGINE",
+    "SECONDARY_ENGINE_ATTRIBUTE",
+    "STORAGE",
+    "TABLESPACE",
+];
+const OF_MARIADB: [&str; 3] = ["IETF_QUOTES", "PAGE_CHECKSUM", "TRANSACTIONAL"];
+/// They tune MySQL's storage engines. TiDB ignores them in a CREATE and refuses most of them in an ALTER.
+const TUNING: [&str; 12] = [
+    "AVG_ROW_LENGTH",
+    "CHECKSUM",
+    "DELAY_KEY_WRITE",
+    "ENGINE",
+    "KEY_BLOCK_SIZE",
+    "MAX_ROWS",
+    "MIN_ROWS",
+    "PACK_KEYS",
+    "ROW_FORMAT",
+    "STATS_AUTO_RECALC",
+    "STATS_PERSISTENT",
+    "STATS_SAMPLE_PAGES",
+];
+
+impl Rewrite<'_> {
+    /// All options of a statement at once, because its charset and its collation may be in different clauses.
+    pub(super) fn table_options(&mut self, lists: impl Iterator<Item = Range<usize>>) -> Result<(), Refusal> {
+        let (mut charset, mut collation, mut runs) = (None, None, Vec::new());
+        let mut parser = Parser::new(self.editor.source);
+        for list in lists {
+            parser.at = list.start;
+            while parser.at < list.end {
+                let start = parser.at;
+                // The commas are optional, and one may be left without an option behind it.
+                if parser.take_symbol(',') {
+                    self.editor.remove(start..parser.at);
+                    continue;
+                }
+                match parser.table_option()? {
+                    TableOption::Charset(name) => charset = Some(name),
+                    TableOption::Collation(name) => collation = Some(name),
+                    TableOption::Comment(_) | TableOption::AutoIncrement => continue,
+                    TableOption::Engine(_) | TableOption::Other(_) => {
+                        self.other_option(start..parser.at);
+                        continue;
+                    }
+                }
+                runs.push(start..parser.at);
+            }
+        }
+        let old = self.before.and_then(|table| self.table_collation(table));
+        let written = self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
+        // `CHARSET utf8mb4, COLLATE x` has got a second COLLATE when the source's defaults were written out.
+        let single = self.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > 2);
+        if let Some(collation) = written.or(single) {
+            let mut text = format!("DEFAULT {}", charset_clause(&collation));
+            for run in runs {
+                self.editor.replace(run, std::mem::take(&mut text));
+            }
+        }
+        Ok(())
+    }
+
+    fn other_option(&mut self, run: Range<usize>) {
+        let name = self.option_name(run.start);
+        let is_alter = self.piece.kind() == StatementKind::AlterTable;
+        let is_unknown_to_tidb = name == "INSERT_METHOD" || (is_alter && TUNING.contains(&name.as_str()));
+        if STORAGE.contains(&name.as_str())
+            || (self.servers.leaves_mariadb() && OF_MARIADB.contains(&name.as_str()))
+            || (self.servers.is_to_tidb() && is_unknown_to_tidb)
+        {
+            self.leave_out_option(&name, run);
+        }
+    }
+
+    /// Removes the places on disk from definitions of partitions.
+    pub(super) fn partition_options(&mut self, run: Range<usize>) {
+        let first = self.editor.find(run.clone(), &["("]).unwrap_or(run.end);
+        for at in first + 1..run.end {
+            let is_name = self.editor.is(at - 1, &["(", ",", "PARTITION", "SUBPARTITION"]);
+            if is_name || !self.editor.is(at, &["TABLESPACE", "DATA", "INDEX"]) {
+                continue;
+            }
+            let name = self.option_name(at);
+            if STORAGE.contains(&name.as_str()) {
+                self.leave_out_option(&name, at..self.editor.value_end(at + name.split(' ').count()));
+            }
+        }
+    }
+
+    pub(super) fn leave_out_option(&mut self, name: &str, run: Range<usize>) {
+        // MySQL 8 prints ENCRYPTION='N' for every schema.
+        if !(name == "ENCRYPTION" && self.editor.word(run.end - 1) == "N") {
+            self.warn(format!("the option {name} is left out, so the target's own settings apply"));
+        }
+        self.editor.remove(run);
+    }
+
+    fn option_name(&self, at: usize) -> String {
+        let word = self.editor.word(at);
+        if self.editor.is(at + 1, &["DIRECTORY"]) { format!("{word} DIRECTORY") } else { word }
+    }
+}

@@ -1,0 +1,149 @@
+//! The `binlog replace` for an ALTER that the target cannot execute: create a table with the new structure, copy the
+//! rows into it, and give it the name of the old one.
+//!
+//! It is offered and never run unasked, because it copies the table in one transaction and drops the old one.
+
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
+
+use super::refusal::{BY_HAND, Unsupported};
+use super::{default_value::implicit_default, expression::is_volatile, rewrite::Subject};
+use crate::Piece;
+use crate::alter::Change;
+use crate::statement::Statement;
+use crate::table::{Column, IndexOn, Table};
+
+const PREFIX: &str = "_dm_rebuild_";
+const MAX_NAME_CHARS: usize = 64;
+
+/// Whether the table is the new table of a rebuild. It exists only in the target, so no rule filters or routes it.
+pub fn is_rebuild_table(table: &TableName) -> bool {
+    table.table.starts_with(PREFIX)
+}
+
+/// Whether the statement writes to the new table of a rebuild: the only one beside DDL that `binlog replace` takes.
+pub fn fills_rebuild_table(statement: &Statement) -> bool {
+    statement.written_table().is_some_and(|table| is_rebuild_table(&table))
+}
+
+/// Follows the steps of an ALTER, so that its offer fits the table as the earlier steps have left it.
+pub(super) struct Rebuild {
+    /// `None`: the structure is not known, or the statement changes more than the structure.
+    plan: Option<Plan>,
+}
+
+struct Plan {
+    create: String,
+    /// The statements that put the new table in the place of the old one.
+    swap: String,
+    /// The names in the target.
+    old: TableName,
+    new: TableName,
+    values: Vec<(String, Value)>,
+    /// New columns whose values in existing rows only the source knows.
+    left_out: Vec<String>,
+}
+
+enum Value {
+    Column(String),
+    Expression(String),
+}
+
+impl Rebuild {
+    /// `translate` translates a CREATE TABLE.
+    pub(super) fn new(
+        alter: &Piece,
+        subject: Subject<'_>,
+        after: Option<&Table>,
+        translate: impl Fn(&Piece) -> Option<Piece>,
+    ) -> Self {
+        let may_change_rows =
+            alter.clauses().iter().any(|it| matches!(it.change, Change::Partition(_) | Change::Inert));
+        Self { plan: after.filter(|_| !may_change_rows).and_then(|after| Plan::new(alter, subject, after, translate)) }
+    }
+
+    /// The target has executed a step.
+    pub(super) fn follow(&mut self, step: &Piece) {
+        for (_, value) in self.plan.iter_mut().flat_map(|plan| &mut plan.values) {
+            if let Value::Column(name) = value {
+                *name = step.column_name_after(name).unwrap_or(name).to_owned();
+            }
+        }
+    }
+
+    pub(super) fn offer(&self, reason: Unsupported) -> Unsupported {
+        Unsupported { advice: self.plan.as_ref().map_or_else(|| BY_HAND.to_owned(), Plan::advice), ..reason }
+    }
+}
+
+impl Plan {
+    fn new(
+        alter: &Piece,
+        subject: Subject<'_>,
+        after: &Table,
+        translate: impl Fn(&Piece) -> Option<Piece>,
+    ) -> Option<Self> {
+        let (before, name) = (subject.before?, alter.table());
+        let old = subject.target.unwrap_or(&name).clone();
+        let short: String = PREFIX.chars().chain(old.table.chars()).take(MAX_NAME_CHARS).collect();
+        let new = TableName::new(old.schema.clone(), short);
+        let (mut values, mut left_out) = (Vec::new(), Vec::new());
+        for column in after.columns.iter().filter(|column| column.generated.is_none()) {
+            match value(alter, before, column) {
+                Some(value) => values.push((quote_identifier(&column.name), value)),
+                None => left_out.push(column.name.clone()),
+            }
+        }
+        let is_left_out = |name: &str| left_out.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let mut table = after.clone();
+        table.columns.retain(|column| !is_left_out(&column.name));
+        table.columns.iter_mut().for_each(|column| column.left_out = false);
+        table
+            .indexes
+            .retain(|key| !key.parts.iter().any(|it| matches!(&it.on, IndexOn::Column(name) if is_left_out(name))));
+        for key in &mut table.foreign_keys {
+            key.parent_schema.get_or_insert_with(|| name.schema.clone());
+        }
+        let create = translate(&alter.sibling(&table.to_create_sql(&new)).ok()?)?;
+        let create = super::editor::Editor::new(&create).single_line();
+        let swap = format!("DROP TABLE {name}; RENAME TABLE {new} TO {}", alter.renamed_to().as_ref().unwrap_or(&name));
+        Some(Self { create, swap, old, new, values, left_out })
+    }
+
+    fn advice(&self) -> String {
+        let Self { create, swap, old, new, values, left_out } = self;
+        let columns: Vec<&str> = values.iter().map(|(column, _)| column.as_str()).collect();
+        let select = |(_, value): &(String, Value)| match value {
+            Value::Column(name) => quote_identifier(name),
+            Value::Expression(text) => text.clone(),
+        };
+        let (columns, values) = (columns.join(", "), values.iter().map(select).collect::<Vec<_>>().join(", "));
+        // With the condition, a worker that has lost the answer may repeat the statement.
+        let copy =
+            format!("INSERT INTO {new} ({columns}) SELECT {values} FROM {old} WHERE NOT EXISTS (SELECT 1 FROM {new})");
+        let loss = match left_out.join("`, `") {
+            names if names.is_empty() => names,
+            names => format!(
+                " It leaves out `{names}`, whose values in existing rows only the source knows; to get them, copy the table again instead."
+            ),
+        };
+        let quoted = format!("{create}; {copy}; {swap}").replace('\'', r"'\''");
+        format!(
+            "This command copies the rows into a new table, in one transaction, and drops the old table.{loss} \
+             First add what else SHOW CREATE TABLE shows in the target (own columns and keys, checks, newer partitions): \
+             dmctl binlog replace <task> '{quoted}'"
+        )
+    }
+}
+
+/// Where a column of the new table gets its values. `None` if the target cannot compute them.
+fn value(alter: &Piece, before: &Table, column: &Column) -> Option<Value> {
+    let becomes_it =
+        |old: &&Column| alter.column_name_after(&old.name).is_some_and(|it| it.eq_ignore_ascii_case(&column.name));
+    if let Some(old) = before.columns.iter().find(becomes_it) {
+        return Some(Value::Column(old.name.clone()));
+    }
+    let implicit = if column.nullable { "NULL" } else { implicit_default(&column.data_type) };
+    let text = column.default.as_deref().unwrap_or(implicit);
+    (!column.auto_increment && !is_volatile(text)).then(|| Value::Expression(text.to_owned()))
+}

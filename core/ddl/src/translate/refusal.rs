@@ -1,0 +1,102 @@
+//! Why a statement has no translation, and what an operator can do then.
+
+use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
+
+use crate::Piece;
+use crate::alter::Change;
+use crate::table::Table;
+
+const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
+pub(super) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
+
+const COLLATION: Code = Code::new(
+    60500,
+    Class::Functional,
+    Scope::Downstream,
+    Level::High,
+    "Set `collation_compatible: loose` in the task, or create the schema or table in the target yourself",
+);
+const UNSUPPORTED: Code = Code::new(60501, Class::SyncUnit, Scope::Downstream, Level::High, BY_HAND);
+const UNREADABLE: Code = Code::new(
+    60502,
+    Class::Functional,
+    Scope::Internal,
+    Level::High,
+    "Create or change the table in the target yourself, and report the statement",
+);
+pub(super) const BY_HAND: &str = "Give the target's table the structure and the rows that the source's had after this statement, then `binlog skip`.";
+
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("the target lacks the collation {name}, and `collation_compatible: strict` forbids {nearest} instead")]
+    Collation { name: String, nearest: String },
+    #[error("{}", .0.message)]
+    Unsupported(Unsupported),
+    #[error("cannot translate the statement")]
+    Unreadable(#[from] crate::Error),
+}
+
+/// A change that the target cannot make to an existing table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unsupported {
+    /// "TiDB cannot …", with the place in its manual.
+    pub message: String,
+    /// What the operator can do.
+    pub advice: String,
+}
+
+impl Coded for Refusal {
+    fn code(&self) -> Code {
+        match self {
+            Self::Collation { .. } => COLLATION,
+            Self::Unsupported(_) => UNSUPPORTED,
+            Self::Unreadable(_) => UNREADABLE,
+        }
+    }
+}
+
+impl Unsupported {
+    /// The errors with which TiDB says that it cannot make a change that the source has made.
+    pub const ERROR_NUMBERS: [u16; 13] = [1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
+
+    pub fn to_report(&self) -> Report {
+        Report { workaround: self.advice.clone(), ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone()) }
+    }
+
+    /// Without advice so far. `page` is a place in TiDB's manual.
+    pub(super) fn tidb_cannot(what: &str, page: &str) -> Self {
+        Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new() }
+    }
+
+    /// What it means if TiDB does not support a step.
+    pub(super) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
+        let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
+        let (what, page) = match step.clauses().first().map(|clause| &clause.change) {
+            Some(Change::DropPrimaryKey) => {
+                ("drop or change a clustered primary key", "clustered-indexes/#limitations")
+            }
+            Some(
+                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. },
+            ) if def.column.auto_increment && !had_counter => {
+                ("add AUTO_INCREMENT to an existing table", "auto-increment/#restrictions")
+            }
+            Some(
+                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. },
+            ) if def.column.generated.is_some() => {
+                ("make this change to a generated column", "generated-columns/#limitations")
+            }
+            Some(Change::AddColumn { .. }) => ("add a column with this default", DEFAULT_VALUES),
+            Some(Change::ModifyColumn { .. } | Change::ChangeColumn { .. } | Change::RenameColumn { .. }) => {
+                ("change this column in place", "sql-statement-modify-column/#mysql-compatibility")
+            }
+            Some(Change::ConvertCharset { .. }) => {
+                ("convert a table between these charsets", "sql-statement-alter-table/#mysql-compatibility")
+            }
+            Some(Change::Partition(_)) => {
+                ("make this change to partitions", "partitioned-table/#restrictions-and-limitations-on-partitions")
+            }
+            Some(_) | None => ("make this change to an existing table", "mysql-compatibility/#ddl-operations"),
+        };
+        Self::tidb_cannot(what, page)
+    }
+}

@@ -1,0 +1,216 @@
+//! Splits an ALTER TABLE into steps of one change each, for TiDB.
+//!
+//! In MySQL the clauses of one statement work together, in any order. TiDB checks each of them against the table as it
+//! was before. So the steps are sorted: what frees a name comes before what takes it, and a column comes before its keys.
+
+use dm_model::name::quote_identifier;
+
+use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
+use crate::Piece;
+use crate::alter::{Change, PartitionChange, Place};
+use crate::index::Constraint;
+use crate::table::{Index, IndexKind, IndexOn, Table, print};
+
+/// The order of the steps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    /// TiDB often refuses it. Then the table is still unchanged.
+    DropPrimaryKey,
+    DropConstraint,
+    DropKey,
+    DropGeneratedColumn,
+    DropColumn,
+    Convert,
+    /// New columns get the new default charset.
+    Options,
+    Rename,
+    ChangeInPlace,
+    /// In the order of the text, because AFTER may name a column of an earlier clause.
+    AddOrMove,
+    AddKey,
+    /// A key stays until the one that replaces it is there: queries and foreign keys need it.
+    DropReplacedKey,
+    Other,
+    RenameTable,
+}
+
+#[derive(Debug, Default)]
+struct Plan {
+    steps: Vec<(Phase, String)>,
+    /// Old and new names.
+    column_renames: Vec<(String, String)>,
+    key_renames: Vec<(String, String)>,
+}
+
+impl Rewrite<'_> {
+    /// One clause for each step. `translated`: the whole ALTER, with clauses that TiDB understands.
+    pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
+        let mut plan = Plan::default();
+        let editor = Editor::new(translated);
+        for clause in translated.clauses() {
+            let mut text = editor.text(clause.run.clone());
+            match &clause.change {
+                Change::RenameColumn { from, to } => plan.column_renames.push((from.clone(), to.clone())),
+                Change::RenameIndex { from, to } => plan.key_renames.push((from.clone(), to.clone())),
+                Change::DropIndex { name, .. } => self.drop_key(name, &mut plan),
+                change => {
+                    if let (Change::ChangeColumn { old, def, .. }, 2..) = (change, translated.clauses().len()) {
+                        plan.column_renames.push((old.clone(), def.column.name.clone()));
+                        text = format!("MODIFY COLUMN {}", editor.text(def.type_run.start - 1..clause.run.end));
+                    }
+                    plan.steps.push((self.phase(change), text));
+                }
+            }
+        }
+        if let (Some(before), Some(after)) = (self.before, self.after) {
+            self.recreate_keys(before, after, &mut plan)?;
+        }
+        let renames = [renames("COLUMN", plan.column_renames), renames("INDEX", plan.key_renames)].concat();
+        plan.steps.extend(renames.into_iter().map(|text| (Phase::Rename, text)));
+        plan.steps.sort_by_key(|(phase, _)| *phase);
+        Ok(plan.steps.into_iter().map(|(_, text)| text).collect())
+    }
+
+    fn phase(&self, change: &Change) -> Phase {
+        match change {
+            Change::DropPrimaryKey => Phase::DropPrimaryKey,
+            Change::DropForeignKey { .. }
+            | Change::DropConstraint { .. }
+            | Change::Check
+            | Change::Partition(PartitionChange::RemovePartitioning) => Phase::DropConstraint,
+            Change::DropIndex { .. } => Phase::DropKey,
+            Change::DropColumn { name, .. } => match self.before.and_then(|table| table.column(name)) {
+                Some((_, column)) if column.generated.is_some() => Phase::DropGeneratedColumn,
+                Some(_) | None => Phase::DropColumn,
+            },
+            Change::ConvertCharset { .. } => Phase::Convert,
+            Change::Options(_) => Phase::Options,
+            Change::RenameColumn { .. } | Change::RenameIndex { .. } => Phase::Rename,
+            Change::ModifyColumn { place: Place::Same, .. } | Change::ChangeColumn { place: Place::Same, .. } => {
+                Phase::ChangeInPlace
+            }
+            Change::ModifyColumn { .. }
+            | Change::ChangeColumn { .. }
+            | Change::AddColumn { .. }
+            | Change::AddList { .. } => Phase::AddOrMove,
+            Change::AddConstraint(Constraint::Index(_)) => Phase::AddKey,
+            Change::RenameTable { .. } => Phase::RenameTable,
+            Change::AddConstraint(_)
+            | Change::SetDefault { .. }
+            | Change::SetVisibility { .. }
+            | Change::IndexVisibility { .. }
+            | Change::Partition(_)
+            | Change::Ttl { .. }
+            | Change::Hint
+            | Change::Inert
+            | Change::NotModelled => Phase::Other,
+        }
+    }
+
+    fn drop_key(&self, name: &str, plan: &mut Plan) {
+        let adds_key = self.changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))));
+        if adds_key && self.piece.keeps_columns() && !name.eq_ignore_ascii_case("PRIMARY") {
+            let spare = format!("_dm_replaced_{}", plan.key_renames.len());
+            plan.steps.push((Phase::DropReplacedKey, format!("DROP INDEX `{spare}`")));
+            plan.key_renames.push((name.to_owned(), spare));
+        } else {
+            plan.steps.push(drop_step(name));
+        }
+    }
+
+    /// TiDB neither drops a column out of a key nor changes its collation there. Such keys are dropped and added again.
+    fn recreate_keys(&mut self, before: &Table, after: &Table, plan: &mut Plan) -> Result<(), Refusal> {
+        for key in &before.indexes {
+            let rename = plan.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
+            let kept = after.index(rename.map_or(&key.name, |at| &plan.key_renames[at].1));
+            let is_affected =
+                |on: &IndexOn| matches!(on, IndexOn::Column(name) if self.blocks_keys(name, before, after));
+            let outgrows =
+                kept.is_some_and(|kept| self.shortened(after, kept).is_some() && self.shortened(before, key).is_none());
+            let is_in_the_way = outgrows || key.parts.iter().any(|part| is_affected(&part.on));
+            if !is_in_the_way || self.is_dropped(key) || self.missing_kind(key).is_some() {
+                continue;
+            }
+            plan.steps.push(drop_step(&key.name));
+            plan.key_renames.retain(|(from, _)| !from.eq_ignore_ascii_case(&key.name));
+            // A key that has lost all its columns is gone, and a new key may have its name.
+            let is_added = |kept: &Index| {
+                self.changes()
+                    .any(|it| matches!(it, Change::AddConstraint(Constraint::Index(def)) if def.index == *kept))
+            };
+            if let Some(kept) = kept.filter(|kept| !is_added(kept)) {
+                plan.steps.push((Phase::AddKey, self.extra_clause(&format!("ADD {}", print::index(kept)))?));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_dropped(&self, key: &Index) -> bool {
+        self.changes().any(|change| match change {
+            Change::DropIndex { name, .. } | Change::DropConstraint { name } => name.eq_ignore_ascii_case(&key.name),
+            other => *other == Change::DropPrimaryKey && key.kind == IndexKind::Primary,
+        })
+    }
+
+    /// Whether the column is dropped, or gets another collation in the target.
+    fn blocks_keys(&self, name: &str, before: &Table, after: &Table) -> bool {
+        let new = self.piece.column_name_after(name).and_then(|name| after.column(name));
+        let (Some((_, old)), Some((_, new))) = (before.column(name), new) else { return true };
+        match (self.column_collation(self.before, old), self.column_collation(self.after, new)) {
+            (Some(old), Some(new)) => {
+                let rules = |name: String| name.replace("utf8mb3", "utf8mb4");
+                rules(self.in_target(&old, None)) != rules(self.in_target(&new, Some(&old)))
+            }
+            (None, None) => false,
+            (Some(_), None) | (None, Some(_)) => true,
+        }
+    }
+
+    fn changes(&self) -> impl Iterator<Item = &Change> {
+        self.piece.clauses().iter().map(|clause| &clause.change)
+    }
+}
+
+impl Piece {
+    /// The name of a column after this statement; `None` if it drops the column.
+    pub(super) fn column_name_after<'a>(&'a self, column: &'a str) -> Option<&'a str> {
+        for clause in self.clauses() {
+            match &clause.change {
+                Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(column) => return None,
+                Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(column) => return Some(to),
+                Change::ChangeColumn { old, def, .. } if old.eq_ignore_ascii_case(column) => {
+                    return Some(&def.column.name);
+                }
+                _ => {}
+            }
+        }
+        Some(column)
+    }
+}
+
+fn drop_step(key: &str) -> (Phase, String) {
+    if key.eq_ignore_ascii_case("PRIMARY") {
+        return (Phase::DropPrimaryKey, "DROP PRIMARY KEY".to_owned());
+    }
+    (Phase::DropKey, format!("DROP INDEX {}", quote_identifier(key)))
+}
+
+/// Clauses that rename one by one, each to a free name. Names that go round in a circle need a spare one.
+fn renames(kind: &str, mut pending: Vec<(String, String)>) -> Vec<String> {
+    pending.retain(|(from, to)| from != to);
+    let mut clauses = Vec::new();
+    while !pending.is_empty() {
+        let is_free = |name: &str| pending.iter().all(|(from, _)| from.to_lowercase() != name.to_lowercase());
+        let (from, to) = match pending.iter().position(|(_, to)| is_free(to)) {
+            Some(at) => pending.remove(at),
+            None => {
+                let spare = format!("_dm_renamed_{}", clauses.len());
+                let (from, to) = pending.remove(0);
+                pending.push((spare.clone(), to));
+                (from, spare)
+            }
+        };
+        clauses.push(format!("RENAME {kind} {} TO {}", quote_identifier(&from), quote_identifier(&to)));
+    }
+    clauses
+}

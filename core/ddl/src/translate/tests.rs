@@ -1,0 +1,57 @@
+//! Decisions that `tests/cases/servers/translation.rs` cannot show with rows that arrive.
+
+use super::*;
+
+/// From MariaDB to a TiDB with few collations and no features.
+fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
+    let charsets = [("latin1".to_owned(), "latin1_swedish_ci".to_owned())].into();
+    let source = Capabilities { charsets, ..Capabilities::new(Product::MariaDb) };
+    let collations = ["utf8mb4_bin", "utf8mb4_general_ci", "latin1_bin"].map(str::to_owned).into();
+    let target = Capabilities { collations, ..Capabilities::new(Product::TiDb) };
+    let translator = Translator { servers: Servers { source, target }, policy: CollationPolicy::Loose };
+    let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default()).ok().map(|parsed| parsed.2);
+    let subject = Subject { before: before.as_ref(), schema: None, target: Some(&TableName::new("to", "u")) };
+    translator.translate(&pieces(sql, &ParseContext::default(), "d").unwrap()[0], subject)
+}
+
+#[test]
+fn what_would_give_other_rows_is_refused() {
+    for (columns, sql) in [
+        ("(s CHAR(3)) CHARSET latin1", "ALTER TABLE t MODIFY s BLOB"),
+        ("(s BLOB) CHARSET latin1", "ALTER TABLE t MODIFY s TEXT"),
+        ("(s CHAR(32))", "ALTER TABLE t MODIFY s UUID"),
+        ("(id INT PRIMARY KEY, s CHAR(3)) CHARSET latin1", "ALTER IGNORE TABLE t ADD UNIQUE (s)"),
+        ("(id INT) PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE t TRUNCATE PARTITION p0"),
+        ("", "ALTER TABLE t ADD w INT DEFAULT (a + 1)"),
+    ] {
+        let Err(Refusal::Unsupported(reason)) = translate(columns, sql) else { panic!("{sql}") };
+        assert!(reason.message.starts_with("TiDB cannot") && reason.advice.contains("`binlog "), "{reason:?}");
+    }
+}
+
+#[test]
+fn storage_options_are_left_out_with_one_warning_each() {
+    let sql = "CREATE TABLE t (a INT) /*!50100 TABLESPACE `ts1` */ ENGINE=InnoDB /*!80016 ENCRYPTION='Y' */ \
+               PARTITION BY HASH (a) (PARTITION p TABLESPACE = x, PARTITION tablespace)";
+    let Translation { steps, warnings } = translate("", sql).unwrap();
+    let rest = "(a INT) ENGINE=InnoDB PARTITION BY HASH (a) (PARTITION p, PARTITION tablespace)";
+    assert_eq!(steps[0].piece.text(), format!("CREATE TABLE IF NOT EXISTS `d`.`t` {rest}"));
+    assert_eq!(warnings.len(), 2);
+    assert!(translate("", "ALTER DATABASE d DEFAULT ENCRYPTION 'Y'").unwrap().steps.is_empty());
+}
+
+#[test]
+fn a_rebuild_reads_the_routed_table_as_the_earlier_steps_have_left_it() {
+    let steps = translate("(a INT, b INT)", "ALTER TABLE t CHANGE a c BIGINT, DROP b").unwrap().steps;
+    let advice = |step: &Step| step.if_unsupported.clone().unwrap().advice;
+    assert!(advice(&steps[0]).contains("INSERT INTO `to`.`_dm_rebuild_u` (`c`) SELECT `a` FROM `to`.`u`"));
+    assert!(advice(&steps[2]).contains("(`c`) SELECT `c` FROM"));
+    assert!(advice(&steps[2]).ends_with("DROP TABLE `d`.`t`; RENAME TABLE `to`.`_dm_rebuild_u` TO `d`.`t`'"));
+}
+
+#[test]
+fn only_the_insert_of_a_rebuild_is_one() {
+    let fills = |sql: &str| fills_rebuild_table(&parse(sql, &ParseContext::default()).unwrap());
+    assert!(fills("INSERT INTO `d`.`_dm_rebuild_t` (a) SELECT a FROM d.t"));
+    assert!(!fills("INSERT INTO d.t SELECT a FROM d._dm_rebuild_t") && !fills("INSERT INTO _dm_rebuild_t SELECT 1"));
+}

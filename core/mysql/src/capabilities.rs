@@ -1,0 +1,70 @@
+//! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs no privilege.
+
+use dm_config::task::Collation;
+use dm_ddl::translate::{Capabilities, CollationPolicy, Feature, Servers, Translator, standard_name};
+use mysql_async::{Conn, prelude::Queryable};
+use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
+
+use crate::{Error, Result, ServerFacts, error_number};
+
+const DOING: &str = "ask the server what it supports";
+const CHARSETS: &str = "SELECT character_set_name, default_collate_name FROM information_schema.character_sets";
+const COLLATIONS: &str =
+    "SELECT character_set_name, collation_name FROM information_schema.collation_character_set_applicability";
+const TIDB_CHECKS: &str = "SHOW GLOBAL VARIABLES LIKE 'tidb_enable_check_constraint'";
+/// A syntax error, the same in TiDB, and an unknown type in MariaDB.
+const NOT_UNDERSTOOD: [u16; 3] = [1064, 1149, 4161];
+
+/// The translator of a task.
+pub fn translator(source: Capabilities, target: Capabilities, collation: Collation) -> Translator {
+    let policy = match collation {
+        Collation::Loose => CollationPolicy::Loose,
+        Collation::Strict => CollationPolicy::Strict,
+    };
+    Translator { servers: Servers { source, target }, policy }
+}
+
+/// The kind of a source and the default collations of its charsets. A translation needs no more of it.
+pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
+    Ok(Capabilities {
+        charsets: collations(conn, CHARSETS).await?.into_iter().collect(),
+        ..Capabilities::new(facts.product())
+    })
+}
+
+pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
+    let mut found = of_source(conn, facts).await?;
+    found.collations = collations(conn, COLLATIONS).await?.into_iter().map(|(_, collation)| collation).collect();
+    for (feature, clause) in Feature::PROBES {
+        if parses(conn, clause).await? {
+            found.features.insert(feature);
+        }
+    }
+    if facts.is_tidb {
+        let checks: Option<(String, String)> = conn.query_first(TIDB_CHECKS).await.map_err(Error::query(DOING))?;
+        if checks.is_none_or(|(_, value)| value != "ON") {
+            found.features.remove(&Feature::Check);
+        }
+    }
+    Ok(found)
+}
+
+/// Pairs of charset and collation. MariaDB lists its `uca1400` collations without the charset in their name.
+async fn collations(conn: &mut Conn, sql: &str) -> Result<Vec<(String, String)>> {
+    let full_name = |(charset, collation): (String, String)| {
+        let name = if collation.starts_with(&charset) { collation } else { format!("{charset}_{collation}") };
+        (standard_name(&charset), standard_name(&name))
+    };
+    conn.query_map(sql, full_name).await.map_err(Error::query(DOING))
+}
+
+/// The statement is only prepared. Errors about its table or about privileges come after the parser has accepted it.
+async fn parses(conn: &mut Conn, clause: &str) -> Result<bool> {
+    let sql = format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'");
+    // The client library would log each expected error.
+    let Err(error) = conn.query_drop(sql).with_subscriber(NoSubscriber::default()).await else { return Ok(true) };
+    match error_number::number(&error).filter(|number| !error_number::ends_connection(*number)) {
+        Some(number) => Ok(!NOT_UNDERSTOOD.contains(&number)),
+        None => Err(Error::query(DOING)(error)),
+    }
+}

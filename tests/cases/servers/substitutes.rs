@@ -1,0 +1,64 @@
+//! Texts that differ for a collation also differ for its substitute in another server.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_mysql::{capabilities, facts};
+use dm_tests::{Server, ServerKind, ServerOptions, Version};
+use mysql_async::{Conn, prelude::Queryable};
+
+use crate::translation::recording::recorded_servers;
+
+/// Latin, Greek and Cyrillic letters, and the pairs of letters that languages treat as one.
+fn texts() -> Vec<String> {
+    let letters =
+        ('!'..='~').chain('\u{a1}'..='\u{17f}').chain('Α'..='ώ').chain('Ѐ'..='џ').filter(|it| !"'\\".contains(*it));
+    let pairs = "aa Aa AA ae AE oe OE ue UE ss SS ch Ch CH ll LL lj nj dž dz cs ij th".split(' ');
+    letters.map(String::from).chain(pairs.map(String::from)).collect()
+}
+
+/// The groups of texts that are equal for the collation, among those that `charset` has.
+async fn equal_texts(conn: &mut Conn, collation: &str, charset: &str) -> Result<Vec<BTreeSet<String>>> {
+    let (own, _) = collation.split_once('_').context("a charset")?;
+    let sql = format!(
+        "SELECT GROUP_CONCAT(s SEPARATOR ' ') FROM z.t WHERE HEX(CONVERT(CONVERT(s USING {charset}) USING utf8mb4)) = HEX(s) \
+         GROUP BY HEX(WEIGHT_STRING(CONVERT(s USING {own}) COLLATE {collation})) HAVING COUNT(*) > 1"
+    );
+    Ok(conn.query_map(sql, |group: String| group.split(' ').map(str::to_owned).collect()).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_substitute_makes_two_keys_equal() -> Result<()> {
+    let (mut servers, mut conns, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    for kind in [ServerKind::MariaDb, ServerKind::MySql] {
+        let server = Server::start(kind, ServerOptions::default()).await?;
+        let insert = format!("INSERT z.t VALUES ('{}')", texts().join("'), ('"));
+        server.execute(&["CREATE DATABASE z", "CREATE TABLE z.t (s VARCHAR(2) COLLATE utf8mb4_bin)", &insert]).await?;
+        let mut conn = server.session().await?;
+        let facts = facts(&mut conn).await?;
+        all.push(capabilities::of_target(&mut conn, &facts).await?);
+        conns.push(conn);
+        servers.push(server);
+    }
+    // TiDB's collations compare as MySQL's of the same name, so MySQL answers for it.
+    all.push(recorded_servers(Version::MYSQL_9_7)?.target);
+    let (mut merged, mut n_compared) = (BTreeMap::new(), 0);
+    for (from, to) in [(0, 1), (1, 0), (0, 2), (1, 2)] {
+        for name in &all[from].collations {
+            let nearest = all[to].nearest_collation(name).with_context(|| format!("a substitute for {name}"))?;
+            let is_no_pad = |name: &str| name.contains("nopad") || name.contains("0900");
+            ensure!(is_no_pad(&nearest) || !is_no_pad(name), "{nearest} ignores trailing spaces, {name} does not");
+            let Some((charset, _)) = name.split_once('_').filter(|_| nearest != *name && !nearest.ends_with("_bin"))
+            else {
+                continue;
+            };
+            let before = equal_texts(&mut conns[from], name, charset).await?;
+            let after = equal_texts(&mut conns[to.min(1)], &nearest, charset).await?;
+            let new = after.into_iter().find(|group| !before.iter().any(|old| group.is_subset(old)));
+            merged.extend(new.map(|group| (format!("{name} to {nearest}"), Vec::from_iter(group).join(" "))));
+            n_compared += 1;
+        }
+    }
+    ensure!(merged.is_empty() && n_compared > 50, "of {n_compared} substitutes: {merged:#?}");
+    Ok(())
+}

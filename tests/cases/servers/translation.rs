@@ -1,0 +1,235 @@
+//! DDL that the target does not take as the source has written it arrives all the same, by the copy and by replication.
+//!
+//! `DM_PAIRS=all` runs every pair of versions, `DM_PAIRS=mysql-8.0:tidb,…` some. `DM_RECORD=1` writes TiDB's verdicts.
+
+#[path = "translation/forms.rs"]
+mod forms;
+#[path = "translation/recording.rs"]
+pub(crate) mod recording;
+
+use std::{collections::BTreeMap, path::Path};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dm_config::task::Collation;
+use dm_ddl::translate::Translator;
+use dm_mysql::{capabilities, facts};
+use dm_tests::{Pair, Server, ServerOptions, Version, contents, subtask::Run};
+use dm_worker::assignment::{Operator, OperatorKind};
+use mysql_async::prelude::Queryable;
+
+use self::forms::Form;
+
+/// Every version is in one of them.
+const PAIRS: &str = "mysql-9.7:mariadb-10.11,mariadb-11.8:mysql-5.7,mariadb-10.11:mysql-8.4,mysql-5.7:mysql-8.0";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_one_version_takes_arrives_in_another() -> Result<()> {
+    let wanted = std::env::var("DM_PAIRS").unwrap_or_else(|_| PAIRS.to_owned());
+    let tidb = dm_tests::server::tidb::origin().map(|_| Version::TIDB);
+    let mut failures = Vec::new();
+    for source in Version::ALL {
+        for target in Version::ALL.into_iter().chain(tidb) {
+            let name = format!("{source}:{target}");
+            if wanted != "all" && !wanted.split(',').any(|it| it == name) {
+                continue;
+            }
+            if let Some(error) =
+                [source, target].iter().filter(|it| **it != Version::TIDB).find_map(|it| it.get().err())
+            {
+                println!("{name} left out: {error:#}");
+            } else if let Err(error) = Box::pin(migrate(source, target, &[forms::DIALECTS])).await {
+                failures.push(format!("{name}: {error:#}"));
+            }
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_alter_arrives_in_tidb_or_offers_a_replacement_that_works() -> Result<()> {
+    dm_tests::require_tidb!();
+    let mut failures = Vec::new();
+    for source in recording::SOURCES {
+        match Box::pin(migrate(source, Version::TIDB, &[forms::DIALECTS, forms::ALTERS])).await {
+            Ok((translator, verdicts)) if std::env::var("DM_RECORD").is_ok() => {
+                recording::write(&translator, source, &verdicts)?
+            }
+            Ok(_) => {}
+            Err(error) => failures.push(format!("{source}: {error:#}")),
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strict_refuses_a_substitute_and_loose_never_merges_rows() -> Result<()> {
+    let mut pair = Pair::start(Version::MYSQL_9_7, Version::MARIADB_10_11, true).await?;
+    pair.mode = "all";
+    for sql in ["CREATE DATABASE app", "CREATE TABLE app.t (s CHAR(1) PRIMARY KEY)"] {
+        pair.on_source(&[sql]).await?;
+        pair.sections = "collation_compatible: strict".to_owned();
+        let report = pair.spawn().await?.failure().await?.report;
+        ensure!(report.code == 60500 && report.to_string().contains("utf8mb4_0900_ai_ci"), "{report}");
+        pair.sections.clear();
+        let run = pair.begin().await?;
+        pair.settle_same(&run, &["app"]).await?;
+        run.drain().await?;
+    }
+    // Unicode 9 does not know these letters. For Unicode 14 they are one letter in upper and lower case.
+    pair.on_source(&["INSERT INTO app.t VALUES ('\u{a7b8}'), ('\u{a7b9}')"]).await?;
+    pair.on_target(&["DROP DATABASE dm_meta"]).await?;
+    let report = pair.spawn().await?.failure().await?.report;
+    ensure!(report.to_string().contains("1062"), "{report}");
+    Ok(())
+}
+
+/// Copies the forms of the first list and replicates those of all lists. Returns the verdicts by line.
+async fn migrate(
+    source: Version,
+    target: Version,
+    lists: &[&'static str],
+) -> Result<(Translator, BTreeMap<&'static str, String>)> {
+    let dir = tempfile::tempdir()?;
+    let mut options =
+        ServerOptions::default().with_gtid(true).with(format!("--loose-innodb-directories={}", dir.path().display()));
+    if [Version::MYSQL_5_7, Version::MYSQL_8_0].contains(&source) {
+        options = options
+            .with("--early-plugin-load=keyring_file.so")
+            .with(format!("--loose-keyring-file-data={}/keys", dir.path().display()));
+    }
+    let mut pair = Pair::start_with(source, options, target).await?;
+    pair.mode = "all";
+    let _not_in_mariadb = pair.on_source(&["CREATE TABLESPACE ts1 ADD DATAFILE 'ts1.ibd'"]).await;
+    let copied = execute(&pair.source, "copied", forms::parse(&lists[..1]), dir.path()).await?;
+    let run = pair.begin().await?;
+    let live = execute(&pair.source, "live", forms::parse(lists), dir.path()).await?;
+    let mut verdicts: BTreeMap<&str, String> = live.iter().map(|form| (form.line, "done".to_owned())).collect();
+    let mut failures = Vec::new();
+    let run =
+        follow_offers(&pair, run, &live, &mut verdicts, &mut failures).await.with_context(|| failures.join("\n"))?;
+
+    let translator = translator(&pair).await?;
+    let all = || copied.iter().map(|form| ("copied", form)).chain(live.iter().map(|form| ("live", form)));
+    for (schema, form) in all() {
+        if let Err(error) = compare(&pair, &translator, schema, form).await {
+            failures.push(format!("{}: {error:#}", form.line));
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    // Later changes find the rows.
+    let updates: Vec<String> =
+        all().map(|(schema, it)| format!("UPDATE {schema}.{} SET id = 9 WHERE id = 1", it.table)).collect();
+    let updates = std::iter::once("SET foreign_key_checks = 0").chain(updates.iter().map(String::as_str));
+    pair.on_source(&updates.collect::<Vec<_>>()).await?;
+    pair.settle_same(&run, &["copied", "live"]).await?;
+    run.drain().await?;
+    println!("{source} to {target}: {} forms copied, {} replicated", copied.len(), live.len());
+    Ok((translator, verdicts))
+}
+
+/// Executes forms in a new schema, and returns those that the source takes.
+async fn execute(source: &Server, schema: &str, forms: Vec<Form>, dir: &Path) -> Result<Vec<Form>> {
+    let mut conn = source.session().await?;
+    conn.query_drop(format!("CREATE DATABASE {schema}_default")).await?;
+    conn.query_drop(format!("CREATE DATABASE {schema} COLLATE {}", recording::COLLATION)).await?;
+    conn.query_drop(format!("USE {schema}")).await?;
+    let (n_forms, mut taken) = (forms.len(), Vec::new());
+    'forms: for form in forms {
+        for sql in &form.statements {
+            if conn.query_drop(sql.replace("$dir", &dir.display().to_string())).await.is_err() {
+                conn.query_drop("SET sql_mode = ''").await?;
+                conn.query_drop(format!("DROP TABLE IF EXISTS {}", form.table)).await?;
+                continue 'forms;
+            }
+        }
+        taken.push(form);
+    }
+    ensure!(taken.len() * 3 > n_forms, "the source takes only {} of {n_forms} forms", taken.len());
+    Ok(taken)
+}
+
+/// Replicates to the end of the log. Where the task stops, it gets the `binlog replace` that its error offers.
+async fn follow_offers(
+    pair: &Pair,
+    mut run: Run,
+    forms: &[Form],
+    verdicts: &mut BTreeMap<&'static str, String>,
+    failures: &mut Vec<String>,
+) -> Result<Run> {
+    let mut operators: Vec<Operator> = Vec::new();
+    loop {
+        let reached = run.view().unit_view;
+        match pair.settle(&run).await {
+            Ok(()) => return Ok(run),
+            Err(_) if run.ended.is_finished() => {}
+            // Hundreds of DDLs may take longer than one wait.
+            Err(_) if position(&run.view().unit_view) > position(&reached) => continue,
+            Err(error) => return Err(error),
+        }
+        let failure = run.failure().await?;
+        let report = failure.report;
+        let Some(position) = failure.ddl_at else { bail!("{report}") };
+        let form = forms.iter().find(|form| report.message.contains(&form.table)).filter(|form| form.may_stop);
+        let earlier = operators.iter().position(|it| it.position == position).map(|at| operators.remove(at));
+        let kind = match (form, report.workaround.split_once("binlog replace <task> '"), earlier) {
+            (_, _, Some(Operator { kind: OperatorKind::Skip, .. })) => bail!("{report}"),
+            (Some(form), Some((_, offer)), None) if report.code == 60501 => {
+                let (_, reason) = report.message.rsplit_once("]: ").context("a reason")?;
+                verdicts.insert(form.line, format!("done by the offered replacement: {reason}"));
+                let script = offer.strip_suffix('\'').context("a quote")?.replace(r"'\''", "'");
+                OperatorKind::Replace(dm_ddl::statements(&script).into_iter().map(str::to_owned).collect())
+            }
+            _ => {
+                failures.push(format!("{} | {}", report.message, report.raw_cause));
+                OperatorKind::Skip
+            }
+        };
+        operators.push(Operator { id: operators.len() as u64, kind, position });
+        run = pair.spawn_with(operators.clone()).await?;
+    }
+}
+
+fn position(view: &dm_worker::status::UnitView) -> Option<dm_model::BinlogPosition> {
+    let dm_worker::status::UnitView::Sync(view) = view else { return None };
+    Some(view.synced.position.clone())
+}
+
+async fn translator(pair: &Pair) -> Result<Translator> {
+    let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
+    let (source, target) = (facts(&mut from).await?, facts(&mut to).await?);
+    let source = capabilities::of_source(&mut from, &source).await?;
+    Ok(capabilities::translator(source, capabilities::of_target(&mut to, &target).await?, Collation::Loose))
+}
+
+/// Rows and columns are the same. So are keys and collations, unless a warning is about them.
+async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form) -> Result<()> {
+    contents::same_rows((&pair.source, schema), (&pair.target, schema), &form.table).await?;
+    let translations = recording::translate(translator, pair.source.version(), form)?;
+    let warnings: String = translations.into_iter().flatten().flat_map(|it| it.warnings).collect();
+    let (mut from, mut to) = (pair.source.connect().await?, pair.target.connect().await?);
+    for (what, view, excuses) in [
+        ("ordinal_position, column_name", "columns", &[][..]),
+        ("column_name, REPLACE(collation_name, 'mb3', '')", "columns", &["collation", "the type", "JSON"]),
+        (
+            "index_name, non_unique, seq_in_index, NULLIF(column_name, 'NULL')",
+            "statistics",
+            &["key", "attribute UNIQUE"],
+        ),
+    ] {
+        // In MariaDB, JSON is a text with a collation.
+        if excuses.iter().any(|word| warnings.contains(word) || form.line.contains(word)) {
+            continue;
+        }
+        let sql = format!(
+            "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} WHERE table_schema = '{schema}' AND table_name = '{}'",
+            form.table
+        );
+        let (mut there, mut here): (Vec<String>, Vec<String>) = (from.query(&sql).await?, to.query(&sql).await?);
+        there.sort();
+        here.sort();
+        ensure!(there == here, "{schema}: {there:?} in the source, {here:?} in the target");
+    }
+    Ok(())
+}

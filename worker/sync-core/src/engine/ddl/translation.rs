@@ -1,0 +1,36 @@
+//! Translates a piece that the rules have kept into what the target executes.
+
+use dm_ddl::{Piece, statement::Body, translate::Subject};
+
+use super::{DdlEvent, Part, decision::Judge};
+use crate::{batch::DdlSession, engine::Error};
+
+/// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
+const STRICT_MODES: u64 = 0b11 << 21;
+
+impl Judge<'_> {
+    /// The routed steps of the piece. The warnings of its translation are added to `warnings`.
+    pub(super) fn translated(&self, piece: &Piece, warnings: &mut Vec<String>) -> Result<Vec<Part>, Error> {
+        let table = piece.target();
+        let target = table.as_ref().map(|table| self.target_of(table)).transpose()?.flatten();
+        let subject = Subject {
+            before: table.as_ref().and_then(|table| self.structures.table(table)),
+            schema: table.as_ref().and_then(|table| self.structures.schema_defaults(&table.schema)),
+            target: target.as_ref(),
+        };
+        let translation = self.config.translator.translate(piece, subject)?;
+        let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
+        warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
+        let steps = translation.steps.into_iter();
+        steps.map(|step| Ok(Part { if_unsupported: step.if_unsupported, ..self.routed(&step.piece)? })).collect()
+    }
+}
+
+/// The session in which the target executes the DDL. ALTER IGNORE cuts values as a session without strict mode does.
+pub(super) fn session(event: &DdlEvent<'_>) -> DdlSession {
+    let mut session = event.text.session.clone();
+    if event.parsed.as_ref().is_ok_and(|statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore)) {
+        session.sql_mode = session.sql_mode.map(|mode| mode & !STRICT_MODES);
+    }
+    session
+}
