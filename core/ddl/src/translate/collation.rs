@@ -17,28 +17,18 @@ pub enum CollationPolicy {
 }
 
 /// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of them names them.
-const LANGUAGES: [(&str, &str); 21] = [
+/// Swedish, Turkish and the others take different letters for equal in the two.
+const LANGUAGES: [(&str, &str); 10] = [
     ("", ""),
     ("cs_", "czech_"),
-    ("da_", "danish_"),
     ("de_pb_", "german2_"),
     ("eo_", "esperanto_"),
     ("es_", "spanish_"),
     ("es_trad_", "spanish2_"),
-    ("et_", "estonian_"),
     ("hr_", "croatian_"),
-    ("hu_", "hungarian_"),
     ("is_", "icelandic_"),
-    ("la_", "roman_"),
-    ("lt_", "lithuanian_"),
-    ("lv_", "latvian_"),
     ("pl_", "polish_"),
     ("ro_", "romanian_"),
-    ("sk_", "slovak_"),
-    ("sl_", "slovenian_"),
-    ("sv_", "swedish_"),
-    ("tr_", "turkish_"),
-    ("vi_", "vietnamese_"),
 ];
 
 /// Charsets whose collations compare as the utf8mb4 collation of the same name does.
