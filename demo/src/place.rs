@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
-    binlog_text::{self, Tail, Verdict},
+    binlog_text::{self, ProofResult, Tail},
     cluster::{self, Cluster, Dmctl},
     process,
 };
@@ -146,7 +146,7 @@ impl Place {
     ///
     /// # Errors
     /// A binlog cannot be read. What it says is in the verdict.
-    pub async fn prove(&self) -> Result<Verdict> {
+    pub async fn prove(&self) -> Result<ProofResult> {
         let mut sources = Vec::new();
         for shop in &SHOPS {
             let server = self.source(shop)?;

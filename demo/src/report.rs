@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use dm_tests::{binlog_text::Verdict, rows::Differences};
+use dm_tests::{binlog_text::ProofResult, rows::Differences};
 
 use super::{
     faults::{Faults, ms},
@@ -20,12 +20,12 @@ pub struct Report {
     pub faults: Faults,
     pub found: Differences,
     /// What the binlogs say; `None` for TiDB, which has none.
-    pub proof: Option<Verdict>,
+    pub proof: Option<ProofResult>,
 }
 
 impl Report {
     pub fn is_success(&self) -> bool {
-        self.found.is_equal() && self.found.n_sources > 0 && self.proof.as_ref().is_none_or(Verdict::is_proven)
+        self.found.is_equal() && self.found.n_sources > 0 && self.proof.as_ref().is_none_or(ProofResult::is_proven)
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
             n_probes: 0,
             faults: Faults::default(),
             found,
-            proof: Some(Verdict { n_fenced: 1, ..Verdict::default() }),
+            proof: Some(ProofResult { n_fenced: 1, ..ProofResult::default() }),
         }
     }
 
@@ -95,7 +95,7 @@ mod tests {
         ] {
             assert!(!report(different).is_success());
         }
-        let unproven = Report { proof: Some(Verdict::default()), ..report(equal.clone()) };
+        let unproven = Report { proof: Some(ProofResult::default()), ..report(equal.clone()) };
         assert!(!unproven.is_success());
         let text = report(equal).to_string();
         assert!(text.ends_with("lost: 0\ndoubled: 0"), "{text}");

@@ -18,7 +18,7 @@ pub const FORWARDED: &str = "dm-forwarded";
 /// How long a request waits for a leader, or for a new leader to be ready.
 pub const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// How long a request waits for the next leader when its leader has died. This is enough for several elections.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_LIMIT: Duration = Duration::from_secs(10);
 /// The longest pause between two checks.
 const AGAIN: Duration = Duration::from_millis(50);
 
@@ -124,10 +124,10 @@ pub struct Retries {
 }
 
 impl Retries {
-    /// Until the client's own deadline, but for [`PATIENCE`] at most.
+    /// Until the client's own deadline, but for [`WAIT_LIMIT`] at most.
     pub fn new(metadata: &MetadataMap) -> Self {
         let asked = metadata.get("grpc-timeout").and_then(|text| grpc_timeout(text.to_str().ok()?));
-        Self { until: Instant::now() + asked.unwrap_or(PATIENCE).min(PATIENCE), n_tries: 0 }
+        Self { until: Instant::now() + asked.unwrap_or(WAIT_LIMIT).min(WAIT_LIMIT), n_tries: 0 }
     }
 
     /// Whether the request was sent to a leader that does not lead any more.

@@ -23,7 +23,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use self::look::{Both, Unseen};
-pub use self::verdict::{Check, Finding, Limits, State, Verdict};
+pub use self::verdict::{Check, Finding, Limits, PrecheckResult, State};
 
 use crate::error::Error;
 
@@ -39,10 +39,14 @@ pub async fn run(
     subtasks: &[SubtaskConfig],
     warnings: &[Warning],
     limits: Limits,
-) -> Result<Verdict, Error> {
+) -> Result<PrecheckResult, Error> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     if is_ignored("all") {
-        return Ok(if warnings.is_empty() { Verdict::skipped() } else { Verdict::new(vec![keys(warnings)], limits) });
+        return Ok(if warnings.is_empty() {
+            PrecheckResult::skipped()
+        } else {
+            PrecheckResult::new(vec![keys(warnings)], limits)
+        });
     }
     let tries_tables = !is_ignored("table_schema");
     let looking = join_all(subtasks.iter().map(|subtask| async move {
@@ -51,7 +55,7 @@ pub async fn run(
         (seen, trials)
     }));
     let Ok(seen) = timeout(LIMIT, looking).await else {
-        return Ok(Verdict::new(
+        return Ok(PrecheckResult::new(
             vec![Check::failed("precheck", "whether the servers answer", "no answer within 30 min", "")],
             limits,
         ));
@@ -67,7 +71,7 @@ pub async fn run(
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, &is_ignored).await);
-    Ok(Verdict::new(checks, limits))
+    Ok(PrecheckResult::new(checks, limits))
 }
 
 /// One finding for all keys: only ten warnings are shown, and a file that DM has exported has more such keys.

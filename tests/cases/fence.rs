@@ -17,7 +17,7 @@ use dm_model::{
 use dm_mysql::{
     Connector, Error, Purpose, facts,
     fence::{
-        Applier, ApplierOutcome, Contents, DdlPiece, DdlSettings, FenceTarget, RunningDdl, Statement, TakeoverOptions,
+        Applier, ApplierOutcome, Contents, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TakeoverOptions,
         TakeoverReport, remove_meta, take_over,
     },
 };
@@ -139,7 +139,7 @@ impl Owner {
 
     async fn apply(&mut self, transaction: u64, statements: &[String]) -> ApplierOutcome {
         let update = self.row.advance(progress(&self.row, &[transaction])).expect("a transaction that is not done");
-        let statements: Vec<Statement> = statements.iter().map(|sql| Statement::new(sql.as_str())).collect();
+        let statements: Vec<SqlWrite> = statements.iter().map(|sql| SqlWrite::new(sql.as_str())).collect();
         let outcome = self.applier.execute(&update, &statements).await;
         if let ApplierOutcome::Committed { batch_crc, .. } = &outcome {
             self.row.apply(&update, Some(*batch_crc));
@@ -365,7 +365,7 @@ async fn rows_behind_a_failed_fence_in_one_packet_are_not_committed(kind: Server
     Ok(())
 }
 
-async fn a_refused_statement_is_named_and_nothing_of_its_fold_stays(kind: ServerKind) -> Result<()> {
+async fn a_refused_statement_is_named_and_nothing_of_its_batch_stays(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let mut owner = bench.own(1).await?;
     let insert = |id: u64| format!("INSERT INTO app.t VALUES ({id}, 0)");
@@ -442,7 +442,7 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(kind: 
     conn.query_drop("CREATE TABLE app.kept AS SELECT * FROM dm_meta.dm_applier_progress").await?;
     for (transaction, (applier, row)) in (1..).zip(&mut owners) {
         let update = row.advance(progress(row, &[transaction])).expect("a new transaction");
-        let insert = Statement::new(format!("INSERT INTO app.t VALUES ({transaction}, 0)"));
+        let insert = SqlWrite::new(format!("INSERT INTO app.t VALUES ({transaction}, 0)"));
         let ApplierOutcome::Committed { batch_crc, .. } = applier.execute(&update, &[insert]).await else {
             panic!("not committed")
         };
@@ -457,7 +457,7 @@ async fn a_target_that_lost_commits_of_another_applier_ends_the_ownership(kind: 
     let (first, row) = &mut owners[0];
     conn.query_drop(format!("KILL {}", first.connection_id().context("a connection")?)).await?;
     let update = row.advance(progress(row, &[3])).expect("a new transaction");
-    let insert = [Statement::new("INSERT INTO app.t VALUES (3, 0)")];
+    let insert = [SqlWrite::new("INSERT INTO app.t VALUES (3, 0)")];
     let mut outcome = first.execute(&update, &insert).await;
     if let ApplierOutcome::NotCommitted { .. } = outcome {
         outcome = first.execute(&update, &insert).await;
@@ -579,7 +579,7 @@ on_both_servers!(
     a_lost_commit_is_resolved_both_ways,
     of_two_first_owners_the_later_epoch_wins,
     rows_behind_a_failed_fence_in_one_packet_are_not_committed,
-    a_refused_statement_is_named_and_nothing_of_its_fold_stays,
+    a_refused_statement_is_named_and_nothing_of_its_batch_stays,
     a_transaction_may_take_longer_than_an_answer,
     a_frozen_target_is_given_up_while_it_is_sent_to,
     a_restarted_target_that_has_everything_goes_on,

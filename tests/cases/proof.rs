@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Pair, ServerKind,
-    binlog_text::{self, Tail, Verdict},
+    binlog_text::{self, ProofResult, Tail},
     wait,
 };
 use mysql_async::{Conn, Opts, prelude::Queryable};
@@ -35,7 +35,7 @@ async fn start(source: ServerKind, target: ServerKind) -> Result<Pair> {
     Ok(pair)
 }
 
-async fn prove(pair: &Pair) -> Result<Verdict> {
+async fn prove(pair: &Pair) -> Result<ProofResult> {
     let (task, source) = (pair.task_yaml(), pair.source_yaml());
     binlog_text::prove(&task, [(source.as_str(), &pair.source)], &pair.target, Tail::Settled).await
 }

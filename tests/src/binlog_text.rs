@@ -21,7 +21,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_checker::{Config, Log, LogFile, Rules, SubtaskLog, TableFacts};
-pub use dm_checker::{Tail, Verdict};
+pub use dm_checker::{ProofResult, Tail};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_model::TableName;
 use mysql_async::{Row, prelude::Queryable};
@@ -64,7 +64,7 @@ pub async fn prove<'a>(
     sources: impl IntoIterator<Item = (&str, impl Into<Since<'a>>)>,
     target: impl Into<Since<'a>>,
     tail: Tail,
-) -> Result<Verdict> {
+) -> Result<ProofResult> {
     let target = target.into();
     let (task, _warnings) = TaskConfig::parse(task_yaml).context("read the task")?;
     let mut subtasks = Vec::new();

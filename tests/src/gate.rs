@@ -31,7 +31,7 @@ impl Gate {
     }
 
     /// Lets the task write all rows of a chunk, and not say that they are all; of chunks whose last rows fill a transaction.
-    pub async fn close_to_markers(target: &Server, task: &str) -> Result<Self> {
+    pub async fn close_to_checkpoints(target: &Server, task: &str) -> Result<Self> {
         Self::close_while(holder(target).await?, task, "NEW.state = 'done'").await
     }
 
@@ -44,7 +44,7 @@ impl Gate {
         let name = format!("gate_{task}");
         let is_ours: Option<u64> = holder.query_first(format!("SELECT GET_LOCK('{name}', 0)")).await?;
         ensure!(is_ours == Some(1), "the gate is held by someone else");
-        // every transaction of a copy ends with the marker of its chunk
+        // every transaction of a copy ends with the checkpoint of its chunk
         holder
             .query_drop(format!(
                 "CREATE TRIGGER dm_meta.{name} BEFORE INSERT ON dm_meta.dm_snapshot_chunk FOR EACH ROW \

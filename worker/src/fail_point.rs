@@ -13,10 +13,10 @@ pub const POINTS: [&str; 16] = [
     // before and after a transaction of a chunk, and before and after the one that completes the chunk
     "chunk",
     "chunk-done",
-    "marker",
-    "marker-done",
+    "chunk-checkpoint",
+    "chunk-checkpoint-done",
     // the copy is complete, but its position is not yet in the progress rows; then replication begins
-    "handover",
+    "copy-complete",
     "unit-change",
     // replication: its start location is stored, the source has answered, the engine is told of a commit
     "begin",

@@ -52,7 +52,7 @@ const REDIAL: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_mil
 const OUTBOX: usize = 4;
 /// If another process has the name, this one asks again for this long before it gives up: it may be an earlier process
 /// of this worker whose session has yet to expire.
-const NAME_PATIENCE: Duration = Duration::from_secs(30);
+const NAME_WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long a drained worker looks for a leader to say goodbye to. Without a goodbye its session has to expire.
 const GOODBYE_LIMIT: Duration = Duration::from_secs(3);
@@ -338,7 +338,7 @@ impl Service {
             Reason::NameTaken => {
                 let since = *self.name_refused_since.get_or_insert_with(Instant::now);
                 warn!(addr, %message, "the name of this worker is taken");
-                if since.elapsed() > NAME_PATIENCE {
+                if since.elapsed() > NAME_WAIT_LIMIT {
                     return Err(Error::NameTaken { name: self.identity.name.clone(), message });
                 }
             }

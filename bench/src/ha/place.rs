@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
-    binlog_text::{self, Tail, Verdict},
+    binlog_text::{self, ProofResult, Tail},
     cluster::{Cluster, Options},
     probe::{self, Prober},
     progress_rows::{self, Appliers},
@@ -244,7 +244,7 @@ impl Place {
         Ok(format!("{n_written} transactions written, {} rows compared: equal\n{verdict}", found.n_target))
     }
 
-    async fn prove(&self) -> Result<Verdict> {
+    async fn prove(&self) -> Result<ProofResult> {
         let texts: Vec<(String, &Server)> =
             self.sources.iter().zip(SOURCES).map(|(server, id)| (source_yaml(id, server), server)).collect();
         let sources = texts.iter().map(|(text, server)| (text.as_str(), *server));

@@ -37,7 +37,7 @@ use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 
 use crate::{Connector, Purpose, text};
 
-pub use applier::{Applier, Part, Statement};
+pub use applier::{Applier, Part, SqlWrite};
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl};
 pub use outcome::ApplierOutcome;
 pub use remove_meta::remove_meta;

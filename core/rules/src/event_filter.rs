@@ -35,7 +35,7 @@ pub struct Rule {
 
 /// What happens to an event, the strictest last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict<'a> {
+pub enum FilterDecision<'a> {
     Keep,
     /// Not executed downstream. A dropped DDL still changes the tracked structure.
     Drop,
@@ -108,23 +108,29 @@ impl EventFilter {
 
     /// Judges one event. `table` is empty for a statement about a schema; both names are empty and `event` is `None` for
     /// a statement that cannot be parsed. `sql` is the statement where there is one.
-    pub fn judge(&self, schema: &str, table: &str, event: Option<EventName>, sql: Option<&str>) -> Verdict<'_> {
+    pub fn judge(&self, schema: &str, table: &str, event: Option<EventName>, sql: Option<&str>) -> FilterDecision<'_> {
         let applies = |rule: &&Compiled| {
             rule.schema.matches(schema) && rule.table.as_ref().is_none_or(|pattern| pattern.matches(table))
         };
-        self.rules.iter().filter(applies).find_map(|rule| rule.judge(event, sql)).unwrap_or(Verdict::Keep)
+        self.rules.iter().filter(applies).find_map(|rule| rule.judge(event, sql)).unwrap_or(FilterDecision::Keep)
     }
 
     /// Evaluates a statement whose changes cannot be separated; `events` has one entry for each. The whole statement is
     /// refused if one change is refused, else dropped if one is dropped. So an `Ignore` or `Error` rule has to name one
     /// of them, a `Do` rule all. Without events as [`judge`](Self::judge).
-    pub fn judge_together(&self, schema: &str, table: &str, events: &[EventName], sql: Option<&str>) -> Verdict<'_> {
+    pub fn judge_together(
+        &self,
+        schema: &str,
+        table: &str,
+        events: &[EventName],
+        sql: Option<&str>,
+    ) -> FilterDecision<'_> {
         let verdicts = events.iter().map(|event| self.judge(schema, table, Some(*event), sql));
         verdicts.max().unwrap_or_else(|| self.judge(schema, table, None, sql))
     }
 
     /// Judges a change of rows.
-    pub fn judge_dml(&self, table: &TableName, event: EventName) -> Verdict<'_> {
+    pub fn judge_dml(&self, table: &TableName, event: EventName) -> FilterDecision<'_> {
         self.judge(&table.schema, &table.table, Some(event), None)
     }
 }
@@ -172,7 +178,7 @@ impl Compiled {
     }
 
     /// `None` when this rule does not decide and the next one is evaluated.
-    fn judge(&self, event: Option<EventName>, sql: Option<&str>) -> Option<Verdict<'_>> {
+    fn judge(&self, event: Option<EventName>, sql: Option<&str>) -> Option<FilterDecision<'_>> {
         let by_event = event.and_then(|event| self.decide(self.lists(event)));
         by_event.or_else(|| match (&self.sql, sql) {
             (Some(regex), Some(sql)) if !sql.is_empty() => self.decide(regex.is_match(sql)),
@@ -180,10 +186,10 @@ impl Compiled {
         })
     }
 
-    fn decide(&self, matched: bool) -> Option<Verdict<'_>> {
+    fn decide(&self, matched: bool) -> Option<FilterDecision<'_>> {
         match (self.action, matched) {
-            (Action::Ignore, true) | (Action::Do, false) => Some(Verdict::Drop),
-            (Action::Error, true) => Some(Verdict::Error(&self.label)),
+            (Action::Ignore, true) | (Action::Do, false) => Some(FilterDecision::Drop),
+            (Action::Error, true) => Some(FilterDecision::Error(&self.label)),
             (Action::Do, true) | (Action::Ignore | Action::Error, false) => None,
         }
     }

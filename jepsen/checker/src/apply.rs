@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     held::Fate,
     log::Place,
-    rows::{Entry, Known, Rows},
+    rows::{Entry, KnownRow, Rows},
     subtask::Subtask,
     tables::{Key, Step, TableId, Tables, difference, hash},
     text::{self, Image},
-    verdict::Verdict,
+    verdict::ProofResult,
 };
 
 /// The combined effect of a target transaction on one key.
@@ -44,7 +44,7 @@ pub(crate) struct Ground<'a> {
     /// Rows may be written by REPLACE. Then the row before a change is not compared.
     pub(crate) is_safe: bool,
     pub(crate) at: &'a Place,
-    pub(crate) verdict: &'a mut Verdict,
+    pub(crate) verdict: &'a mut ProofResult,
 }
 
 /// Gives a transaction a number that is unique among all subtasks, because keys are shared by them.
@@ -193,9 +193,9 @@ fn count(
 pub(crate) fn observe(step: &Step, ground: &mut Ground<'_>) {
     let Some(entry) = step.key.and_then(|key| ground.rows.get(step.table, key)) else { return };
     let is_so = match (entry.row, &step.before) {
-        (Known::Is(known), Some(image)) => known == hash(image),
-        (Known::Absent, None) | (Known::Present, Some(_)) => true,
-        (Known::Is(_) | Known::Present, None) | (Known::Absent, Some(_)) => false,
+        (KnownRow::Is(known), Some(image)) => known == hash(image),
+        (KnownRow::Absent, None) | (KnownRow::Present, Some(_)) => true,
+        (KnownRow::Is(_) | KnownRow::Present, None) | (KnownRow::Absent, Some(_)) => false,
     };
     if !is_so {
         let image = step.before.as_ref().or(step.after.as_ref()).map(Vec::as_slice).unwrap_or_default();
@@ -238,8 +238,8 @@ fn compare(
             Some(net) => net.after == last.step.after && (is_lenient || net.before == begin.step.before),
             None => {
                 let is_already = || match (entry.map(|entry| entry.row), &last.step.after) {
-                    (Some(Known::Is(known)), Some(image)) => known == hash(image),
-                    (Some(Known::Absent) | None, None) => true,
+                    (Some(KnownRow::Is(known)), Some(image)) => known == hash(image),
+                    (Some(KnownRow::Absent) | None, None) => true,
                     (_, _) => false,
                 };
                 if is_lenient { is_already() } else { begin.step.before == last.step.after }
@@ -284,7 +284,7 @@ fn compare(
     }
     if made.is_some() {
         let transaction = mark(subtask, last.transaction);
-        let entry = ground.rows.get(key.0, key.1).unwrap_or(Entry { row: Known::Absent, transaction, copied: 0 });
+        let entry = ground.rows.get(key.0, key.1).unwrap_or(Entry { row: KnownRow::Absent, transaction, copied: 0 });
         ground.rows.put(key.0, key.1, Entry { transaction, ..entry });
         ground.rows.settle(key.0, key.1);
     }

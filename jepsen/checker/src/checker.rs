@@ -14,12 +14,12 @@ use crate::{
     ddl::Ddls,
     log::{Log, Place},
     meta::{self, IntentImage, IntentState},
-    rows::{Known, Rows},
+    rows::{KnownRow, Rows},
     source::{Rules, Source},
     subtask::{Fence, Subtask},
     tables::{Step, TableFacts, TableId, Tables},
     text::{self, Event, Reader, Row},
-    verdict::Verdict,
+    verdict::ProofResult,
 };
 
 /// A subtask that is checked.
@@ -61,7 +61,7 @@ pub struct Config {
 ///
 /// # Errors
 /// A text is not a binlog, or it cannot be read. Violations of the rules are not errors; the verdict contains them.
-pub fn check(config: Config, target: Log) -> Result<Verdict, text::Error> {
+pub fn check(config: Config, target: Log) -> Result<ProofResult, text::Error> {
     let mut checker = Checker::new(config, target);
     checker.run()?;
     Ok(checker.verdict)
@@ -83,7 +83,7 @@ struct Checker {
     unfenced: BTreeMap<TableId, Place>,
     /// Tables that are written by transactions or chunks.
     ours: BTreeSet<TableId>,
-    verdict: Verdict,
+    verdict: ProofResult,
 }
 
 /// The rows of one transaction, by kind.
@@ -117,7 +117,7 @@ impl Checker {
             copy_places: Vec::new(),
             unfenced: BTreeMap::new(),
             ours: BTreeSet::new(),
-            verdict: Verdict::default(),
+            verdict: ProofResult::default(),
         }
     }
 
@@ -257,11 +257,11 @@ impl Checker {
         }
         for (key, fence) in &sorted.fences {
             let Some(subtask) = self.subtasks.get(key) else { continue };
-            for marker in sorted.marked.get(key).into_iter().filter_map(|marked| marked.epoch) {
-                if marker != fence.epoch {
+            for checkpoint in sorted.marked.get(key).into_iter().filter_map(|marked| marked.epoch) {
+                if checkpoint != fence.epoch {
                     self.verdict.violation(|| {
                         format!(
-                            "{at}: {}: a chunk's marker has epoch {marker}, its fence {}",
+                            "{at}: {}: a chunk's checkpoint has epoch {checkpoint}, its fence {}",
                             subtask.name, fence.epoch
                         )
                     });
@@ -273,7 +273,7 @@ impl Checker {
             .iter()
             .filter(|(key, marked)| marked.n_rows != 0 && !sorted.fences.iter().any(|(fenced, _)| fenced == *key));
         for ((task, source), _) in bare {
-            self.verdict.violation(|| format!("{at}: {task}/{source}: a chunk's marker changes without a fence"));
+            self.verdict.violation(|| format!("{at}: {task}/{source}: a chunk's checkpoint changes without a fence"));
         }
         sorted
     }
@@ -306,7 +306,7 @@ impl Checker {
         let before = row.before.as_ref().map(|image| meta::chunk(image));
         let after = row.after.as_ref().map(|image| meta::chunk(image));
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
-            return self.unreadable(at, "a chunk's marker");
+            return self.unreadable(at, "a chunk's checkpoint");
         }
         let (before, after) = (before.flatten(), after.flatten());
         let Some(any) = after.as_ref().or(before.as_ref()) else { return };
@@ -420,11 +420,12 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
         }
         let there = ground.rows.get(table, key).map(|entry| entry.row);
         let is_same = match (entry.row, there) {
-            (Known::Is(a), Some(Known::Is(b))) => a == b,
-            (Known::Is(_) | Known::Present, Some(Known::Present)) | (Known::Present, Some(Known::Is(_))) => true,
-            (Known::Absent, Some(Known::Absent) | None) => true,
-            (Known::Is(_) | Known::Present, Some(Known::Absent) | None)
-            | (Known::Absent, Some(Known::Is(_) | Known::Present)) => false,
+            (KnownRow::Is(a), Some(KnownRow::Is(b))) => a == b,
+            (KnownRow::Is(_) | KnownRow::Present, Some(KnownRow::Present))
+            | (KnownRow::Present, Some(KnownRow::Is(_))) => true,
+            (KnownRow::Absent, Some(KnownRow::Absent) | None) => true,
+            (KnownRow::Is(_) | KnownRow::Present, Some(KnownRow::Absent) | None)
+            | (KnownRow::Absent, Some(KnownRow::Is(_) | KnownRow::Present)) => false,
         };
         ground.verdict.n_final_rows += 1;
         if !is_same {

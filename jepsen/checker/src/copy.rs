@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::{
     apply::{Ground, observe},
     log::Place,
-    rows::{Entry, Known},
+    rows::{Entry, KnownRow},
     subtask::Subtask,
     tables::{Step, TableId, hash},
     text,
@@ -73,18 +73,18 @@ pub(crate) fn copy(
         let row = hash(image);
         let there = subtask.source.rows.get(step.table, key).map(|entry| entry.row).filter(|_| is_at_place);
         match there {
-            Some(Known::Is(known)) if known == row => ground.verdict.n_confirmed += 1,
-            Some(Known::Is(_) | Known::Absent) => {
+            Some(KnownRow::Is(known)) if known == row => ground.verdict.n_confirmed += 1,
+            Some(KnownRow::Is(_) | KnownRow::Absent) => {
                 let what = ground.tables.describe(step.table, image);
                 let place = marked.place.clone().unwrap_or_default();
                 ground.verdict.violation(|| {
                     format!("{at}: {}: copied {what}, which the source did not have like this at {place}", subtask.name)
                 });
             }
-            Some(Known::Present) | None => {}
+            Some(KnownRow::Present) | None => {}
         }
         let transaction = ground.rows.get(step.table, key).map_or(0, |entry| entry.transaction);
-        ground.rows.put(step.table, key, Entry { row: Known::Is(row), transaction, copied });
+        ground.rows.put(step.table, key, Entry { row: KnownRow::Is(row), transaction, copied });
     }
     for (table, key) in taken {
         ground.rows.displace(table, key);
@@ -96,7 +96,7 @@ pub(crate) fn copy(
     if n_rows != marked.n_rows {
         ground.verdict.violation(|| {
             format!(
-                "{at}: {}: the chunk's marker counts {} rows more, the transaction has {n_rows}",
+                "{at}: {}: the chunk's checkpoint counts {} rows more, the transaction has {n_rows}",
                 subtask.name, marked.n_rows
             )
         });

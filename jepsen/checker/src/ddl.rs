@@ -14,7 +14,7 @@ use crate::{
     rows::Rows,
     source::{Effect, effect, first_word, is_ddl, names},
     tables::Tables,
-    verdict::Verdict,
+    verdict::ProofResult,
 };
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Ddls {
 
 impl Ddls {
     /// Processes a change of an intent's row.
-    pub(crate) fn intent(&mut self, after: Option<IntentImage>, at: &Place, verdict: &mut Verdict) {
+    pub(crate) fn intent(&mut self, after: Option<IntentImage>, at: &Place, verdict: &mut ProofResult) {
         let Some(intent) = after else { return };
         let key = (intent.task.clone(), intent.source.clone(), intent.transaction, intent.piece);
         match intent.state {
@@ -96,7 +96,7 @@ impl Ddls {
         meta_schema: &str,
         tables: &Tables,
         rows: &mut Rows,
-        verdict: &mut Verdict,
+        verdict: &mut ProofResult,
     ) {
         let sql = without_mark(sql);
         if !is_ddl(sql) || names(sql, meta_schema) {

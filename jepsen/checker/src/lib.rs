@@ -1,7 +1,7 @@
 //! Proves from the binlogs of sources and target that every change took effect exactly once, in order, written by the
 //! right owner.
 //!
-//! This crate does no I/O: it gets texts and returns a [`Verdict`]. The texts are what the servers' own tools print
+//! This crate does no I/O: it gets texts and returns a [`ProofResult`]. The texts are what the servers' own tools print
 //! (`-vv --base64-output=decode-rows`), so the proof does not depend on our own decoder. [`check`] reads the target's
 //! log once, and each source's log up to the place that the target has reached. It keeps in memory the transactions
 //! that are not committed yet, and about fifty bytes for each key that was ever written.
@@ -34,7 +34,7 @@
 //! - Each chunk is finished once, under the epoch of its fence, in the table to which it is routed, with as many rows
 //!   as its checkpoint says.
 //! - Each copied row is compared with the row that the source's log gives for the place of the chunk. This is not
-//!   possible for rows that are older than the log. [`Verdict::n_confirmed`] says how many rows were compared. The
+//!   possible for rows that are older than the log. [`ProofResult::n_confirmed`] says how many rows were compared. The
 //!   others are checked at their next change, because its row before must be the copied one.
 //! - A change at or before the place of its key's chunk must not be applied, and a later one must be. If no chunk
 //!   contained the key, its first changes up to the newest place may be missing. The remaining ones must fit the row as
@@ -74,4 +74,4 @@ pub use log::{Log, LogFile, Place};
 pub use source::Rules;
 pub use tables::TableFacts;
 pub use text::Error;
-pub use verdict::Verdict;
+pub use verdict::ProofResult;

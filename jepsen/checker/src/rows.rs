@@ -8,7 +8,7 @@ use crate::tables::{Key, Step, TableId, hash};
 
 /// What is known about a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum KnownRow {
     Absent,
     /// The row exists, but its values are not known.
     Present,
@@ -17,7 +17,7 @@ pub(crate) enum Known {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Entry {
-    pub(crate) row: Known,
+    pub(crate) row: KnownRow,
     /// The last transaction that changed it (of any subtask), or 0.
     pub(crate) transaction: u64,
     /// The number of the place at which it was copied, counted from 1; 0 if it was not copied.
@@ -50,7 +50,7 @@ impl Rows {
     /// Processes a change. Rows without a key are ignored.
     pub(crate) fn follow(&mut self, step: &Step, transaction: u64) {
         let Some(key) = step.key else { return };
-        let row = step.after.as_ref().map_or(Known::Absent, |image| Known::Is(hash(image)));
+        let row = step.after.as_ref().map_or(KnownRow::Absent, |image| KnownRow::Is(hash(image)));
         let entry = self.entries.entry((step.table, key)).or_insert(Entry { row, transaction, copied: 0 });
         entry.row = row;
         entry.transaction = transaction;
@@ -79,8 +79,8 @@ impl Rows {
     /// The structure has changed: the rows still exist, but with other values.
     pub(crate) fn forget(&mut self, table: TableId) {
         for (_, entry) in self.entries.range_mut((table, Key(0))..=(table, Key(u64::MAX))) {
-            if matches!(entry.row, Known::Is(_)) {
-                entry.row = Known::Present;
+            if matches!(entry.row, KnownRow::Is(_)) {
+                entry.row = KnownRow::Present;
             }
         }
     }
@@ -88,7 +88,7 @@ impl Rows {
     /// All rows were deleted.
     pub(crate) fn clear(&mut self, table: TableId) {
         for (_, entry) in self.entries.range_mut((table, Key(0))..=(table, Key(u64::MAX))) {
-            *entry = Entry { row: Known::Absent, transaction: entry.transaction, copied: 0 };
+            *entry = Entry { row: KnownRow::Absent, transaction: entry.transaction, copied: 0 };
         }
         self.displaced.retain(|(other, _)| *other != table);
     }

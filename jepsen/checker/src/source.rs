@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use dm_rules::{
     EventName,
     block_allow::BlockAllowList,
-    event_filter::{EventFilter, Verdict},
+    event_filter::{EventFilter, FilterDecision},
     route::Router,
 };
 
@@ -326,7 +326,7 @@ impl Source {
             (Some(_), Some(_)) => EventName::Update,
             (Some(_), None) => EventName::Delete,
         };
-        if matches!(self.rules.event_filter.judge_dml(name, kind), Verdict::Drop) {
+        if matches!(self.rules.event_filter.judge_dml(name, kind), FilterDecision::Drop) {
             return;
         }
         let extend = |image: Option<text::Image>| {

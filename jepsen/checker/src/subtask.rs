@@ -15,7 +15,7 @@ use crate::{
     meta::{ChunkImage, ChunkState, ProgressImage},
     source::Source,
     tables::TableId,
-    verdict::Verdict,
+    verdict::ProofResult,
 };
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Subtask {
         before: Option<&ProgressImage>,
         after: Option<&ProgressImage>,
         at: &Place,
-        verdict: &mut Verdict,
+        verdict: &mut ProofResult,
     ) -> Option<Fence> {
         let Some(after) = after else {
             if let Some(before) = before {
@@ -180,7 +180,7 @@ impl Subtask {
         after: Option<ChunkImage>,
         target: Option<TableId>,
         at: &Place,
-        verdict: &mut Verdict,
+        verdict: &mut ProofResult,
     ) -> Option<(i128, Option<Place>)> {
         let Some(after) = after else {
             if let Some(before) = before {

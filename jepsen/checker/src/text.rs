@@ -340,5 +340,5 @@ fn table_name(text: &[u8]) -> Option<TableName> {
 }
 
 fn find(text: &[u8], part: &[u8]) -> Option<usize> {
-    text.windows(part.len()).position(|committed| committed == part)
+    text.windows(part.len()).position(|bytes| bytes == part)
 }

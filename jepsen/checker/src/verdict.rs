@@ -6,7 +6,7 @@ use std::fmt;
 
 /// The outcome of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Verdict {
+pub struct ProofResult {
     /// The number of progress rows of all subtasks.
     pub n_appliers: u64,
     /// The number of target transactions that changed a progress row.
@@ -39,7 +39,7 @@ pub struct Verdict {
     pub violations: Vec<String>,
 }
 
-impl Verdict {
+impl ProofResult {
     /// The largest number of violations that are kept as text.
     pub const MAX_TEXTS: usize = 40;
 
@@ -57,7 +57,7 @@ impl Verdict {
 }
 
 /// One line of counts, then the violations.
-impl fmt::Display for Verdict {
+impl fmt::Display for ProofResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

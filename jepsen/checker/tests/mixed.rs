@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use dm_checker::{Config, Log, LogFile, Rules, SubtaskLog, TableFacts, Tail, Verdict, check};
+use dm_checker::{Config, Log, LogFile, ProofResult, Rules, SubtaskLog, TableFacts, Tail, check};
 use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_model::TableName;
 use dm_rules::{CaseSensitivity, route};
@@ -198,7 +198,7 @@ fn target(transactions: &[Fenced]) -> Log {
     log(text)
 }
 
-fn judge(history: &[(u64, Change)], transactions: &[Fenced], is_coupled: bool) -> Verdict {
+fn judge(history: &[(u64, Change)], transactions: &[Fenced], is_coupled: bool) -> ProofResult {
     let route = |table: &str, target: &str| route::Rule {
         schema_pattern: "app".into(),
         table_pattern: table.into(),
@@ -377,7 +377,7 @@ fn a_table_whose_keys_stay_in_their_chunks_is_compared_chunk_by_chunk() {
 }
 
 /// Row 1 moves from one shard to another between the two snapshot positions.
-fn shards(rows: [Vec<Change>; 3]) -> Verdict {
+fn shards(rows: [Vec<Change>; 3]) -> ProofResult {
     let history = [
         (100, Insert("s1", [1, 10])),
         (110, Delete("s1", [1, 10])),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dm_checker::{Config, Log, LogFile, Rules, SubtaskLog, TableFacts, Tail, Verdict, check};
+use dm_checker::{Config, Log, LogFile, ProofResult, Rules, SubtaskLog, TableFacts, Tail, check};
 use dm_model::TableName;
 use dm_rules::{CaseSensitivity, route};
 
@@ -25,7 +25,7 @@ fn log(text: &str) -> Log {
     Log::new([LogFile::new(FILE, std::io::Cursor::new(text.to_owned().into_bytes()))])
 }
 
-fn judge(run: &Run, tail: Tail) -> Verdict {
+fn judge(run: &Run, tail: Tail) -> ProofResult {
     let rule = route::Rule { schema_pattern: "app".into(), target_schema: "there".into(), ..Default::default() };
     let router = route::Router::compile(&[rule], CaseSensitivity::Insensitive).unwrap();
     let subtask = SubtaskLog {
@@ -242,7 +242,7 @@ fn a_low_ahead_of_what_is_committed() {
 }
 
 #[test]
-fn a_window_that_forgets() {
+fn a_committed_above_set_that_forgets() {
     notices("the committed-above set forgets transactions", |blocks| {
         let at = find(blocks, &["@2='zwei'"]);
         set_applier(&mut blocks[at], "@8", |_| "0".into());
@@ -269,7 +269,7 @@ fn rows_without_a_fence() {
 
 #[test]
 fn a_chunk_without_a_fence() {
-    notices("a chunk's marker changes without a fence", |blocks| {
+    notices("a chunk's checkpoint changes without a fence", |blocks| {
         let at = find(blocks, &["### INSERT INTO `there`.`bag`", "dm_snapshot_chunk"]);
         unfence(&mut blocks[at]);
     });
@@ -293,7 +293,7 @@ fn a_copied_row_that_the_source_never_had() {
 
 #[test]
 fn a_copied_row_too_few() {
-    notices("the chunk's marker counts 2 rows more, the transaction has 1", |blocks| {
+    notices("the chunk's checkpoint counts 2 rows more, the transaction has 1", |blocks| {
         let at = find(blocks, &["### INSERT INTO `there`.`bag`", "dm_snapshot_chunk"]);
         let row = blocks[at].find("### INSERT INTO `there`.`bag`").unwrap();
         let n_bytes: usize = blocks[at][row..].split_inclusive('\n').take(4).map(str::len).sum();

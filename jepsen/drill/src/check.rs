@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub checker: String,
-    pub verdict: Verdict,
+    pub verdict: CheckOutcome,
     /// One line that says how much was examined.
     pub looked_at: String,
     /// The first violations.
@@ -27,7 +27,7 @@ pub struct Finding {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Verdict {
+pub enum CheckOutcome {
     Pass,
     /// The product broke a guarantee.
     Fail,
@@ -35,7 +35,7 @@ pub enum Verdict {
     Unknown,
 }
 
-impl Verdict {
+impl CheckOutcome {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pass => "pass",
@@ -52,9 +52,9 @@ impl Finding {
     /// The finding passes if there is no violation and some data was examined.
     pub fn new(checker: &str, n_seen: usize, looked_at: String, mut violations: Vec<String>) -> Self {
         let verdict = match (violations.is_empty(), n_seen) {
-            (false, _) => Verdict::Fail,
-            (true, 0) => Verdict::Unknown,
-            (true, _) => Verdict::Pass,
+            (false, _) => CheckOutcome::Fail,
+            (true, 0) => CheckOutcome::Unknown,
+            (true, _) => CheckOutcome::Pass,
         };
         if violations.len() > Self::MAX_TEXTS {
             let n_more = violations.len() - Self::MAX_TEXTS;
@@ -66,10 +66,10 @@ impl Finding {
 
     /// The finding of a checker that could not do its work.
     pub fn unknown(checker: &str, why: String) -> Self {
-        Self { checker: checker.to_owned(), verdict: Verdict::Unknown, looked_at: why, violations: Vec::new() }
+        Self { checker: checker.to_owned(), verdict: CheckOutcome::Unknown, looked_at: why, violations: Vec::new() }
     }
 
     pub fn passed(&self) -> bool {
-        self.verdict == Verdict::Pass
+        self.verdict == CheckOutcome::Pass
     }
 }

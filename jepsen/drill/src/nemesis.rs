@@ -78,7 +78,7 @@ pub async fn install(place: &Arc<Place>, fault: &Fault, random: &mut Random) -> 
         }
         Fault::GrowAndShrink => {
             membership::grow(place).await?;
-            (membership::GUESTS.join(", "), Undo::Grown)
+            (membership::EXTRA_MASTERS.join(", "), Undo::Grown)
         }
         Fault::LoseCommits { n, part } => {
             ("the appliers' connections".to_owned(), Undo::Commits(commit::lose(place, *n, *part).await?))

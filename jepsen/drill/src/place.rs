@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context, Result};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
-    binlog_text::{self, Tail, Verdict},
+    binlog_text::{self, ProofResult, Tail},
     cluster::Dmctl,
     server::LossyProxy,
     wait,
@@ -280,7 +280,7 @@ impl Place {
     ///
     /// # Errors
     /// A binlog cannot be read.
-    pub async fn prove(&self, tail: Tail) -> Result<Verdict> {
+    pub async fn prove(&self, tail: Tail) -> Result<ProofResult> {
         let target = self.target.lock().await;
         let mut sources = Vec::new();
         for (k, server) in (1..).zip(&self.sources) {

@@ -101,7 +101,7 @@ async fn main() -> anyhow::Result<()> {
     }
     gaps.sort_unstable();
     println!(
-        "hand-over, request to next write: n {} p50 {:?} max {:?}",
+        "transfer, request to next write: n {} p50 {:?} max {:?}",
         gaps.len(),
         gaps.get(gaps.len() / 2),
         gaps.last()

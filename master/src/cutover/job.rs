@@ -8,7 +8,7 @@ use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
 use dm_rules::{
     CaseSensitivity, EventName,
-    event_filter::Verdict,
+    event_filter::FilterDecision,
     online_ddl::{OnlineDdl, TableKind},
     pattern::Wildcard,
 };
@@ -109,7 +109,7 @@ impl Source {
 
     /// Why the task makes the rows of the table's target differ on purpose, if it does.
     pub(super) fn row_filter(&self, table: &TableName) -> Option<&'static str> {
-        let drops = |event| self.rules.event_filter.judge_dml(table, event) == Verdict::Drop;
+        let drops = |event| self.rules.event_filter.judge_dml(table, event) == FilterDecision::Drop;
         let is_named = |schema: &str, name: &str| {
             schema.eq_ignore_ascii_case(&table.schema) && name.eq_ignore_ascii_case(&table.table)
         };

@@ -104,7 +104,7 @@ impl Limits {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
+pub struct PrecheckResult {
     checks: Vec<Check>,
     limits: Limits,
     is_skipped: bool,
@@ -138,7 +138,7 @@ struct Summary {
     warning: usize,
 }
 
-impl Verdict {
+impl PrecheckResult {
     pub fn new(checks: Vec<Check>, limits: Limits) -> Self {
         Self { checks, limits, is_skipped: false }
     }
@@ -225,14 +225,14 @@ mod tests {
 
     #[test]
     fn all_green_says_dms_words() {
-        let verdict = Verdict::new(vec![check(Vec::new())], Limits::default());
+        let verdict = PrecheckResult::new(vec![check(Vec::new())], Limits::default());
         assert!(verdict.is_passed());
         assert_eq!(verdict.text(), "pre-check is passed. ");
     }
 
     #[test]
     fn a_failure_is_26005_with_the_detail() {
-        let verdict = Verdict::new(
+        let verdict = PrecheckResult::new(
             vec![check(Vec::new()), check(vec![Finding::fail("no"), Finding::warn("hm")])],
             Limits::of(1, 0),
         );
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn warnings_pass_and_are_capped() {
         let many = (0..5).map(|n| Finding::warn(n.to_string())).collect();
-        let verdict = Verdict::new(vec![check(many)], Limits::of(10, 2));
+        let verdict = PrecheckResult::new(vec![check(many)], Limits::of(10, 2));
         assert!(verdict.is_passed());
         assert!(verdict.text().contains("no errors but some warnings"));
         let json: serde_json::Value = serde_json::from_str(&verdict.json()).unwrap();

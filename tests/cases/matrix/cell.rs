@@ -109,9 +109,9 @@ pub(crate) const ROWS: &[Row] = &[
     row("rows", Scenario::Copy, 1, 6),
     row("fence-held", Scenario::Copy, 1, 6),
     row("commit", Scenario::Copy, 1, 6),
-    row("marker", Scenario::Copy, 1, 5),
-    row("marker-done", Scenario::Copy, 1, 5),
-    row("handover", Scenario::Copy, 1, 1),
+    row("chunk-checkpoint", Scenario::Copy, 1, 5),
+    row("chunk-checkpoint-done", Scenario::Copy, 1, 5),
+    row("copy-complete", Scenario::Copy, 1, 1),
     row("unit-change", Scenario::Copy, 1, 1),
 ];
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use dm_mysql::fail_point::Mutant;
 use dm_tests::{
     Server, ServerKind,
-    binlog_text::{self, Since, Tail, Verdict},
+    binlog_text::{self, ProofResult, Since, Tail},
     server::{Loss, LossyProxy},
     wait,
 };
@@ -42,7 +42,7 @@ pub(crate) async fn is_caught(stream: &Stream, mutant: Mutant) -> Result<()> {
     Ok(())
 }
 
-async fn history(stream: &Stream, mutant: Mutant, is_on: bool) -> Result<(Verdict, Option<String>)> {
+async fn history(stream: &Stream, mutant: Mutant, is_on: bool) -> Result<(ProofResult, Option<String>)> {
     let schema = format!("{}{}", mutant.as_str().replace('-', "_"), u8::from(is_on));
     let target = stream.servers.target(ServerKind::MariaDb);
     let proxy = LossyProxy::start(target.port()).await?;
@@ -219,7 +219,7 @@ impl<'a> Trial<'a> {
     }
 
     /// The owner finishes what it has read and ends. Then source and target are compared by rows and by binlogs.
-    async fn outcome(&mut self) -> Result<(Verdict, Option<String>)> {
+    async fn outcome(&mut self) -> Result<(ProofResult, Option<String>)> {
         self.write("UPDATE k SET v = 99 WHERE id = 3").await?;
         self.wait_value(3, 99).await?;
         self.last()?.process.terminate(Duration::from_secs(20))?;
@@ -227,14 +227,14 @@ impl<'a> Trial<'a> {
     }
 
     /// Replication has stopped. Compares source and target as they are.
-    async fn stopped(&mut self) -> Result<(Verdict, Option<String>)> {
+    async fn stopped(&mut self) -> Result<(ProofResult, Option<String>)> {
         for life in &mut self.lives {
             life.process.kill()?;
         }
         self.compare(Tail::Open).await
     }
 
-    async fn compare(&self, tail: Tail) -> Result<(Verdict, Option<String>)> {
+    async fn compare(&self, tail: Tail) -> Result<(ProofResult, Option<String>)> {
         let difference = place::difference_of(self.source, self.target, &self.schema).await?;
         let source = (self.texts.source.as_str(), self.since.0.clone());
         let verdict = binlog_text::prove(&self.texts.task, [source], self.since.1.clone(), tail).await?;

@@ -33,12 +33,12 @@ pub(crate) struct Bench {
 /// A run of the copy with its epoch.
 pub(crate) struct Run {
     pub(crate) stop: Stop,
-    pub(crate) ended: JoinHandle<Result<Handover, Leave>>,
+    pub(crate) ended: JoinHandle<Result<FinishedCopy, Leave>>,
 }
 
 /// What the copy passes on to replication.
 #[derive(Debug)]
-pub(crate) struct Handover {
+pub(crate) struct FinishedCopy {
     pub(crate) location: Location,
     pub(crate) copied: Copied,
     pub(crate) rows: Vec<ProgressRow>,
@@ -122,14 +122,14 @@ impl Bench {
         let ended = tokio::spawn(async move {
             snapshot::run(&mut ownership, &told).await?;
             let FullCopy { location, copied, .. } = ownership.copy.take().expect("a complete copy is handed over");
-            Ok(Handover { location, copied, rows: ownership.takeover.taken.rows })
+            Ok(FinishedCopy { location, copied, rows: ownership.takeover.taken.rows })
         });
         Ok(Run { stop, ended })
     }
 
-    pub(crate) async fn copy(&self, epoch: u64) -> Result<Handover> {
+    pub(crate) async fn copy(&self, epoch: u64) -> Result<FinishedCopy> {
         match self.begin(epoch).await?.ended.await? {
-            Ok(handover) => Ok(handover),
+            Ok(finished) => Ok(finished),
             Err(leave) => bail!("the copy ended: {leave:?}"),
         }
     }

@@ -27,17 +27,17 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
             "ANALYZE TABLE src.pair, src.words",
         ])
         .await?;
-    let handover = bench.copy(1).await?;
+    let finished = bench.copy(1).await?;
     bench.same(&["big", "pair", "words", "bag", "nothing"]).await?;
     ensure!(bench.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dst'").await? == 5);
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk").await? > 20, "tables were split");
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table <> ''").await? == 5);
     ensure!(
-        handover.copied.tests.len() == 5
-            && handover.copied.tests.iter().all(|(_, test)| matches!(test, TableFilter::Single(_)))
+        finished.copied.filters.len() == 5
+            && finished.copied.filters.iter().all(|(_, test)| matches!(test, TableFilter::Single(_)))
     );
-    ensure!(!handover.location.position.is_empty());
+    ensure!(!finished.location.position.is_empty());
     let views = bench.board.views();
     let UnitView::Load(load) = &views[0].1.unit_view else { bail!("{views:?}") };
     ensure!(load.finished_tables == 5 && load.chunks_done == load.chunks_total, "{load:?}");
@@ -45,8 +45,8 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     // A later run copies nothing and passes the same on to replication.
     bench.run_sql(&["DELETE FROM dst.bag"]).await?;
     let again = bench.copy(2).await?;
-    ensure!(again.location == handover.location && again.copied.tests.len() == 5);
-    ensure!(again.rows.iter().any(|row| row.low_watermark_location == handover.location));
+    ensure!(again.location == finished.location && again.copied.filters.len() == 5);
+    ensure!(again.rows.iter().any(|row| row.low_watermark_location == finished.location));
     ensure!(bench.number("SELECT COUNT(*) FROM dst.bag").await? == 0);
     Ok(())
 }
@@ -120,17 +120,17 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
     // These changes are made between the two snapshot positions. Replication applies them, because it knows the
     // positions of the chunks.
     bench.run_sql(&["UPDATE src.big SET n = -1 WHERE id IN (5, 59000)"]).await?;
-    let handover = bench.copy(2).await?;
+    let finished = bench.copy(2).await?;
     ensure!(bench.number("SELECT COUNT(*) FROM dst.big").await? == 60_000);
     let different =
         "SELECT COUNT(*) FROM src.big s LEFT JOIN dst.big d ON d.id = s.id WHERE NOT (s.v <=> d.v AND s.n <=> d.n)";
     ensure!(bench.number(different).await? == 1, "only the row that was read before its change differs");
-    let (_, test) = handover.copied.tests.first().context("a test")?;
+    let (_, test) = finished.copied.filters.first().context("a test")?;
     let TableFilter::ByChunk { chunks, .. } = test else { bail!("{test:?}") };
     let snapshot_positions: std::collections::BTreeSet<_> = chunks.iter().map(|(_, rank)| *rank).collect();
     ensure!(snapshot_positions.len() == 2, "{chunks:?}");
-    let oldest = handover.copied.timeline.oldest().map(|snapshot_position| &snapshot_position.location);
-    ensure!(oldest == Some(&handover.location), "sync begins at the older one");
+    let oldest = finished.copied.timeline.oldest().map(|snapshot_position| &snapshot_position.location);
+    ensure!(oldest == Some(&finished.location), "sync begins at the older one");
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);
     Ok(())
 }
@@ -208,9 +208,9 @@ async fn a_table_that_changed_while_nobody_copied_begins_again() -> Result<()> {
     ensure!(run.ended.await?.is_err());
     obstacle.disconnect().await?;
     bench.run_sql(&["ALTER TABLE src.big MODIFY n BIGINT", "ALTER TABLE dst.big MODIFY n BIGINT"]).await?;
-    let handover = bench.copy(2).await?;
+    let finished = bench.copy(2).await?;
     bench.same(&["big"]).await?;
-    ensure!(matches!(handover.copied.tests.as_slice(), [(_, TableFilter::Single(_))]), "{:?}", handover.copied);
+    ensure!(matches!(finished.copied.filters.as_slice(), [(_, TableFilter::Single(_))]), "{:?}", finished.copied);
     Ok(())
 }
 
@@ -267,18 +267,18 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     ensure!(id > 0, "the reader is not done");
     bench.run_sql(&["UPDATE src.wide SET v = 'later' WHERE id = 1", &format!("KILL {id}")]).await?;
     obstacle.disconnect().await?;
-    let handover = run.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"));
+    let finished = run.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"));
     // If an applier had to wait, the result of its COMMIT may be unknown. Then the next takeover reads its progress
     // rows again.
-    let handover = match handover {
-        Ok(handover) => handover,
+    let finished = match finished {
+        Ok(finished) => finished,
         Err(error) if error.to_string().contains("TakeOverAgain") => bench.copy(2).await?,
         Err(error) => return Err(error),
     };
     ensure!(bench.number("SELECT COUNT(*) FROM dst.wide").await? == 180_000);
     let different = "SELECT COUNT(*) FROM src.wide s LEFT JOIN dst.wide d ON d.id = s.id WHERE NOT (s.v <=> d.v)";
     ensure!(bench.number(different).await? == 1);
-    ensure!(matches!(handover.copied.tests.as_slice(), [(_, TableFilter::ByChunk { .. })]), "{:?}", handover.copied);
+    ensure!(matches!(finished.copied.filters.as_slice(), [(_, TableFilter::ByChunk { .. })]), "{:?}", finished.copied);
     Ok(())
 }
 
@@ -292,8 +292,8 @@ async fn copies_with_fewer_rights(rights: &[&str]) -> Result<()> {
     }
     root.disconnect().await?;
     bench.reader = "reader";
-    let handover = bench.copy(1).await?;
-    ensure!(!handover.location.position.is_empty());
+    let finished = bench.copy(1).await?;
+    ensure!(!finished.location.position.is_empty());
     bench.same(&["big"]).await
 }
 

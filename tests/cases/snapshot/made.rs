@@ -53,7 +53,7 @@ async fn an_outdated_empty_table_is_made_again() -> Result<()> {
         "INSERT INTO old.t VALUES (1, 1), (2, 2)",
     ])
     .await?;
-    let gate = dm_tests::gate::Gate::close_to_markers(&pair.target, "old").await?;
+    let gate = dm_tests::gate::Gate::close_to_checkpoints(&pair.target, "old").await?;
     let first = pair.run("old", 1, "threads: 1")?;
     wait::until("the target table", LIMIT, || async {
         let sql = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'old'";

@@ -83,23 +83,24 @@ async fn a_successor_of_mysql_reads_at_most_what_is_left() -> Result<()> {
 
 /// The owner dies when the last rows of a chunk are in the target, but the checkpoint that says so is not.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chunk_that_lacks_only_its_marker_is_gone_on_with() -> Result<()> {
-    let (pair, schema) = (Pair::start(ServerKind::MariaDb).await?, "marker");
+async fn a_chunk_that_lacks_only_its_checkpoint_is_gone_on_with() -> Result<()> {
+    let (pair, schema) = (Pair::start(ServerKind::MariaDb).await?, "checkpoint");
     pair.on_source(&[
-        "CREATE DATABASE marker",
+        "CREATE DATABASE checkpoint",
         // if the key is not a number, all chunks have the planned number of rows
-        "CREATE TABLE marker.t (id BINARY(8) PRIMARY KEY, n INT)",
-        "INSERT INTO marker.t SELECT LPAD(seq, 8, '0'), 1 FROM marker.seq_1_to_25000",
-        "ANALYZE TABLE marker.t",
+        "CREATE TABLE checkpoint.t (id BINARY(8) PRIMARY KEY, n INT)",
+        "INSERT INTO checkpoint.t SELECT LPAD(seq, 8, '0'), 1 FROM checkpoint.seq_1_to_25000",
+        "ANALYZE TABLE checkpoint.t",
     ])
     .await?;
     let dump = format!("threads: 1, rows: {TRANSACTION_ROWS}");
-    let gate = Gate::close_to_markers(&pair.target, schema).await?;
+    let gate = Gate::close_to_checkpoints(&pair.target, schema).await?;
     let first = pair.run(schema, 1, &dump)?;
     pair.until_copied(&first, schema, "t", TRANSACTION_ROWS).await?;
     first.abort().await;
     gate.open().await?;
-    pair.on_source(&["UPDATE marker.t SET n = 2 WHERE id IN ('00000001', '00010000', '00010001', '00025000')"]).await?;
+    pair.on_source(&["UPDATE checkpoint.t SET n = 2 WHERE id IN ('00000001', '00010000', '00010001', '00025000')"])
+        .await?;
 
     let second = pair.run(schema, 2, &dump)?;
     pair.until_sync(&second).await?;

@@ -105,7 +105,7 @@ on_pairs!(a_replica_takes_over_while_replication_runs:
 
 /// The owner dies when some transactions above its low watermark are committed and others are not. The old source
 /// fails, too.
-async fn a_replica_takes_over_from_a_window_with_holes(mut bench: Bench) -> Result<()> {
+async fn a_replica_takes_over_from_a_committed_above_set_with_holes(mut bench: Bench) -> Result<()> {
     let mut replica = replica_of(&bench).await?;
     bench.syncer = "worker-count: 4, batch: 10".to_owned();
     let run = bench.begin().await?;
@@ -142,7 +142,7 @@ async fn a_replica_takes_over_from_a_window_with_holes(mut bench: Bench) -> Resu
     run.drain().await
 }
 
-on_pairs!(a_replica_takes_over_from_a_window_with_holes:
+on_pairs!(a_replica_takes_over_from_a_committed_above_set_with_holes:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

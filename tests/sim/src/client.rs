@@ -16,7 +16,7 @@ use crate::{
 
 const REGISTERS: u64 = 3;
 /// Longer than a master is patient.
-const PATIENCE: Duration = Duration::from_secs(3);
+const WAIT_LIMIT: Duration = Duration::from_secs(3);
 const TRIES: u32 = 6;
 
 struct Client {
@@ -66,7 +66,7 @@ impl Client {
             let command = Command::PutMeta(PutMeta { key: key.clone(), value: value.clone() });
             let act = |service: Arc<Service>| async move { service.propose(None, Some(client), command).await };
             let call = network::call(Addr::Client(self.number), Addr::Master(self.master), act);
-            match timeout(PATIENCE, call).await {
+            match timeout(WAIT_LIMIT, call).await {
                 Ok(Ok(Outcome::Done { index, reply: Reply::Done })) => {
                     history::record(Event::Returned { client: self.number, op, what, index, seen: None });
                     history::count("writes");
@@ -97,7 +97,7 @@ impl Client {
             Some((state.applied().0, state.meta(&key).map(|value| value.value.clone())))
         };
         let call = network::call(Addr::Client(self.number), Addr::Master(self.master), act);
-        match timeout(PATIENCE, call).await {
+        match timeout(WAIT_LIMIT, call).await {
             Ok(Ok(Some((index, seen)))) => {
                 history::record(Event::Returned { client: self.number, op, what, index, seen });
                 history::count("reads");

@@ -22,7 +22,7 @@ use crate::{leader::Leading, runtime::WatchReceiver, types::Raft};
 /// The longest time after which followers elect another; production's `Profile::Lan`.
 pub const ELECTION_MAX: std::time::Duration = std::time::Duration::from_millis(300);
 /// How long a proposal is waited for.
-pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
+pub const WAIT_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// What a master's process serves at its address.
 pub struct Service {

@@ -66,7 +66,7 @@ pub struct Backoff {
 
 /// What to do about a pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RetryDecision {
     ResumeAfter(Duration),
     LeavePaused,
 }
@@ -82,11 +82,11 @@ impl Backoff {
     }
 
     /// An error has paused the subtask. `dice`, from 0 to 1, spreads the waits of many subtasks when jitter is on.
-    pub fn on_error(&mut self, now_ms: u64, report: &Report, dice: f64) -> Verdict {
+    pub fn on_error(&mut self, now_ms: u64, report: &Report, dice: f64) -> RetryDecision {
         self.cool_down(now_ms);
         self.healthy_since_ms = None;
         if !self.rules.enabled || !is_resumable(report) {
-            return Verdict::LeavePaused;
+            return RetryDecision::LeavePaused;
         }
         let full = self.rules.min.as_secs_f64() * self.rules.factor.powi(i32::try_from(self.steps).unwrap_or(i32::MAX));
         let full = full.min(self.rules.max.as_secs_f64()).max(self.rules.min.as_secs_f64());
@@ -94,7 +94,7 @@ impl Backoff {
             self.steps += 1;
         }
         let wait = if self.rules.jitter { full / 2.0 + full / 2.0 * dice.clamp(0.0, 1.0) } else { full };
-        Verdict::ResumeAfter(Duration::from_secs_f64(wait))
+        RetryDecision::ResumeAfter(Duration::from_secs_f64(wait))
     }
 
     fn cool_down(&mut self, now_ms: u64) {
@@ -123,10 +123,10 @@ mod tests {
         Report::new(Code::new(number, Class::SyncUnit, Scope::Internal, Level::High, ""), retry, "x")
     }
 
-    fn seconds(verdict: Verdict) -> u64 {
+    fn seconds(verdict: RetryDecision) -> u64 {
         match verdict {
-            Verdict::ResumeAfter(wait) => wait.as_secs(),
-            Verdict::LeavePaused => panic!("left paused"),
+            RetryDecision::ResumeAfter(wait) => wait.as_secs(),
+            RetryDecision::LeavePaused => panic!("left paused"),
         }
     }
 
@@ -143,10 +143,10 @@ mod tests {
     #[test]
     fn what_a_person_must_mend_stays_paused() {
         let mut backoff = Backoff::new(Rules::default());
-        assert_eq!(backoff.on_error(0, &report(36067, Retry::Never), 0.5), Verdict::LeavePaused);
-        assert_eq!(backoff.on_error(0, &report(36027, Retry::Backoff), 0.5), Verdict::LeavePaused);
+        assert_eq!(backoff.on_error(0, &report(36067, Retry::Never), 0.5), RetryDecision::LeavePaused);
+        assert_eq!(backoff.on_error(0, &report(36027, Retry::Backoff), 0.5), RetryDecision::LeavePaused);
         let mut off = Backoff::new(Rules { enabled: false, ..Rules::default() });
-        assert_eq!(off.on_error(0, &report(10002, Retry::Backoff), 0.5), Verdict::LeavePaused);
+        assert_eq!(off.on_error(0, &report(10002, Retry::Backoff), 0.5), RetryDecision::LeavePaused);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, error, error_span, info, warn};
 
 use super::{
-    backoff::{self, Backoff, Verdict, is_resumable},
+    backoff::{self, Backoff, RetryDecision, is_resumable},
     workaround,
 };
 use crate::{
@@ -235,11 +235,11 @@ impl Life {
                 error!(error = %report, ?verdict, "subtask paused by an error");
                 self.count(&report);
                 let resumes_at = match verdict {
-                    Verdict::ResumeAfter(wait) => {
+                    RetryDecision::ResumeAfter(wait) => {
                         let wait_ms = i64::try_from(wait.as_millis()).unwrap_or(i64::MAX);
                         Some(UnixMillis(clock::wall().0.saturating_add(wait_ms)))
                     }
-                    Verdict::LeavePaused => None,
+                    RetryDecision::LeavePaused => None,
                 };
                 self.cell.announce(|view| {
                     view.stage = Stage::Paused;
@@ -247,8 +247,8 @@ impl Life {
                     view.error_at = ddl_at;
                 });
                 match verdict {
-                    Verdict::ResumeAfter(wait) => Next::Rest(Some(wait)),
-                    Verdict::LeavePaused => Next::Rest(None),
+                    RetryDecision::ResumeAfter(wait) => Next::Rest(Some(wait)),
+                    RetryDecision::LeavePaused => Next::Rest(None),
                 }
             }
         }

@@ -7,14 +7,14 @@ use dm_ddl::{ParseContext, statement::Body, table::Table};
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::fence::{
-    Statement,
+    SqlWrite,
     structure::{self, StructureRow},
 };
 
 use super::ownership::Ownership;
 
 /// Stores the defaults that the replicated schemas had when this ownership began.
-pub(super) fn put_all(ownership: &Ownership, from_sequence_number: SequenceNumber) -> Vec<Statement> {
+pub(super) fn put_all(ownership: &Ownership, from_sequence_number: SequenceNumber) -> Vec<SqlWrite> {
     let schemas =
         ownership.source.charsets.schemas.iter().filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
     let rows = schemas.map(|(name, defaults)| StructureRow {

@@ -36,7 +36,7 @@ use dm_mysql::{
 use dm_sync_core::{
     chunk::{
         ledger::{Corrupt, Ledger},
-        snapshot_positions::{self, Copied},
+        snapshot_positions::{self, CopiedChunks},
         table_filter::TableFilter,
         timeline::{Place, Rank, SnapshotPosition, Timeline},
     },
@@ -46,7 +46,7 @@ use mysql_async::Conn;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use self::{copy::locked, error::Error, known::Known, options::Options, progress::Meter, round::RoundEnd};
+use self::{copy::locked, error::Error, known::PlannedTable, options::Options, progress::Meter, round::RoundEnd};
 use super::{
     config::checks_foreign_keys,
     end::{Failure, Leave, Stop, UnitEnd},
@@ -84,7 +84,7 @@ struct Snapshot<'a> {
     ledger: Arc<Mutex<Ledger>>,
     estimated: Arc<Mutex<Estimated>>,
     /// The structures of the planned tables.
-    known: BTreeMap<TableName, Known>,
+    known: BTreeMap<TableName, PlannedTable>,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
     /// How often the target has refused a transaction as too large.
@@ -178,7 +178,7 @@ impl<'a> Snapshot<'a> {
             let is_planned = locked(&self.ledger).tables().any(|table| *table == row.table);
             // The oldest position of a table comes first: that is the one of the snapshot.
             if is_planned && !row.create_sql.is_empty() && !self.known.contains_key(&row.table) {
-                let known = Known::read(&row)?;
+                let known = PlannedTable::read(&row)?;
                 self.known.insert(row.table, known);
             }
         }
@@ -202,7 +202,7 @@ impl<'a> Snapshot<'a> {
         if self.ownership.config.mode.has_sync() && location.is_empty() {
             return Err(Error::NoBinlog.into());
         }
-        crate::fail_point::pass("handover");
+        crate::fail_point::pass("copy-complete");
         if resume.location.is_empty() && !location.is_empty() {
             let mut writer = self.writer(0)?;
             let row = writer.row();
@@ -223,7 +223,7 @@ impl<'a> Snapshot<'a> {
         let next =
             Place { server: &resume.source_uuid, read: &resume.location, end: &resume.location.position, gtid: None };
         let is_passed = !is_fresh && timeline.is_passed(&next);
-        let tests = if is_passed { Vec::new() } else { self.tests(&timeline).await? };
+        let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
         let view = Meter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
         self.show(view);
         if self.is_doubtful {
@@ -232,12 +232,12 @@ impl<'a> Snapshot<'a> {
                 Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy is complete; its appliers are read anew");
             return Err(Leave::TakeOverAgain(report));
         }
-        info!(%location, n_tests = tests.len(), "full copy complete");
-        let copied = overlap_filter::Copied { timeline, tests };
+        info!(%location, n_filters = filters.len(), "full copy complete");
+        let copied = overlap_filter::Copied { timeline, filters };
         Ok((FullCopy { location, copied, is_fresh }, self.rows))
     }
 
-    async fn tests(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
+    async fn filters(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
         let ledger = locked(&self.ledger).clone();
         let source_id = self.ownership.context.id.source.as_str();
         let mut shards: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
@@ -246,14 +246,14 @@ impl<'a> Snapshot<'a> {
             shards.entry(routed.table).or_default().push(table.clone());
         }
         let mut to = None;
-        let mut tests = Vec::new();
+        let mut filters = Vec::new();
         for (target, shards) in shards {
             let mut copied = Vec::with_capacity(shards.len());
             for table in &shards {
-                let Some(Known { structure, .. }) = self.known.get(table) else {
+                let Some(PlannedTable { structure, .. }) = self.known.get(table) else {
                     return Err(Corrupt { table: table.clone() }.into());
                 };
-                copied.push(Copied { structure, chunks: ledger.copied(table, timeline)? });
+                copied.push(CopiedChunks { structure, chunks: ledger.copied(table, timeline)? });
             }
             let there = if snapshot_positions::are_several(&copied) {
                 // Keys that only the target has count, too.
@@ -266,15 +266,15 @@ impl<'a> Snapshot<'a> {
                 None
             };
             let Some(there) = there.as_ref().or_else(|| copied.first().map(|table| table.structure)) else { continue };
-            let found = snapshot_positions::tests(there, checks_foreign_keys(&self.ownership.config), copied)
+            let found = snapshot_positions::filters(there, checks_foreign_keys(&self.ownership.config), copied)
                 .map_err(|source| Error::Apart { target: target.clone(), source })?;
-            tests.extend(shards.into_iter().zip(found).filter_map(|(table, test)| Some((table, test?))));
+            filters.extend(shards.into_iter().zip(found).filter_map(|(table, filter)| Some((table, filter?))));
         }
         if let Some(to) = to {
             // If the connection does not close, the server ends it.
             let _ = to.disconnect().await;
         }
-        Ok(tests)
+        Ok(filters)
     }
 
     /// An applier to write with. [`park`](Self::park) takes it back when it has nothing to do.

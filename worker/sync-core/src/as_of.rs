@@ -49,7 +49,7 @@ pub(crate) enum Since {
 
 /// A table, and what is known of it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known<'a> {
+pub(crate) struct TableFacts<'a> {
     pub(crate) table: &'a TableName,
     /// The table map of the rows.
     pub(crate) map: &'a dm_binlog::Table,
@@ -67,7 +67,7 @@ type ColumnTraits<'a> = (String, DataType, bool, bool, Option<&'a str>, Option<S
 
 /// What the changes say about a structure that may be the one before them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum Evidence {
     /// None of them changed anything.
     Same,
     /// They change it, and lead to what the source has now.
@@ -110,29 +110,29 @@ impl Since {
     }
 
     /// The structure that the rows had. The error says why nothing tells it.
-    pub(crate) fn structure(&self, known: Known<'_>) -> Result<Table, String> {
+    pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
         let fits = |structure: &&Table| fits(structure, known.map, known.flavor);
         let (now, target) = (known.now.filter(fits), known.target.filter(fits));
         // The column names in the binlog tell everything but charsets.
         let is_named = known.map.metadata.names.is_some() && self.keeps_charsets();
-        let of_now = now.map_or(Verdict::Unsure, |now| self.judge(now, known));
+        let of_now = now.map_or(Evidence::Unsure, |now| self.judge(now, known));
         if let Some(now) = now
-            && (is_named || matches!(self, Self::Unchanged) || of_now == Verdict::Same)
+            && (is_named || matches!(self, Self::Unchanged) || of_now == Evidence::Same)
         {
             return Ok(now.clone());
         }
         if let Some(target) = target
-            && (is_named || self.judge(target, known) != Verdict::Unsure)
+            && (is_named || self.judge(target, known) != Evidence::Unsure)
         {
             return Ok(self.with_charsets_of_source(target, known.now));
         }
-        if let (Some(now), Verdict::Dropped) = (now, of_now) {
+        if let (Some(now), Evidence::Dropped) = (now, of_now) {
             return Ok(now.clone());
         }
         self.undone(known).ok_or_else(|| self.why(known))
     }
 
-    fn why(&self, known: Known<'_>) -> String {
+    fn why(&self, known: TableFacts<'_>) -> String {
         match (self, known.now) {
             (Self::Changed(_, sql), _) => format!("the source changed the table later ({})", shorten(sql)),
             (Self::Unclear(sql), _) => format!("a later statement cannot be read ({})", shorten(sql)),
@@ -165,8 +165,8 @@ impl Since {
         structure
     }
 
-    fn judge(&self, then: &Table, known: Known<'_>) -> Verdict {
-        let Self::Changed(pieces, _) = self else { return Verdict::Unsure };
+    fn judge(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
+        let Self::Changed(pieces, _) = self else { return Evidence::Unsure };
         let mut tracker = Tracker::new(true);
         tracker.put(known.table.clone(), then.clone());
         let mut is_older = false;
@@ -175,27 +175,27 @@ impl Since {
             let before = tracker.table(&subject).cloned();
             tracker.apply(piece);
             match tracker.get(known.table) {
-                Tracked::Stale => return Verdict::Unsure,
-                Tracked::Unknown if !is_older && drops(piece) => return Verdict::Dropped,
+                Tracked::Stale => return Evidence::Unsure,
+                Tracked::Unknown if !is_older && drops(piece) => return Evidence::Dropped,
                 Tracked::Unknown => continue,
                 Tracked::Known(after) => is_older = is_older || traits(after) != traits(then),
             }
             let left_as_it_was = before.filter(|before| tracker.table(&subject).map(traits) == Some(traits(before)));
             if !is_older && left_as_it_was.is_some_and(|table| !is_told(piece, &table, known)) {
-                return Verdict::Unsure;
+                return Evidence::Unsure;
             }
         }
         let leads_to_now = match (tracker.table(known.table), known.now) {
             // It was renamed, and is still there under its old name: it is older.
-            (None, None) => return Verdict::Older,
-            (_, Some(_)) if !is_kept(pieces, known.table, then) => return Verdict::Replaced,
+            (None, None) => return Evidence::Older,
+            (_, Some(_)) if !is_kept(pieces, known.table, then) => return Evidence::Replaced,
             (Some(after), Some(now)) => self.layout(after) == self.layout(now),
             (Some(_), None) | (None, Some(_)) => false,
         };
         match (leads_to_now, is_older) {
-            (false, _) => Verdict::Unsure,
-            (true, true) => Verdict::Older,
-            (true, false) => Verdict::Same,
+            (false, _) => Evidence::Unsure,
+            (true, true) => Evidence::Older,
+            (true, false) => Evidence::Same,
         }
     }
 
@@ -273,7 +273,7 @@ fn traits(table: &Table) -> Vec<ColumnTraits<'_>> {
 }
 
 /// Whether rows before the piece had the columns of `table`, given that the piece leaves `table` as it is.
-fn is_told(piece: &Piece, table: &Table, known: Known<'_>) -> bool {
+fn is_told(piece: &Piece, table: &Table, known: TableFacts<'_>) -> bool {
     // A table that is there is not created, and one that is renamed keeps its columns.
     let Body::AlterTable(alter) = &piece.statement().body else { return true };
     alter.clauses.iter().all(|clause| match &clause.change {
@@ -295,7 +295,7 @@ fn is_told(piece: &Piece, table: &Table, known: Known<'_>) -> bool {
 }
 
 /// Whether the rows fit with the column at its place only.
-fn has_one_place(table: &Table, idx: usize, known: Known<'_>) -> bool {
+fn has_one_place(table: &Table, idx: usize, known: TableFacts<'_>) -> bool {
     (0..table.columns.len()).filter(|other| *other != idx).all(|other| {
         let mut moved = table.clone();
         let column = moved.columns.remove(idx);
@@ -309,7 +309,7 @@ fn has_members(column: &Column) -> bool {
 }
 
 /// Table maps have lengths in bytes: four for each character are utf8mb4's.
-fn is_utf8mb4(column: &Column, idx: usize, known: Known<'_>) -> bool {
+fn is_utf8mb4(column: &Column, idx: usize, known: TableFacts<'_>) -> bool {
     use dm_binlog::table_map::ColumnType::{String, Varchar};
     let n_bytes = match known.map.columns.get(idx) {
         Some(Varchar { max_bytes, .. } | String { max_bytes, .. }) => u32::from(*max_bytes),

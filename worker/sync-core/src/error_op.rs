@@ -42,7 +42,7 @@ pub enum Instead {
 
 /// The rules for one event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Verdict<'a> {
+pub struct OperatorMatch<'a> {
     pub before: &'a [String],
     pub instead: Option<&'a Instead>,
 }
@@ -67,10 +67,10 @@ impl Operators {
     }
 
     /// The rules for the event that starts at `event`, in the transaction that starts at `transaction`.
-    pub fn at(&self, event: &BinlogPosition, transaction: &BinlogPosition) -> Verdict<'_> {
+    pub fn at(&self, event: &BinlogPosition, transaction: &BinlogPosition) -> OperatorMatch<'_> {
         let before = self.before.get(event).or_else(|| self.before.get(transaction));
         let instead = self.instead.get(event).or_else(|| self.instead.get(transaction));
-        Verdict { before: before.map(Vec::as_slice).unwrap_or_default(), instead }
+        OperatorMatch { before: before.map(Vec::as_slice).unwrap_or_default(), instead }
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
         let operators = Operators::new(vec![Operator { position: at(100), action: Action::Skip }]);
         assert_eq!(operators.at(&at(100), &at(50)).instead, Some(&Instead::Nothing));
         assert_eq!(operators.at(&at(180), &at(100)).instead, Some(&Instead::Nothing));
-        assert_eq!(operators.at(&at(101), &at(101)), Verdict::default());
+        assert_eq!(operators.at(&at(101), &at(101)), OperatorMatch::default());
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub use self::problem::Problem;
 use crate::{
     changed_tables::changed_tables,
     structures::Structures,
-    tool_table::{Ghost, Statement, ToolTable},
+    tool_table::{Ghost, GhostDdl, ToolTable},
 };
 
 /// A swap that can be undone without losing a value, because nothing was written since. It is not stored: a new owner
@@ -78,7 +78,7 @@ impl Rewriter<'_> {
     }
 
     fn on_tool_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), dm_ddl::Error> {
-        let statement = Statement { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
+        let statement = GhostDdl { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
         let is_ghost =
             self.patterns.kind(&table.table) == TableKind::Ghost && self.block_allow.allows_schema(&table.schema);
         match (piece.kind(), self.get(table)) {

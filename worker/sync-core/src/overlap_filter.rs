@@ -34,19 +34,19 @@ pub enum Error {
     Elsewhere(#[from] Unordered),
 }
 
-/// The contents of the copy, according to its markers.
+/// The contents of the copy, according to its checkpoints.
 #[derive(Debug, Default)]
 pub struct Copied {
     pub timeline: Timeline,
     /// The filters by source table. Empty when there was no copy or all of it is passed.
-    pub tests: Vec<(TableName, TableFilter<Rank>)>,
+    pub filters: Vec<(TableName, TableFilter<Rank>)>,
 }
 
 /// The filters that still skip something.
 #[derive(Debug, Default)]
 pub struct OverlapFilter {
     timeline: Timeline,
-    tests: BTreeMap<TableName, TableFilter<Rank>>,
+    filters: BTreeMap<TableName, TableFilter<Rank>>,
     /// By target: the filter for tables that were not copied.
     uncopied: BTreeMap<TableName, UncopiedTable>,
     /// Targets of several copied tables.
@@ -57,7 +57,7 @@ pub struct OverlapFilter {
 #[derive(Debug)]
 enum UncopiedTable {
     /// Like theirs.
-    Tested(TableFilter<Rank>),
+    Filtered(TableFilter<Rank>),
     /// Rows cannot be identified, so they belong to each table alone: all changes are applied.
     Own,
     /// The chunk would have to be found by another table's key.
@@ -65,8 +65,8 @@ enum UncopiedTable {
 }
 
 impl UncopiedTable {
-    fn of(tests: &[&TableFilter<Rank>]) -> Self {
-        match tests {
+    fn of(filters: &[&TableFilter<Rank>]) -> Self {
+        match filters {
             [TableFilter::ByChunk { chunks, .. }] => {
                 let ranks = || chunks.iter().map(|(_, rank)| *rank);
                 match (ranks().min(), ranks().max()) {
@@ -75,11 +75,11 @@ impl UncopiedTable {
                 }
             }
             [TableFilter::Single(first), rest @ ..] => {
-                let is_same = |test: &&TableFilter<_>| matches!(test, TableFilter::Single(other) if other == first);
-                if rest.iter().all(is_same) { Self::Tested(TableFilter::Single(*first)) } else { Self::Own }
+                let is_same = |filter: &&TableFilter<_>| matches!(filter, TableFilter::Single(other) if other == first);
+                if rest.iter().all(is_same) { Self::Filtered(TableFilter::Single(*first)) } else { Self::Own }
             }
             [TableFilter::Safe { oldest, newest }, ..] => {
-                Self::Tested(TableFilter::Safe { oldest: *oldest, newest: *newest })
+                Self::Filtered(TableFilter::Safe { oldest: *oldest, newest: *newest })
             }
             [] | [TableFilter::ByChunk { .. }, ..] => Self::Own,
         }
@@ -89,23 +89,24 @@ impl UncopiedTable {
 impl OverlapFilter {
     /// `target_of`: the target of a copied table.
     pub fn new(copied: Copied, target_of: impl Fn(&TableName) -> Option<TableName>) -> Self {
-        let Copied { timeline, tests } = copied;
+        let Copied { timeline, filters } = copied;
         let mut targets: BTreeMap<TableName, Vec<&TableFilter<Rank>>> = BTreeMap::new();
-        for (table, test) in &tests {
+        for (table, filter) in &filters {
             if let Some(target) = target_of(table) {
-                targets.entry(target).or_default().push(test);
+                targets.entry(target).or_default().push(filter);
             }
         }
-        let uncopied = targets.iter().map(|(target, tests)| (target.clone(), UncopiedTable::of(tests))).collect();
+        let uncopied = targets.iter().map(|(target, filters)| (target.clone(), UncopiedTable::of(filters))).collect();
         #[cfg(test)]
         let uncopied = if mutants::is(Mutant::UncopiedTablesUnfiltered) { BTreeMap::new() } else { uncopied };
-        let merged = targets.iter().filter(|(_, tests)| tests.len() > 1).map(|(target, _)| target.clone()).collect();
+        let merged =
+            targets.iter().filter(|(_, filters)| filters.len() > 1).map(|(target, _)| target.clone()).collect();
         drop(targets);
-        Self { timeline, tests: tests.into_iter().collect(), uncopied, merged }
+        Self { timeline, filters: filters.into_iter().collect(), uncopied, merged }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.tests.is_empty() && self.uncopied.is_empty()
+        self.filters.is_empty() && self.uncopied.is_empty()
     }
 
     /// True when several tables were copied to the target, whether they still exist or not.
@@ -117,7 +118,7 @@ impl OverlapFilter {
     /// on.
     pub fn enter(&mut self, change: &Place<'_>) -> Result<Rank, Unordered> {
         if !self.is_empty() && self.timeline.is_passed(change) {
-            self.tests.clear();
+            self.filters.clear();
             self.uncopied.clear();
         }
         if self.is_empty() { Ok(Rank::default()) } else { self.timeline.rank(change) }
@@ -130,17 +131,17 @@ impl OverlapFilter {
 
     /// True when no row of `table` in this change is applied, because the snapshot read all of them later.
     pub fn holds_all(&self, table: &TableName, target: &TableName, change: Rank) -> bool {
-        let test = match (self.tests.get(table), self.uncopied.get(target)) {
-            (Some(test), _) | (None, Some(UncopiedTable::Tested(test))) => test,
+        let filter = match (self.filters.get(table), self.uncopied.get(target)) {
+            (Some(filter), _) | (None, Some(UncopiedTable::Filtered(filter))) => filter,
             (None, Some(UncopiedTable::ByChunk { oldest, .. })) => return change <= *oldest,
             (None, Some(UncopiedTable::Own) | None) => return false,
         };
-        oldest(test).is_some_and(|oldest| change <= oldest)
+        oldest(filter).is_some_and(|oldest| change <= oldest)
     }
 
     /// True when some rows of `table` were read after this change.
     pub fn holds_some(&self, table: &TableName, change: Rank) -> bool {
-        self.tests.get(table).and_then(TableFilter::newest).is_some_and(|newest| change <= *newest)
+        self.filters.get(table).and_then(TableFilter::newest).is_some_and(|newest| change <= *newest)
     }
 
     /// True when the copy, and the structure with which it was read, include a DDL on `table` at `change`: everything
@@ -151,9 +152,9 @@ impl OverlapFilter {
     /// [`Error::Altered`]: chunks were read before and after the DDL, and each is filtered by its own position.
     pub fn holds_ddl(&self, table: &TableName, target: &TableName, change: Rank) -> Result<bool, Error> {
         let is_held = self.holds_all(table, target, change);
-        match self.tests.get(table) {
-            Some(test @ TableFilter::ByChunk { .. })
-                if !is_held && test.newest().is_some_and(|newest| change <= *newest) =>
+        match self.filters.get(table) {
+            Some(filter @ TableFilter::ByChunk { .. })
+                if !is_held && filter.newest().is_some_and(|newest| change <= *newest) =>
             {
                 Err(Error::Altered)
             }
@@ -170,19 +171,19 @@ impl OverlapFilter {
         before: Option<&[Value<'_>]>,
         after: Option<&[Value<'_>]>,
     ) -> Result<Option<Applies>, Error> {
-        let test = match (self.tests.get(table), self.uncopied.get(target)) {
-            (Some(test), _) | (None, Some(UncopiedTable::Tested(test))) => test,
+        let filter = match (self.filters.get(table), self.uncopied.get(target)) {
+            (Some(filter), _) | (None, Some(UncopiedTable::Filtered(filter))) => filter,
             (None, Some(UncopiedTable::ByChunk { newest, .. })) if change <= *newest => {
                 return Err(Error::UncopiedTable);
             }
             (None, Some(UncopiedTable::ByChunk { .. } | UncopiedTable::Own) | None) => return Ok(None),
         };
-        test.applies(|read| change > *read, before, after).map(Some).map_err(Error::Key)
+        filter.applies(|read| change > *read, before, after).map(Some).map_err(Error::Key)
     }
 }
 
-fn oldest(test: &TableFilter<Rank>) -> Option<Rank> {
-    match test {
+fn oldest(filter: &TableFilter<Rank>) -> Option<Rank> {
+    match filter {
         TableFilter::Single(rank) | TableFilter::Safe { oldest: rank, .. } => Some(*rank),
         TableFilter::ByChunk { chunks, .. } => chunks.iter().map(|(_, rank)| *rank).min(),
     }
@@ -212,12 +213,12 @@ mod tests {
     }
 
     /// Tables `s1`, `s2`… all have the target `m`.
-    fn overlap(tests: Vec<TableFilter<Rank>>) -> OverlapFilter {
-        let tests = (1..).map(|n| name(&format!("s{n}"))).zip(tests).collect();
+    fn overlap(filters: Vec<TableFilter<Rank>>) -> OverlapFilter {
+        let filters = (1..).map(|n| name(&format!("s{n}"))).zip(filters).collect();
         let snapshot_position = |offset| SnapshotPosition { server: "a".into(), location: place(offset) };
         // 5 and 9 are the snapshot positions
         let timeline = Timeline::new((0..10).map(snapshot_position)).unwrap();
-        OverlapFilter::new(Copied { timeline, tests }, |_| Some(name("m")))
+        OverlapFilter::new(Copied { timeline, filters }, |_| Some(name("m")))
     }
 
     fn place(offset: u64) -> Location {
@@ -284,10 +285,10 @@ mod tests {
     }
 
     #[test]
-    fn tests_that_are_passed_are_dropped() {
+    fn filters_that_are_passed_are_dropped() {
         let mut shards = overlap(vec![safe(), by_chunk()]);
         assert_eq!((enter(&mut shards, 5), enter(&mut shards, 9)), (at(5), at(9)));
-        assert!(!shards.is_empty() && shards.tests.len() == 2);
+        assert!(!shards.is_empty() && shards.filters.len() == 2);
         enter(&mut shards, 10);
         assert!(shards.is_empty() && shards.is_merged(&name("m")));
         assert_eq!(fates(&shards, "s3"), "++++");

@@ -18,7 +18,7 @@ use dm_fence::SequenceNumber;
 use dm_model::{Flavor, TableName};
 
 use crate::{
-    as_of::{Known, LaterStatement, Since, foreign_keys::KeysThen},
+    as_of::{LaterStatement, Since, TableFacts, foreign_keys::KeysThen},
     batch::StoredStructure,
     tool_table::ToolTable,
 };
@@ -51,7 +51,7 @@ impl Answer {
         target: Option<&Table>,
         flavor: Flavor,
     ) -> Result<Arc<Table>, String> {
-        let known = Known { table, map, flavor, now: self.now.as_ref(), target };
+        let known = TableFacts { table, map, flavor, now: self.now.as_ref(), target };
         self.since.structure(known).map(Arc::new)
     }
 }

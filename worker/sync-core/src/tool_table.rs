@@ -23,13 +23,13 @@ pub enum ToolTable {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ghost {
     /// Its CREATE TABLE and all later DDL. Empty if they do not show how it differs from the real table.
-    pub statements: Vec<Statement>,
+    pub statements: Vec<GhostDdl>,
     /// The real table, if the source has dropped it to make room. The target still has it.
     pub dropped: Option<TableName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Statement {
+pub struct GhostDdl {
     pub sql: String,
     pub sql_mode: u64,
 }

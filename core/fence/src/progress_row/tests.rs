@@ -31,7 +31,7 @@ fn commit(row: &mut ProgressRow, low_watermark: u64, transactions: &[u64]) {
 }
 
 #[test]
-fn an_inherited_window_stays_until_a_watermark_written_with_it_covers_it() {
+fn an_inherited_set_stays_until_a_watermark_written_with_it_covers_it() {
     let mut inherited = row(0);
     commit(&mut inherited, 0, &[3, 5]);
     inherited.epoch = Epoch(9);

@@ -27,13 +27,13 @@ use crate::{
 
 /// A statement of a transaction: SQL text in UTF-8, without a semicolon at its end, that returns no rows.
 #[derive(Debug, Clone)]
-pub struct Statement {
+pub struct SqlWrite {
     pub sql: Vec<u8>,
     /// Runs instead of `sql`, which then only stands for it in messages. It counts as 0 affected rows.
     pub script: Option<Arc<dyn Script>>,
 }
 
-impl Statement {
+impl SqlWrite {
     pub fn new(sql: impl Into<Vec<u8>>) -> Self {
         Self { sql: sql.into(), script: None }
     }
@@ -171,7 +171,7 @@ impl Applier {
     /// `update` comes from [`dm_fence::ProgressRow::advance`] or `touch` on the row as its owner knows it; after
     /// `Committed` the owner applies it to that row. Cancelling the future drops the connection and leaves the outcome
     /// unknown, until the next takeover reads it.
-    pub async fn execute(&mut self, update: &FenceUpdate, statements: &[Statement]) -> ApplierOutcome {
+    pub async fn execute(&mut self, update: &FenceUpdate, statements: &[SqlWrite]) -> ApplierOutcome {
         debug_assert_eq!((update.stream, update.applier), self.row(), "an update goes through its own applier");
         let row_version = update.row_version + self.ahead;
         self.transact(Fence::Update(update), row_version, update.row_version, statements).await
@@ -230,7 +230,7 @@ impl Applier {
         fence: Fence<'_>,
         row_version: u64,
         owner_row_version: u64,
-        statements: &[Statement],
+        statements: &[SqlWrite],
     ) -> ApplierOutcome {
         self.spent.clear();
         if let Err(outcome) = self.open().await {
@@ -294,7 +294,7 @@ impl Applier {
         &mut self,
         attempt: &Attempt,
         guard: &str,
-        statements: &[Statement],
+        statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierOutcome> {
         let settings = || super::mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
         let takes_hints = self.connected.as_ref().is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
@@ -303,7 +303,7 @@ impl Applier {
         }
         let (mut all, mut places) = (Vec::new(), Vec::new());
         for (at, setting) in settings().enumerate() {
-            all.extend(setting.map(Statement::new));
+            all.extend(setting.map(SqlWrite::new));
             if let Some(statement) = statements.get(at) {
                 places.push(all.len());
                 all.push(statement.clone());
@@ -328,7 +328,7 @@ impl Applier {
         &mut self,
         attempt: &Attempt,
         guard: &str,
-        statements: &[Statement],
+        statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierOutcome> {
         let lead: [&[u8]; 2] = [b"BEGIN", guard.as_bytes()];
         if let Some(outcome) = self.too_large(statements) {
@@ -362,7 +362,7 @@ impl Applier {
     }
 
     /// A server closes the connection when a packet is too large, often before its error can be read.
-    fn too_large(&self, statements: &[Statement]) -> Option<ApplierOutcome> {
+    fn too_large(&self, statements: &[SqlWrite]) -> Option<ApplierOutcome> {
         let limit = self.connected.as_ref()?.facts.max_allowed_packet;
         let (at, n_bytes) =
             statements.iter().map(|statement| statement.sql.len()).enumerate().max_by_key(|(_, n)| *n)?;
@@ -435,7 +435,7 @@ impl Applier {
         &mut self,
         source: mysql_async::Error,
         statement: Option<usize>,
-        statements: &[Statement],
+        statements: &[SqlWrite],
     ) -> ApplierOutcome {
         let number = error_number::number(&source);
         match number {
@@ -466,7 +466,7 @@ enum Request<'a> {
 /// The statements between two scripts share packets. Packets are built one at a time.
 fn requests<'a>(
     lead: &[&'a [u8]],
-    statements: &'a [Statement],
+    statements: &'a [SqlWrite],
     max_bytes: usize,
 ) -> Box<dyn Iterator<Item = Request<'a>> + Send + 'a> {
     let (mut runs, mut plain) = (Vec::new(), lead.to_vec());
@@ -493,7 +493,7 @@ fn refusal_at_commit(error: &Error) -> Option<ApplierOutcome> {
 }
 
 /// The checksum of all statements. Always present, so that a batch's row differs from a probe's.
-fn checksum(statements: &[Statement]) -> u32 {
+fn checksum(statements: &[SqlWrite]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     for statement in statements {
         hasher.update(&statement.sql);
@@ -537,7 +537,7 @@ mod tests {
     #[test]
     fn the_checksum_of_nothing_is_still_there_and_statements_do_not_run_together() {
         assert_eq!(checksum(&[]), 0);
-        let one = [Statement::new("a"), Statement::new("b")];
-        assert_ne!(checksum(&one), checksum(&[Statement::new("ab")]));
+        let one = [SqlWrite::new("a"), SqlWrite::new("b")];
+        assert_ne!(checksum(&one), checksum(&[SqlWrite::new("ab")]));
     }
 }

@@ -1,6 +1,6 @@
-//! Plan and markers of the full copy (`dm_snapshot_chunk`).
+//! Plan and checkpoints of the full copy (`dm_snapshot_chunk`).
 //!
-//! A marker is written by the applier transaction that carries the chunk's rows, so it is in the target exactly when they
+//! A checkpoint is written by the applier transaction that carries the chunk's rows, so it is in the target exactly when they
 //! are. Keys are opaque bytes of the snapshot planner.
 
 use dm_fence::{ChunkRow, ChunkState};
@@ -8,7 +8,7 @@ use dm_model::{BinlogPosition, Location, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{
-    FenceTarget, Statement,
+    FenceTarget, SqlWrite,
     row::{column, gtid},
     tables,
 };
@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// Writes a chunk's row, whole.
-pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> Statement {
+pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
     let position = chunk.snapshot.as_ref().map(|location| &location.position);
     let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(ToString::to_string);
-    Statement::new(format!(
+    SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
          row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server) \
          VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
@@ -46,8 +46,8 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> Statement {
 }
 
 /// Removes the chunks of a table, to plan it anew.
-pub fn remove(target: &FenceTarget, table: &TableName) -> Statement {
-    Statement::new(format!(
+pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
+    SqlWrite::new(format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {}",
         target.table(tables::CHUNK),
         target.condition(),

@@ -14,7 +14,7 @@ use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    ApplierOutcome, Statement,
+    ApplierOutcome, SqlWrite,
     activity::{self, Activity},
     applier::{Applier, Connected, Fence, closed},
     intent,
@@ -100,7 +100,7 @@ impl Applier {
         piece: &DdlPiece,
         run: &mut DdlRun,
         finish: &FenceUpdate,
-        also: &[Statement],
+        also: &[SqlWrite],
         tell: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> ApplierOutcome {
         let (mut n_tries, mut pauses) = (0, Self::DDL_PAUSES);
@@ -156,7 +156,7 @@ impl Applier {
         piece: &DdlPiece,
         found: Option<&Intent>,
         finish: &FenceUpdate,
-        also: &[Statement],
+        also: &[SqlWrite],
     ) -> ApplierOutcome {
         if let Some(sent) = found.filter(|intent| intent.state == IntentState::Sent)
             && let Err(outcome) = self.end_ddl(sent).await
@@ -164,7 +164,7 @@ impl Applier {
             return outcome;
         }
         let skipped = self.intent_of(piece, IntentState::Skipped, Observed::default());
-        let mut statements = vec![Statement::new(intent::announce_sql(&self.target, &skipped)), self.prune(finish)];
+        let mut statements = vec![SqlWrite::new(intent::announce_sql(&self.target, &skipped)), self.prune(finish)];
         statements.extend_from_slice(also);
         self.execute(finish, &statements).await
     }
@@ -188,8 +188,8 @@ impl Applier {
     }
 
     /// Earlier intents are removed in the transaction that advances the watermark past them.
-    fn prune(&self, finish: &FenceUpdate) -> Statement {
-        Statement::new(intent::prune_sql(&self.target, finish.low_watermark))
+    fn prune(&self, finish: &FenceUpdate) -> SqlWrite {
+        SqlWrite::new(intent::prune_sql(&self.target, finish.low_watermark))
     }
 
     fn intent_of(&self, piece: &DdlPiece, state: IntentState, before: Observed) -> Intent {
@@ -252,7 +252,7 @@ impl Applier {
     /// A separate transaction for the intent. It increases the row's row_version without its owner's knowledge.
     async fn note(&mut self, sql: String, finish: &FenceUpdate) -> Result<(), ApplierOutcome> {
         let row_version = finish.row_version + self.ahead;
-        match self.transact(Fence::Touch, row_version, finish.row_version, &[Statement::new(sql)]).await {
+        match self.transact(Fence::Touch, row_version, finish.row_version, &[SqlWrite::new(sql)]).await {
             ApplierOutcome::Committed { .. } => {
                 // `resolve` counted the owner's next row_version, so the row is one more ahead of the owner.
                 self.ahead += 1;
@@ -306,9 +306,9 @@ impl Applier {
         }
     }
 
-    async fn complete(&mut self, piece: &DdlPiece, finish: &FenceUpdate, also: &[Statement]) -> ApplierOutcome {
+    async fn complete(&mut self, piece: &DdlPiece, finish: &FenceUpdate, also: &[SqlWrite]) -> ApplierOutcome {
         let mut statements =
-            vec![Statement::new(intent::done_sql(&self.target, piece.transaction, piece.piece)), self.prune(finish)];
+            vec![SqlWrite::new(intent::done_sql(&self.target, piece.transaction, piece.piece)), self.prune(finish)];
         statements.extend_from_slice(also);
         let outcome = self.execute(finish, &statements).await;
         fail_point::pass("ddl-done");

@@ -4,7 +4,7 @@
 
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, Statement, row::column, tables};
+use super::{FenceTarget, SqlWrite, row::column, tables};
 use crate::{
     Result, schema,
     text::{literal, literal_or_null},
@@ -46,7 +46,7 @@ pub enum Fact {
 }
 
 /// Stores a fact.
-pub fn put(target: &FenceTarget, fact: &Fact) -> Statement {
+pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
     let columns = match fact {
         Fact::Appliers(number) => vec![("n_appliers", number.to_string())],
         Fact::StartTime(text) => vec![("start_time", literal_or_null(text.as_deref()))],
@@ -59,7 +59,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> Statement {
     };
     let (names, values): (Vec<&str>, Vec<String>) = columns.iter().map(|(name, value)| (*name, value.clone())).unzip();
     let set: Vec<String> = columns.iter().map(|(name, value)| format!("{name} = {value}")).collect();
-    Statement::new(format!(
+    SqlWrite::new(format!(
         "INSERT INTO {} (task, source, {}) VALUES ({}, {}) ON DUPLICATE KEY UPDATE {}",
         target.table(tables::FACT),
         names.join(", "),

@@ -4,7 +4,7 @@
 
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, Statement, row::column, tables};
+use super::{FenceTarget, SqlWrite, row::column, tables};
 use crate::{
     Error, Result,
     text::{binary, literal},
@@ -14,10 +14,10 @@ use crate::{
 const PIECE_BYTES: usize = 400_000;
 
 /// Stores the events of a transaction. One without events is stored, too: its decision will come.
-pub fn put(target: &FenceTarget, xid: &str, events: &[u8]) -> Vec<Statement> {
+pub fn put(target: &FenceTarget, xid: &str, events: &[u8]) -> Vec<SqlWrite> {
     let table = target.table(tables::PREPARED);
     let insert = |(piece, events): (usize, &[u8])| {
-        Statement::new(format!(
+        SqlWrite::new(format!(
             "INSERT INTO {table} (task, source, xid, piece, events) VALUES ({}, {}, {piece}, {})",
             target.key(),
             literal(xid),
@@ -29,14 +29,14 @@ pub fn put(target: &FenceTarget, xid: &str, events: &[u8]) -> Vec<Statement> {
 }
 
 /// The transaction is committed or rolled back.
-pub fn delete(target: &FenceTarget, xid: &str) -> Statement {
+pub fn delete(target: &FenceTarget, xid: &str) -> SqlWrite {
     let (table, condition) = (target.table(tables::PREPARED), target.condition());
-    Statement::new(format!("DELETE FROM {table} WHERE {condition} AND xid = {}", literal(xid)))
+    SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND xid = {}", literal(xid)))
 }
 
 /// Replication begins anew at another place.
-pub fn clear(target: &FenceTarget) -> Statement {
-    Statement::new(format!("DELETE FROM {} WHERE {}", target.table(tables::PREPARED), target.condition()))
+pub fn clear(target: &FenceTarget) -> SqlWrite {
+    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::PREPARED), target.condition()))
 }
 
 /// The subtask's undecided transactions with their events.

@@ -8,7 +8,7 @@ use dm_fence::SequenceNumber;
 use dm_model::TableName;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, Statement, row::column, tables};
+use super::{FenceTarget, SqlWrite, row::column, tables};
 use crate::{
     Error, Result,
     text::{literal, literal_or_null},
@@ -38,10 +38,10 @@ pub struct CopiedTable {
 }
 
 /// Writes a structure.
-pub fn put(target: &FenceTarget, structure: &StructureRow) -> Statement {
+pub fn put(target: &FenceTarget, structure: &StructureRow) -> SqlWrite {
     let copied = structure.copied.as_ref();
     let table_id = copied.and_then(|copied| copied.table_id);
-    Statement::new(format!(
+    SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, src_created, \
          src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::STRUCTURE),
@@ -58,8 +58,8 @@ pub fn put(target: &FenceTarget, structure: &StructureRow) -> Statement {
 
 /// Removes a table's structures before a transaction, except the one of the full copy, which is stored before the first
 /// transaction.
-pub fn prune(target: &FenceTarget, table: &TableName, before: SequenceNumber) -> Statement {
-    Statement::new(format!(
+pub fn prune(target: &FenceTarget, table: &TableName, before: SequenceNumber) -> SqlWrite {
+    SqlWrite::new(format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > 0 AND from_sequence_number < {before}",
         target.table(tables::STRUCTURE),
         target.condition(),

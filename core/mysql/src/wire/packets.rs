@@ -68,7 +68,7 @@ impl Packets {
         let mut packet = Vec::new();
         loop {
             let mut head = [0; 4];
-            patient(self.silence, self.stream.read_exact(&mut head)).await?;
+            within(self.silence, self.stream.read_exact(&mut head)).await?;
             let [low, middle, high, number] = head;
             if number != self.sequence {
                 return Err(DriverError::PacketOutOfOrder.into());
@@ -82,7 +82,7 @@ impl Packets {
             let mut left = n_bytes;
             while left > 0 {
                 let mut part = (&mut self.stream).take(left as u64);
-                let n = patient(self.silence, part.read_buf(&mut packet)).await?;
+                let n = within(self.silence, part.read_buf(&mut packet)).await?;
                 if n == 0 {
                     return Err(io_error(io::ErrorKind::UnexpectedEof.into()));
                 }
@@ -112,12 +112,12 @@ impl Packets {
                 break;
             }
         }
-        patient(self.silence, self.stream.write_all(&bytes)).await?;
-        patient(self.silence, self.stream.flush()).await
+        within(self.silence, self.stream.write_all(&bytes)).await?;
+        within(self.silence, self.stream.flush()).await
     }
 }
 
-async fn patient<T>(silence: Duration, work: impl Future<Output = io::Result<T>>) -> mysql_async::Result<T> {
+async fn within<T>(silence: Duration, work: impl Future<Output = io::Result<T>>) -> mysql_async::Result<T> {
     match timeout(silence, work).await {
         Ok(done) => done.map_err(io_error),
         Err(_) => Err(io_error(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {} s", silence.as_secs())))),

@@ -18,12 +18,12 @@ fn filter(rules: &[Rule]) -> EventFilter {
 }
 
 fn drops(filter: &EventFilter, event: EventName) -> bool {
-    filter.judge("shop", "orders", Some(event), None) == Verdict::Drop
+    filter.judge("shop", "orders", Some(event), None) == FilterDecision::Drop
 }
 
 #[test]
 fn no_rule_keeps_everything() {
-    assert_eq!(filter(&[]).judge("a", "b", Some(EventName::DropTable), Some("drop table b")), Verdict::Keep);
+    assert_eq!(filter(&[]).judge("a", "b", Some(EventName::DropTable), Some("drop table b")), FilterDecision::Keep);
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn ignore_drops_what_it_names_and_keeps_the_rest() {
     let filter = filter(&[rule("shop", "orders", &["Truncate Table", "drop table"], &[], "Ignore")]);
     assert!(drops(&filter, EventName::TruncateTable));
     assert!(!drops(&filter, EventName::Insert));
-    assert_eq!(filter.judge("shop", "other", Some(EventName::DropTable), None), Verdict::Keep);
+    assert_eq!(filter.judge("shop", "other", Some(EventName::DropTable), None), FilterDecision::Keep);
 }
 
 #[test]
@@ -39,29 +39,32 @@ fn do_drops_all_it_does_not_name() {
     let filter = filter(&[rule("shop", "", &["insert", "create table"], &[], "Do")]);
     assert!(!drops(&filter, EventName::Insert));
     assert!(drops(&filter, EventName::Update));
-    assert_eq!(filter.judge("shop", "", Some(EventName::DropDatabase), None), Verdict::Drop);
+    assert_eq!(filter.judge("shop", "", Some(EventName::DropDatabase), None), FilterDecision::Drop);
 }
 
 #[test]
 fn do_without_events_drops_every_known_event() {
     let filter = filter(&[rule("shop", "*", &[], &["."], "Do")]);
     assert!(drops(&filter, EventName::Insert));
-    assert_eq!(filter.judge("shop", "t", None, Some("create trigger x")), Verdict::Keep);
+    assert_eq!(filter.judge("shop", "t", None, Some("create trigger x")), FilterDecision::Keep);
 }
 
 #[test]
 fn do_needs_events_and_sql_to_match() {
     let filter = filter(&[rule("shop", "*", &["all ddl"], &["^create"], "Do")]);
-    assert_eq!(filter.judge("shop", "t", Some(EventName::CreateTable), Some("CREATE TABLE t (a int)")), Verdict::Keep);
-    assert_eq!(filter.judge("shop", "t", Some(EventName::DropTable), Some("drop table t")), Verdict::Drop);
+    assert_eq!(
+        filter.judge("shop", "t", Some(EventName::CreateTable), Some("CREATE TABLE t (a int)")),
+        FilterDecision::Keep
+    );
+    assert_eq!(filter.judge("shop", "t", Some(EventName::DropTable), Some("drop table t")), FilterDecision::Drop);
 }
 
 #[test]
 fn error_stops_and_names_its_rule() {
     let filter = filter(&[rule("shop", "orders", &["delete"], &[], "Error")]);
     let table = TableName::new("shop", "ORDERS");
-    assert_eq!(filter.judge_dml(&table, EventName::Delete), Verdict::Error("`shop`.`orders` Error"));
-    assert_eq!(filter.judge_dml(&table, EventName::Insert), Verdict::Keep);
+    assert_eq!(filter.judge_dml(&table, EventName::Delete), FilterDecision::Error("`shop`.`orders` Error"));
+    assert_eq!(filter.judge_dml(&table, EventName::Insert), FilterDecision::Keep);
 }
 
 #[test]
@@ -100,11 +103,11 @@ fn alter_table_is_a_name_and_not_a_group() {
 fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
     let both = [EventName::ModifyConstraint, EventName::DropIndex];
     for (events, action, want) in [
-        (&["drop index"][..], "Ignore", Verdict::Drop),
-        (&["drop column"], "Ignore", Verdict::Keep),
-        (&["modify constraint"], "Error", Verdict::Error("`shop`.`*` Error")),
-        (&["drop index"], "Do", Verdict::Drop),
-        (&["drop index", "modify constraint"], "Do", Verdict::Keep),
+        (&["drop index"][..], "Ignore", FilterDecision::Drop),
+        (&["drop column"], "Ignore", FilterDecision::Keep),
+        (&["modify constraint"], "Error", FilterDecision::Error("`shop`.`*` Error")),
+        (&["drop index"], "Do", FilterDecision::Drop),
+        (&["drop index", "modify constraint"], "Do", FilterDecision::Keep),
     ] {
         let filter = filter(&[rule("shop", "*", events, &[], action)]);
         assert_eq!(filter.judge_together("shop", "t", &both, None), want, "{action} {events:?}");
@@ -113,31 +116,31 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
         rule("shop", "", &["drop index"], &[], "Ignore"),
         rule("shop", "*", &["modify constraint"], &[], "Error"),
     ]);
-    assert_eq!(mixed.judge_together("shop", "t", &both, None), Verdict::Error("`shop`.`*` Error"));
+    assert_eq!(mixed.judge_together("shop", "t", &both, None), FilterDecision::Error("`shop`.`*` Error"));
 }
 
 #[test]
 fn a_statement_without_events_is_judged_by_its_text() {
     let filter = filter(&[rule("shop", "*", &["all ddl"], &["function"], "Ignore")]);
-    assert_eq!(filter.judge_together("shop", "t", &[], Some("create function f")), Verdict::Drop);
-    assert_eq!(filter.judge_together("shop", "t", &[], Some("create trigger x")), Verdict::Keep);
+    assert_eq!(filter.judge_together("shop", "t", &[], Some("create function f")), FilterDecision::Drop);
+    assert_eq!(filter.judge_together("shop", "t", &[], Some("create trigger x")), FilterDecision::Keep);
 }
 
 #[test]
 fn sql_patterns_are_joined_unanchored_and_blind_to_case() {
     let filter = filter(&[rule("*", "", &[], &[r"^DROP\s+PROCEDURE", "add partition"], "Ignore")]);
     let judge = |sql| filter.judge("", "", None, Some(sql));
-    assert_eq!(judge("drop  procedure p"), Verdict::Drop);
-    assert_eq!(judge("alter table t ADD PARTITION x"), Verdict::Drop);
-    assert_eq!(judge("/* */ drop procedure p"), Verdict::Keep);
+    assert_eq!(judge("drop  procedure p"), FilterDecision::Drop);
+    assert_eq!(judge("alter table t ADD PARTITION x"), FilterDecision::Drop);
+    assert_eq!(judge("/* */ drop procedure p"), FilterDecision::Keep);
 }
 
 #[test]
 fn unparsable_statements_meet_only_rules_for_everything() {
     let filter = filter(&[rule("shop*", "", &[], &["."], "Ignore"), rule("*", "t", &[], &["."], "Ignore")]);
-    assert_eq!(filter.judge("", "", None, Some("create function f")), Verdict::Keep);
+    assert_eq!(filter.judge("", "", None, Some("create function f")), FilterDecision::Keep);
     let star = self::filter(&[rule("*", "*", &[], &["function"], "Ignore")]);
-    assert_eq!(star.judge("", "", None, Some("create function f")), Verdict::Drop);
+    assert_eq!(star.judge("", "", None, Some("create function f")), FilterDecision::Drop);
 }
 
 #[test]
@@ -158,7 +161,7 @@ fn of_two_rules_with_the_same_patterns_the_first_counts() {
     let filter =
         filter(&[rule("Shop", "t", &["insert"], &[], "Ignore"), rule("shop", "T", &["delete"], &[], "Ignore")]);
     assert_eq!(filter.collisions(), ["`shop`.`T` Ignore"]);
-    assert_eq!(filter.judge("shop", "t", Some(EventName::Delete), None), Verdict::Keep);
+    assert_eq!(filter.judge("shop", "t", Some(EventName::Delete), None), FilterDecision::Keep);
 }
 
 #[test]

@@ -60,11 +60,11 @@ impl Connections {
     /// A slot for a connection from this address. `None`: the port is full of connections that are in use.
     pub(super) fn arrive(&self, peer: IpAddr) -> Option<Place> {
         let mut inner = self.lock();
-        let n_from = inner.present.values().filter(|guest| guest.peer == peer).count();
-        let n_silent = inner.present.values().filter(|guest| !guest.has_spoken).count();
+        let n_from = inner.present.values().filter(|client| client.peer == peer).count();
+        let n_silent = inner.present.values().filter(|client| !client.has_spoken).count();
         let is_full = inner.present.len() >= self.bounds.all || n_silent >= self.bounds.silent;
         if n_from >= self.bounds.per_peer {
-            inner.push_out(|guest| guest.peer == peer)?;
+            inner.push_out(|client| client.peer == peer)?;
         } else if is_full {
             inner.push_out(|_| true)?;
         }
@@ -84,7 +84,7 @@ impl Connections {
 impl Inner {
     /// Closes the oldest silent one of these.
     fn push_out(&mut self, may_go: impl Fn(&Open) -> bool) -> Option<()> {
-        let oldest = self.present.iter().find(|(_, guest)| !guest.has_spoken && may_go(guest)).map(|(at, _)| *at)?;
+        let oldest = self.present.iter().find(|(_, client)| !client.has_spoken && may_go(client)).map(|(at, _)| *at)?;
         self.present.remove(&oldest)?.leave.cancel();
         Some(())
     }
@@ -93,13 +93,13 @@ impl Inner {
 impl Place {
     /// It sent a request, so it is not silent any more.
     pub(super) fn speaks(&self) {
-        if let Some(guest) = self.connections.lock().present.get_mut(&self.number) {
-            guest.has_spoken = true;
+        if let Some(client) = self.connections.lock().present.get_mut(&self.number) {
+            client.has_spoken = true;
         }
     }
 
     pub(super) fn has_spoken(&self) -> bool {
-        self.connections.lock().present.get(&self.number).is_some_and(|guest| guest.has_spoken)
+        self.connections.lock().present.get(&self.number).is_some_and(|client| client.has_spoken)
     }
 }
 

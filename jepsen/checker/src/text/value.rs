@@ -7,7 +7,7 @@
 /// Splits a value from its type (` /* TYPE … */`). The value may contain such a text itself, but the type does not.
 pub(super) fn without_type(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let inner = text.strip_suffix(b"*/")?;
-    let at = inner.windows(4).rposition(|committed| committed == b" /* ")?;
+    let at = inner.windows(4).rposition(|bytes| bytes == b" /* ")?;
     Some((inner[..at].trim_ascii_end(), &inner[at + 4..]))
 }
 
@@ -95,7 +95,7 @@ mod tests {
 
     /// `mysqlbinlog` 9.7 and `mariadb-binlog` 11.8 print all bytes like this: 0x7f and higher ones are not escaped.
     #[test]
-    fn every_byte_of_a_window_is_read_back() {
+    fn every_byte_of_a_committed_above_set_is_read_back() {
         for byte in 0..=u8::MAX {
             let hex = format!("\\x{byte:02x}").into_bytes();
             let mysql = match byte {

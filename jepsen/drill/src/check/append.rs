@@ -55,7 +55,7 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::CheckOutcome;
     use super::*;
 
     fn append(n: u64, told: Told) -> Operation {
@@ -74,12 +74,12 @@ mod tests {
     fn once_is_right_and_nothing_else() {
         let history = [append(1, ok()), append(2, open()), append(3, ok())];
         let verdict = |rows: &[u64]| check(&history, rows.iter().map(|n| (1, 0, *n))).verdict;
-        assert_eq!(verdict(&[1, 3]), Verdict::Pass);
-        assert_eq!(verdict(&[1, 2, 3]), Verdict::Pass);
-        assert_eq!(verdict(&[1]), Verdict::Fail);
-        assert_eq!(verdict(&[1, 3, 3]), Verdict::Fail);
-        assert_eq!(verdict(&[1, 2, 2, 3]), Verdict::Fail);
-        assert_eq!(verdict(&[1, 3, 4]), Verdict::Fail);
-        assert_eq!(check(&[], []).verdict, Verdict::Unknown);
+        assert_eq!(verdict(&[1, 3]), CheckOutcome::Pass);
+        assert_eq!(verdict(&[1, 2, 3]), CheckOutcome::Pass);
+        assert_eq!(verdict(&[1]), CheckOutcome::Fail);
+        assert_eq!(verdict(&[1, 3, 3]), CheckOutcome::Fail);
+        assert_eq!(verdict(&[1, 2, 2, 3]), CheckOutcome::Fail);
+        assert_eq!(verdict(&[1, 3, 4]), CheckOutcome::Fail);
+        assert_eq!(check(&[], []).verdict, CheckOutcome::Unknown);
     }
 }

@@ -57,7 +57,7 @@ pub fn check(expected: &Total, totals: &[Total], sources: &Accounts, target: &Ac
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::CheckOutcome;
     use super::*;
 
     #[test]
@@ -65,12 +65,12 @@ mod tests {
         let begin = Total { at_ms: 0, n_accounts: 2, money: 200 };
         let sources: Accounts = [(1, (90, 3)), (2, (110, 3))].into();
         let verdict = |totals: &[Total], target: &Accounts| check(&begin, totals, &sources, target).verdict;
-        assert_eq!(verdict(&[begin], &sources), Verdict::Pass);
-        assert_eq!(verdict(&[begin, Total { money: 190, ..begin }], &sources), Verdict::Fail);
-        assert_eq!(verdict(&[Total { n_accounts: 1, ..begin }], &sources), Verdict::Fail);
-        assert_eq!(verdict(&[begin], &[(1, (90, 3)), (2, (111, 3))].into()), Verdict::Fail);
-        assert_eq!(verdict(&[begin], &[(1, (90, 3)), (2, (110, 2))].into()), Verdict::Fail);
-        assert_eq!(verdict(&[begin], &[(1, (90, 3))].into()), Verdict::Fail);
-        assert_eq!(verdict(&[], &sources), Verdict::Unknown);
+        assert_eq!(verdict(&[begin], &sources), CheckOutcome::Pass);
+        assert_eq!(verdict(&[begin, Total { money: 190, ..begin }], &sources), CheckOutcome::Fail);
+        assert_eq!(verdict(&[Total { n_accounts: 1, ..begin }], &sources), CheckOutcome::Fail);
+        assert_eq!(verdict(&[begin], &[(1, (90, 3)), (2, (111, 3))].into()), CheckOutcome::Fail);
+        assert_eq!(verdict(&[begin], &[(1, (90, 3)), (2, (110, 2))].into()), CheckOutcome::Fail);
+        assert_eq!(verdict(&[begin], &[(1, (90, 3))].into()), CheckOutcome::Fail);
+        assert_eq!(verdict(&[], &sources), CheckOutcome::Unknown);
     }
 }

@@ -89,7 +89,7 @@ pub fn check(masters: &[MasterSample], epochs: &[EpochSample]) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::CheckOutcome;
     use super::*;
 
     fn sample(master: &str, pid: u32, is_leader: bool, term: u64, committed: u64) -> MasterSample {
@@ -119,23 +119,29 @@ mod tests {
             sample("m2", 2, true, 2, 6),
             sample("m1", 1, true, 1, 5),
         ];
-        assert_eq!(verdict(&good, &[epoch(1), epoch(2)]), Verdict::Pass);
+        assert_eq!(verdict(&good, &[epoch(1), epoch(2)]), CheckOutcome::Pass);
         // a restarted process applies its log again
-        assert_eq!(verdict(&[good[0].clone(), sample("m1", 9, false, 1, 0)], &[epoch(1)]), Verdict::Pass);
+        assert_eq!(verdict(&[good[0].clone(), sample("m1", 9, false, 1, 0)], &[epoch(1)]), CheckOutcome::Pass);
         // two leaders in one term, one after the other
         let deposed = [sample("m1", 1, true, 2, 5), sample("m2", 2, true, 2, 5), sample("m1", 1, false, 2, 5)];
-        assert_eq!(verdict(&deposed, &[epoch(1)]), Verdict::Pass);
+        assert_eq!(verdict(&deposed, &[epoch(1)]), CheckOutcome::Pass);
         let back = [deposed.as_slice(), &[sample("m1", 1, true, 2, 6)]].concat();
-        assert_eq!(verdict(&back, &[epoch(1)]), Verdict::Fail);
-        assert_eq!(verdict(&[sample("m1", 1, true, 2, 5), sample("m1", 9, false, 1, 5)], &[epoch(1)]), Verdict::Fail);
-        assert_eq!(verdict(&[sample("m1", 1, true, 2, 5), sample("m1", 1, true, 2, 4)], &[epoch(1)]), Verdict::Fail);
+        assert_eq!(verdict(&back, &[epoch(1)]), CheckOutcome::Fail);
+        assert_eq!(
+            verdict(&[sample("m1", 1, true, 2, 5), sample("m1", 9, false, 1, 5)], &[epoch(1)]),
+            CheckOutcome::Fail
+        );
+        assert_eq!(
+            verdict(&[sample("m1", 1, true, 2, 5), sample("m1", 1, true, 2, 4)], &[epoch(1)]),
+            CheckOutcome::Fail
+        );
         let differing = MasterSample { n_differing: 1, ..good[0].clone() };
-        assert_eq!(verdict(&[differing], &[epoch(1)]), Verdict::Fail);
-        assert_eq!(verdict(&good, &[epoch(2), epoch(1)]), Verdict::Fail);
-        assert_eq!(verdict(&good, &[]), Verdict::Unknown);
-        assert_eq!(verdict(&[sample("m1", 1, false, 1, 5)], &[epoch(1)]), Verdict::Unknown);
+        assert_eq!(verdict(&[differing], &[epoch(1)]), CheckOutcome::Fail);
+        assert_eq!(verdict(&good, &[epoch(2), epoch(1)]), CheckOutcome::Fail);
+        assert_eq!(verdict(&good, &[]), CheckOutcome::Unknown);
+        assert_eq!(verdict(&[sample("m1", 1, false, 1, 5)], &[epoch(1)]), CheckOutcome::Unknown);
         // the same name with another disk
         let fresh = MasterSample { disk: 1, ..sample("m1", 9, false, 1, 0) };
-        assert_eq!(verdict(&[sample("m1", 1, true, 2, 5), fresh], &[epoch(1)]), Verdict::Pass);
+        assert_eq!(verdict(&[sample("m1", 1, true, 2, 5), fresh], &[epoch(1)]), CheckOutcome::Pass);
     }
 }

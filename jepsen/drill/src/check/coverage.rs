@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Verdict};
+use super::{CheckOutcome, Finding};
 
 /// Whether a planned fault took effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,9 +58,9 @@ pub fn check_effects(n_planned: usize, happened: &[Happened]) -> Finding {
     let n_proven = happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_))).count();
     let looked_at = format!("{n_proven} of {n_planned} planned faults took effect");
     let mut finding = Finding::new("coverage: faults took effect", n_proven, looked_at, violations);
-    if finding.verdict == Verdict::Fail {
+    if finding.verdict == CheckOutcome::Fail {
         // the test program failed, not the product
-        finding.verdict = Verdict::Unknown;
+        finding.verdict = CheckOutcome::Unknown;
     }
     finding
 }
@@ -109,19 +109,19 @@ mod tests {
     #[test]
     fn a_fault_that_was_not_felt_is_no_pass() {
         let proven = happened(Effect::Proven("gone".to_owned()));
-        assert_eq!(check_effects(1, std::slice::from_ref(&proven)).verdict, Verdict::Pass);
-        assert_eq!(check_effects(2, std::slice::from_ref(&proven)).verdict, Verdict::Unknown);
-        assert_eq!(check_effects(0, &[]).verdict, Verdict::Unknown);
+        assert_eq!(check_effects(1, std::slice::from_ref(&proven)).verdict, CheckOutcome::Pass);
+        assert_eq!(check_effects(2, std::slice::from_ref(&proven)).verdict, CheckOutcome::Unknown);
+        assert_eq!(check_effects(0, &[]).verdict, CheckOutcome::Unknown);
         for effect in [Effect::NotSeen(String::new()), Effect::Skipped(String::new())] {
-            assert_eq!(check_effects(2, &[proven.clone(), happened(effect)]).verdict, Verdict::Unknown);
+            assert_eq!(check_effects(2, &[proven.clone(), happened(effect)]).verdict, CheckOutcome::Unknown);
         }
     }
 
     #[test]
     fn a_cluster_that_does_not_recover_fails() {
         let fine = happened(Effect::Proven(String::new()));
-        assert_eq!(check_recovery(std::slice::from_ref(&fine)).verdict, Verdict::Pass);
+        assert_eq!(check_recovery(std::slice::from_ref(&fine)).verdict, CheckOutcome::Pass);
         let stuck = Happened { trouble: Some("no rows after 30 s".to_owned()), ..fine };
-        assert_eq!(check_recovery(&[stuck]).verdict, Verdict::Fail);
+        assert_eq!(check_recovery(&[stuck]).verdict, CheckOutcome::Fail);
     }
 }

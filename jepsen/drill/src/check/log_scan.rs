@@ -25,13 +25,13 @@ pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding 
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::CheckOutcome;
     use super::*;
 
     #[test]
     fn a_panic_is_found() {
-        assert_eq!(check([("m1", "[INFO] all is well")]).verdict, Verdict::Pass);
-        assert_eq!(check([("m1", "[INFO] well\nthread 'main' panicked at src/x.rs:1")]).verdict, Verdict::Fail);
-        assert_eq!(check([("m1", "")]).verdict, Verdict::Unknown);
+        assert_eq!(check([("m1", "[INFO] all is well")]).verdict, CheckOutcome::Pass);
+        assert_eq!(check([("m1", "[INFO] well\nthread 'main' panicked at src/x.rs:1")]).verdict, CheckOutcome::Fail);
+        assert_eq!(check([("m1", "")]).verdict, CheckOutcome::Unknown);
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, Verdict};
+use super::{CheckOutcome, Finding};
 use crate::history::{Asked, Operation, Told};
 
 pub const NAME: &str = "1 linearizability (WGL)";
@@ -70,7 +70,7 @@ pub fn check(history: &[Operation]) -> Finding {
     let looked_at = format!("{n_calls} operations on {} registers, {n_open} of them open", registers.len());
     let mut finding = Finding::new(NAME, n_calls, looked_at, violations);
     if !undecided.is_empty() && finding.passed() {
-        finding.verdict = Verdict::Unknown;
+        finding.verdict = CheckOutcome::Unknown;
         finding.violations = undecided;
     }
     finding
@@ -252,7 +252,7 @@ mod tests {
         operation(Asked::Cas { key: 1, expect, value }, invoked, told, completed)
     }
 
-    fn verdict(history: &[Operation]) -> Verdict {
+    fn verdict(history: &[Operation]) -> CheckOutcome {
         check(history).verdict
     }
 
@@ -260,40 +260,46 @@ mod tests {
     fn answers_that_an_order_explains_pass() {
         assert_eq!(
             verdict(&[write(1, 0, 10), read(None, 1, 2), read(Some(1), 3, 4), read(Some(1), 11, 12)]),
-            Verdict::Pass
+            CheckOutcome::Pass
         );
-        assert_eq!(verdict(&[cas(None, 1, true, 0, 5), cas(None, 2, false, 1, 6), read(Some(1), 7, 8)]), Verdict::Pass);
+        assert_eq!(
+            verdict(&[cas(None, 1, true, 0, 5), cas(None, 2, false, 1, 6), read(Some(1), 7, 8)]),
+            CheckOutcome::Pass
+        );
     }
 
     #[test]
     fn a_stale_read_is_found() {
-        assert_eq!(verdict(&[write(1, 0, 1), write(2, 2, 3), read(Some(1), 4, 5)]), Verdict::Fail);
+        assert_eq!(verdict(&[write(1, 0, 1), write(2, 2, 3), read(Some(1), 4, 5)]), CheckOutcome::Fail);
     }
 
     #[test]
     fn a_read_that_goes_back_is_found() {
         let history = [write(1, 0, 1), write(2, 2, 100), read(Some(2), 3, 4), read(Some(1), 5, 6)];
-        assert_eq!(verdict(&history), Verdict::Fail);
+        assert_eq!(verdict(&history), CheckOutcome::Fail);
     }
 
     #[test]
     fn a_lost_acknowledged_write_is_found() {
-        assert_eq!(verdict(&[write(1, 0, 1), read(None, 2, 3)]), Verdict::Fail);
+        assert_eq!(verdict(&[write(1, 0, 1), read(None, 2, 3)]), CheckOutcome::Fail);
     }
 
     #[test]
     fn two_swaps_of_one_value_are_found() {
-        assert_eq!(verdict(&[write(1, 0, 1), cas(Some(1), 2, true, 2, 9), cas(Some(1), 3, true, 3, 8)]), Verdict::Fail);
+        assert_eq!(
+            verdict(&[write(1, 0, 1), cas(Some(1), 2, true, 2, 9), cas(Some(1), 3, true, 3, 8)]),
+            CheckOutcome::Fail
+        );
     }
 
     #[test]
     fn a_write_without_an_answer_may_come_late_or_never_but_not_before_it_was_asked() {
         assert_eq!(
             verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51), read(Some(2), 52, 53)]),
-            Verdict::Pass
+            CheckOutcome::Pass
         );
-        assert_eq!(verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51)]), Verdict::Pass);
-        assert_eq!(verdict(&[write(1, 0, 1), read(Some(2), 2, 3), lost_write(2, 5)]), Verdict::Fail);
+        assert_eq!(verdict(&[write(1, 0, 1), lost_write(2, 2), read(Some(1), 50, 51)]), CheckOutcome::Pass);
+        assert_eq!(verdict(&[write(1, 0, 1), read(Some(2), 2, 3), lost_write(2, 5)]), CheckOutcome::Fail);
         assert_eq!(
             verdict(&[
                 write(1, 0, 1),
@@ -302,13 +308,13 @@ mod tests {
                 read(Some(1), 7, 8),
                 read(Some(2), 9, 10)
             ]),
-            Verdict::Fail
+            CheckOutcome::Fail
         );
     }
 
     #[test]
     fn nothing_seen_is_no_pass() {
-        assert_eq!(verdict(&[]), Verdict::Unknown);
+        assert_eq!(verdict(&[]), CheckOutcome::Unknown);
     }
 
     #[test]
@@ -319,9 +325,9 @@ mod tests {
         history.push(read(Some(130), 402, 403));
         history.push(read(Some(117), 404, 405));
         history.push(cas(Some(117), 7, true, 406, 407));
-        assert_eq!(verdict(&history), Verdict::Pass);
+        assert_eq!(verdict(&history), CheckOutcome::Pass);
         history.push(read(Some(130), 408, 409));
-        assert_eq!(verdict(&history), Verdict::Fail);
+        assert_eq!(verdict(&history), CheckOutcome::Fail);
     }
 
     /// What the five clients of the smoke profile do to one register in eight seconds, while nobody answers for the
@@ -377,7 +383,7 @@ mod tests {
         for seed in 0..60 {
             for outage in [0..0, 3000..5000, 1000..7500] {
                 let finding = check(&with_an_outage(seed, &outage));
-                assert_eq!(finding.verdict, Verdict::Pass, "seed {seed}, {outage:?}: {finding:?}");
+                assert_eq!(finding.verdict, CheckOutcome::Pass, "seed {seed}, {outage:?}: {finding:?}");
             }
         }
     }
@@ -421,8 +427,8 @@ mod tests {
     fn registers_that_are_linearizable_pass_and_stale_ones_are_caught() {
         let mut n_caught = 0;
         for seed in 0..200 {
-            assert_eq!(verdict(&simulated(seed, false)), Verdict::Pass, "seed {seed}");
-            n_caught += u32::from(verdict(&simulated(seed, true)) == Verdict::Fail);
+            assert_eq!(verdict(&simulated(seed, false)), CheckOutcome::Pass, "seed {seed}");
+            n_caught += u32::from(verdict(&simulated(seed, true)) == CheckOutcome::Fail);
         }
         // an old value is correct if the operations overlap
         assert!(n_caught > 100, "{n_caught}");

@@ -101,7 +101,7 @@ fn backwards(key: u64, answers: &mut [Answer]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::CheckOutcome;
     use super::*;
 
     fn write(value: u64, revision: u64, invoked: u64) -> Operation {
@@ -114,37 +114,40 @@ mod tests {
         Operation { process: 1, asked: Asked::Read { key: 1 }, invoked, told, completed: invoked + 5 }
     }
 
-    fn verdict(history: &[Operation]) -> Verdict {
+    fn verdict(history: &[Operation]) -> CheckOutcome {
         check(history).verdict
     }
 
     #[test]
     fn numbers_in_the_order_of_time_pass() {
-        assert_eq!(verdict(&[read(None, 0, 0), write(1, 3, 10), write(2, 4, 12), read(Some(2), 4, 20)]), Verdict::Pass);
+        assert_eq!(
+            verdict(&[read(None, 0, 0), write(1, 3, 10), write(2, 4, 12), read(Some(2), 4, 20)]),
+            CheckOutcome::Pass
+        );
     }
 
     #[test]
     fn a_number_that_goes_back_is_found() {
-        assert_eq!(verdict(&[write(1, 3, 0), write(2, 4, 10), read(Some(1), 3, 20)]), Verdict::Fail);
-        assert_eq!(verdict(&[write(1, 4, 0), write(2, 3, 10)]), Verdict::Fail);
+        assert_eq!(verdict(&[write(1, 3, 0), write(2, 4, 10), read(Some(1), 3, 20)]), CheckOutcome::Fail);
+        assert_eq!(verdict(&[write(1, 4, 0), write(2, 3, 10)]), CheckOutcome::Fail);
     }
 
     #[test]
     fn a_number_given_twice_is_found() {
-        assert_eq!(verdict(&[write(1, 3, 0), write(2, 3, 1)]), Verdict::Fail);
+        assert_eq!(verdict(&[write(1, 3, 0), write(2, 3, 1)]), CheckOutcome::Fail);
     }
 
     #[test]
     fn a_value_nobody_wrote_is_found() {
-        assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 3, 10)]), Verdict::Fail);
-        assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 4, 10)]), Verdict::Fail);
+        assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 3, 10)]), CheckOutcome::Fail);
+        assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 4, 10)]), CheckOutcome::Fail);
         let asked = Asked::Write { key: 1, value: 9 };
         let open = Operation { process: 2, asked, invoked: 1, told: Told::Info { error: String::new() }, completed: 2 };
-        assert_eq!(verdict(&[write(1, 3, 0), open, read(Some(9), 4, 10)]), Verdict::Pass);
+        assert_eq!(verdict(&[write(1, 3, 0), open, read(Some(9), 4, 10)]), CheckOutcome::Pass);
     }
 
     #[test]
     fn nothing_seen_is_no_pass() {
-        assert_eq!(verdict(&[]), Verdict::Unknown);
+        assert_eq!(verdict(&[]), CheckOutcome::Unknown);
     }
 }

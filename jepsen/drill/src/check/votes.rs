@@ -47,7 +47,7 @@ fn term(line: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::CheckOutcome;
     use super::*;
 
     const START: &str = "[x] [INFO] [\"store opened\"] [term=0] [node=0]\n";
@@ -56,10 +56,10 @@ mod tests {
     #[test]
     fn a_forgotten_vote_is_found() {
         let verdict = |text: &str| check([("master1", text)]).verdict;
-        assert_eq!(verdict(&format!("{START}{VOTE}")), Verdict::Pass);
-        assert_eq!(verdict(&format!("{START}{VOTE}{START}")), Verdict::Fail);
-        assert_eq!(verdict(&format!("{START}{VOTE}{EMPTY_DISK}\n{START}")), Verdict::Pass);
-        assert_eq!(verdict(&format!("{START}{}", VOTE.replace("term", "t"))), Verdict::Fail);
-        assert_eq!(verdict("[\"dm-worker starts\"]"), Verdict::Unknown);
+        assert_eq!(verdict(&format!("{START}{VOTE}")), CheckOutcome::Pass);
+        assert_eq!(verdict(&format!("{START}{VOTE}{START}")), CheckOutcome::Fail);
+        assert_eq!(verdict(&format!("{START}{VOTE}{EMPTY_DISK}\n{START}")), CheckOutcome::Pass);
+        assert_eq!(verdict(&format!("{START}{}", VOTE.replace("term", "t"))), CheckOutcome::Fail);
+        assert_eq!(verdict("[\"dm-worker starts\"]"), CheckOutcome::Unknown);
     }
 }

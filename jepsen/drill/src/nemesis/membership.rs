@@ -13,7 +13,7 @@ use crate::{check::coverage::Effect, http, place::Place, plan::Role};
 /// How long a change of members may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(40);
 /// The names of the masters that join and leave again.
-pub(super) const GUESTS: [&str; 2] = ["master4", "master5"];
+pub(super) const EXTRA_MASTERS: [&str; 2] = ["master4", "master5"];
 
 #[derive(Debug)]
 pub(super) struct Replaced {
@@ -39,18 +39,18 @@ pub(super) async fn replace(place: &Place) -> Result<Replaced> {
 }
 
 pub(super) async fn grow(place: &Place) -> Result<()> {
-    for name in GUESTS {
+    for name in EXTRA_MASTERS {
         place.nodes().join_master(name).with_context(|| format!("let {name} join"))?;
     }
     wait::until("five voters", LIMIT, || async { Ok((voters(place).await? == 5).then_some(())) }).await
 }
 
 pub(super) async fn shrink(place: &Place) -> Result<Effect> {
-    for name in GUESTS {
+    for name in EXTRA_MASTERS {
         take_off(place, name).await?;
     }
     wait::until("three voters", LIMIT, || async { Ok((voters(place).await? == 3).then_some(())) }).await?;
-    for name in GUESTS {
+    for name in EXTRA_MASTERS {
         place.nodes().forget_master(name)?;
     }
     Ok(Effect::Proven("the leader counted 5 voters, then 3".to_owned()))

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     check::{
-        Verdict,
+        CheckOutcome,
         coverage::{Effect, Happened},
     },
     run,
@@ -41,9 +41,9 @@ pub fn page(outcome: &Outcome) -> String {
     html.push_str("<h2>Verdicts</h2><table><tr><th>checker<th>verdict<th>looked at</tr>");
     for finding in findings {
         let class = match finding.verdict {
-            Verdict::Pass => "pass",
-            Verdict::Fail => "fail",
-            Verdict::Unknown => "unknown",
+            CheckOutcome::Pass => "pass",
+            CheckOutcome::Fail => "fail",
+            CheckOutcome::Unknown => "unknown",
         };
         let _ = write!(
             html,

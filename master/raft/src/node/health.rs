@@ -99,7 +99,7 @@ impl Health {
 
 /// The result of comparing all known indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
+enum HashComparison {
     Agree(Agreement),
     /// This master is the wrong one.
     Differ {
@@ -118,7 +118,7 @@ fn judge(
     others: &BTreeMap<u64, StateHashes>,
     voters: &BTreeSet<u64>,
     leader: Option<u64>,
-) -> Verdict {
+) -> HashComparison {
     let mut agreement = Agreement::default();
     for (index, mine) in mine {
         let theirs: BTreeMap<u64, u64> =
@@ -141,11 +141,11 @@ fn judge(
             .unwrap_or(*mine);
         if right != *mine {
             let others = groups.remove(&right).unwrap_or_default();
-            return Verdict::Differ { index: *index, mine: *mine, theirs: right, others };
+            return HashComparison::Differ { index: *index, mine: *mine, theirs: right, others };
         }
         agreement.differing.extend(theirs.iter().filter(|(_, hash)| **hash != right).map(|(node, _)| *node));
     }
-    Verdict::Agree(agreement)
+    HashComparison::Agree(agreement)
 }
 
 pub(super) struct Watched {
@@ -207,7 +207,7 @@ fn compare(watched: &Watched) -> Result<(), Error> {
     let voters = metrics.membership_config.voter_ids().collect();
     let me = watched.peers.identity().node_id;
     match judge(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
-        Verdict::Agree(mut agreement) => {
+        HashComparison::Agree(mut agreement) => {
             let mut present = watched.health.agreement.lock().unwrap_or_else(PoisonError::into_inner);
             agreement.checked = agreement.checked.max(present.checked);
             if agreement.differing != present.differing && !agreement.differing.is_empty() {
@@ -216,7 +216,7 @@ fn compare(watched: &Watched) -> Result<(), Error> {
             *present = agreement;
             Ok(())
         }
-        Verdict::Differ { index, mine, theirs, others } => {
+        HashComparison::Differ { index, mine, theirs, others } => {
             let membership = &metrics.membership_config;
             let name =
                 |node: &u64| membership.get_node(node).map_or_else(|| node.to_string(), |member| member.name.clone());
@@ -293,8 +293,8 @@ mod tests {
     fn judged(me: u64, mine: u64, others: &[(u64, u64)], n_voters: u64, leader: Option<u64>) -> Result<Vec<u64>, u64> {
         let others = others.iter().map(|(node, hash)| (*node, hashes(&[(64, *hash)]))).collect();
         match judge(me, &hashes(&[(64, mine)]), &others, &(1..=n_voters).collect(), leader) {
-            Verdict::Agree(agreement) => Ok(agreement.differing.into_iter().collect()),
-            Verdict::Differ { theirs, .. } => Err(theirs),
+            HashComparison::Agree(agreement) => Ok(agreement.differing.into_iter().collect()),
+            HashComparison::Differ { theirs, .. } => Err(theirs),
         }
     }
 
@@ -332,6 +332,6 @@ mod tests {
         let mine = hashes(&[(64, 1), (128, 2)]);
         let others = BTreeMap::from([(2, hashes(&[(64, 1), (192, 9)])), (3, hashes(&[(192, 9)]))]);
         let verdict = judge(1, &mine, &others, &(1..=3).collect(), Some(1));
-        assert_eq!(verdict, Verdict::Agree(Agreement { checked: Some(64), differing: BTreeSet::new() }));
+        assert_eq!(verdict, HashComparison::Agree(Agreement { checked: Some(64), differing: BTreeSet::new() }));
     }
 }

@@ -88,8 +88,8 @@ pub enum Explanation {
 
 pub fn explain(view: &View, source: &SourceId) -> Explanation {
     let Some(source) = view.sources.get(source) else { return Explanation::UnknownSource };
-    let carrier = source.on.as_ref().and_then(|on| Some((on.clone(), view.health(on)?)));
-    match (carrier, &source.moving_to) {
+    let owner = source.on.as_ref().and_then(|on| Some((on.clone(), view.health(on)?)));
+    match (owner, &source.moving_to) {
         (Some((from, _)), Some(to)) => Explanation::Moving { from, to: to.clone(), n_owned: source.n_owned },
         (Some((worker, health)), None) => Explanation::Assigned { worker, health },
         (None, _) if view.workers.is_empty() => Explanation::NoWorker,

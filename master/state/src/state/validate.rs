@@ -126,17 +126,17 @@ impl State {
     fn validate_source(&self, source: &Source) -> Result<(), Broken> {
         let object = || format!("source {}", source.id);
         hold(Invariant::FromTheLog, source.config_revision <= self.applied, object)?;
-        let mut carrier = None;
+        let mut owner = None;
         if let Some(placement) = &source.placement {
             let session = self.sessions.get(&placement.session);
             hold(Invariant::PlacedOnLiveSession, session.is_some(), object)?;
             hold(Invariant::FromTheLog, placement.since <= self.applied, object)?;
-            carrier = session.map(|session| &session.worker);
+            owner = session.map(|session| &session.worker);
         }
         for worker in source.last_worker.iter().chain(&source.moving_to) {
             hold(Invariant::WorkersKnown, self.workers.contains_key(worker), object)?;
         }
-        let moves = source.moving_to.is_none() || source.moving_to.as_ref() != carrier;
+        let moves = source.moving_to.is_none() || source.moving_to.as_ref() != owner;
         hold(Invariant::WorkersKnown, moves, object)
     }
 

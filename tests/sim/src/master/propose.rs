@@ -12,7 +12,7 @@ use openraft::{
     raft::ReadPolicy,
 };
 
-use super::{PATIENCE, Service};
+use super::{Service, WAIT_LIMIT};
 use crate::{
     history::{self, Event},
     mutants::{self, Mutant},
@@ -57,7 +57,7 @@ impl Service {
         if let Some(token) = token.filter(|_| !mutants::is(Mutant::AnyLeadership)) {
             request = request.with_leader(LeaderId { term: token.term, node_id: token.node });
         }
-        let outcome = timeout(PATIENCE, async {
+        let outcome = timeout(WAIT_LIMIT, async {
             request.await.ok()?;
             answer.await.ok()
         });
@@ -80,7 +80,7 @@ impl Service {
         if mutants::is(Mutant::StaleRead) {
             return Some(self.local());
         }
-        let (read, _) = timeout(PATIENCE, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
+        let (read, _) = timeout(WAIT_LIMIT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
         let index = read.index();
         let mut revision = self.revision.clone();
         let caught_up = async {
@@ -91,6 +91,6 @@ impl Service {
             }
             true
         };
-        timeout(PATIENCE, caught_up).await.ok()?.then(|| self.local())
+        timeout(WAIT_LIMIT, caught_up).await.ok()?.then(|| self.local())
     }
 }

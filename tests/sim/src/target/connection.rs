@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// How long an answer is waited for before the connection counts as lost.
-const PATIENCE: Duration = Duration::from_secs(3);
+const WAIT_LIMIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone)]
 pub struct Connection {
@@ -37,7 +37,7 @@ impl Connection {
     pub async fn execute(&self, request: Request) -> Result<Reply, SqlError> {
         let id = self.id;
         let act = move |target: Arc<Target>| target.execute(id, request);
-        match timeout(PATIENCE, network::call(self.from, Addr::Target, act)).await {
+        match timeout(WAIT_LIMIT, network::call(self.from, Addr::Target, act)).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) | Err(_) => Err(SqlError::Lost),
         }

@@ -15,7 +15,7 @@ use dm_fence::ChunkState;
 use dm_model::TableName;
 use dm_mysql::{
     error_number,
-    fence::{Applier, FenceTarget, Statement, chunk as marker},
+    fence::{Applier, FenceTarget, SqlWrite, chunk as checkpoint},
 };
 use dm_sync_core::{
     chunk::{
@@ -95,7 +95,7 @@ pub(super) enum PairEnd {
 /// Rows of one target transaction.
 #[derive(Debug)]
 struct Batch {
-    statements: Vec<Statement>,
+    statements: Vec<SqlWrite>,
     n_rows: u64,
     n_bytes: u64,
     /// The key of the last row, if it can be stored.
@@ -261,7 +261,7 @@ impl ReadEnd {
 /// A batch that is being filled.
 #[derive(Default)]
 struct OpenBatch {
-    statements: Vec<Statement>,
+    statements: Vec<SqlWrite>,
     /// The statement to which rows are added; empty when there is none.
     sql: Vec<u8>,
     n_rows_of_statement: usize,
@@ -305,7 +305,7 @@ impl OpenBatch {
 
     fn close_statement(&mut self) {
         if std::mem::take(&mut self.n_rows_of_statement) > 0 {
-            self.statements.push(Statement::new(std::mem::take(&mut self.sql)));
+            self.statements.push(SqlWrite::new(std::mem::take(&mut self.sql)));
         }
     }
 
@@ -357,9 +357,9 @@ async fn write_chunk(
         row.snapshot = Some(round.snapshot_position.location.clone());
         row.server.clone_from(&round.snapshot_position.server);
         let mut statements = batch.statements;
-        statements.extend(job.split_from.as_ref().map(|split| marker::put(&round.target, split)));
-        statements.push(marker::put(&round.target, &row));
-        crate::fail_point::pass(if batch.is_last { "marker" } else { "chunk" });
+        statements.extend(job.split_from.as_ref().map(|split| checkpoint::put(&round.target, split)));
+        statements.push(checkpoint::put(&round.target, &row));
+        crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
         if let Err(refusal) = writer.write(&statements).await {
             return WriteEnd::Left(match refusal {
                 Refusal::Leave(leave) => leave,
@@ -372,7 +372,7 @@ async fn write_chunk(
                 }
             });
         }
-        crate::fail_point::pass(if batch.is_last { "marker-done" } else { "chunk-done" });
+        crate::fail_point::pass(if batch.is_last { "chunk-checkpoint-done" } else { "chunk-done" });
         {
             let mut ledger = locked(&round.ledger);
             job.split_from.take().into_iter().for_each(|split| ledger.put(split));

@@ -7,7 +7,7 @@ use super::{error::Error, identity::Identity, source};
 
 /// A source table as it was when its copy was planned.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct PlannedTable {
     pub(super) structure: Table,
     pub(super) identity: Identity,
     /// The target table had no rows then. So all its rows come from this copy, unless others have written to it since.
@@ -15,7 +15,7 @@ pub(super) struct Known {
     pub(super) found_empty: bool,
 }
 
-impl Known {
+impl PlannedTable {
     /// What is stored together with the table's structure.
     pub(super) fn to_stored(&self) -> CopiedTable {
         CopiedTable {

@@ -14,7 +14,7 @@ use dm_fence::ChunkRow;
 use dm_model::TableName;
 use dm_mysql::{
     fence::{
-        Statement, chunk,
+        SqlWrite, chunk,
         structure::{self, StructureRow},
     },
     schema::TableEntry,
@@ -24,13 +24,15 @@ use dm_sync_core::chunk::{
     ChunkKey,
     family::{CopyState, Families},
     ledger::planned,
-    revision::{self, Clearing, Leftover, OwnRows, SameTable, Unfinished, Verdict},
+    revision::{self, Clearing, CopyDecision, Leftover, OwnRows, SameTable, Unfinished},
     timeline::SnapshotPosition,
 };
 use mysql_async::Conn;
 use tracing::{info, warn};
 
-use super::{Estimated, Snapshot, copy::locked, error::Error, identity::Identity, known::Known, source, target, view};
+use super::{
+    Estimated, Snapshot, copy::locked, error::Error, identity::Identity, known::PlannedTable, source, target, view,
+};
 use crate::unit::{
     config::checks_foreign_keys,
     end::{Leave, UnitEnd},
@@ -55,7 +57,7 @@ struct TablePlan {
     name: TableName,
     rows: Vec<ChunkRow>,
     create_sql: String,
-    known: Known,
+    known: PlannedTable,
 }
 
 impl Snapshot<'_> {
@@ -145,14 +147,14 @@ impl Snapshot<'_> {
         }
         let chunks = source::split(from, name, &structure, &routed.entry, &self.options).await?;
         view::release(from).await?;
-        let known = Known { structure, identity: routed.identity.clone(), found_empty };
+        let known = PlannedTable { structure, identity: routed.identity.clone(), found_empty };
         Ok(TablePlan { name: name.clone(), rows: planned(name, &chunks), create_sql, known })
     }
 
     /// One transaction: it removes the plans of `old` and stores these.
     async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), Leave> {
         let target = &self.ownership.target;
-        let mut statements: Vec<Statement> = old.iter().map(|table| chunk::remove(target, table)).collect();
+        let mut statements: Vec<SqlWrite> = old.iter().map(|table| chunk::remove(target, table)).collect();
         // A plan that replaces all others says from where replication reads the binlog.
         if !plans.is_empty() && old.len() == locked(&self.ledger).tables().count() {
             let from = self.ownership.takeover.taken.resume.low_watermark;
@@ -204,8 +206,8 @@ impl Snapshot<'_> {
                 break;
             }
             match verdict.and_then(|verdict| Some((verdict, tables.get_key_value(&name)?))) {
-                Some((Verdict::GoesOn, _)) => {}
-                Some((Verdict::BeginsAgain | Verdict::Refused | Verdict::Count, table)) => {
+                Some((CopyDecision::GoesOn, _)) => {}
+                Some((CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count, table)) => {
                     info!(table = %name, "the table is copied again from its beginning");
                     self.plan_tables(std::slice::from_ref(&name), vec![table], from, to, writer).await?;
                 }
@@ -224,7 +226,7 @@ impl Snapshot<'_> {
         tables: &BTreeMap<TableName, Routed>,
         from: &mut Conn,
         to: &mut Conn,
-    ) -> Result<BTreeMap<TableName, Option<Verdict>>, Error> {
+    ) -> Result<BTreeMap<TableName, Option<CopyDecision>>, Error> {
         let unfinished: Vec<TableName> = {
             let ledger = locked(&self.ledger);
             ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
@@ -250,7 +252,7 @@ impl Snapshot<'_> {
     /// table that may hold rows of others stays; replication stops if a cascade then cannot find its rows.
     async fn mark_children(
         &self,
-        verdicts: &BTreeMap<TableName, Option<Verdict>>,
+        verdicts: &BTreeMap<TableName, Option<CopyDecision>>,
         tables: &BTreeMap<TableName, Routed>,
         to: &mut Conn,
         writer: &mut Writer,
@@ -258,9 +260,11 @@ impl Snapshot<'_> {
         let ledger = locked(&self.ledger).clone();
         let again = self.families().to_begin_again(|table| match verdicts.get(table) {
             None => CopyState::Done,
-            Some(Some(Verdict::GoesOn)) if ledger.is_begun(table) => CopyState::Partial,
-            Some(Some(Verdict::GoesOn)) => CopyState::NotBegun,
-            Some(Some(Verdict::BeginsAgain | Verdict::Refused | Verdict::Count) | None) => CopyState::Changed,
+            Some(Some(CopyDecision::GoesOn)) if ledger.is_begun(table) => CopyState::Partial,
+            Some(Some(CopyDecision::GoesOn)) => CopyState::NotBegun,
+            Some(Some(CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count) | None) => {
+                CopyState::Changed
+            }
         });
         let mut is_any_marked = false;
         for (name, routed) in again.iter().filter_map(|name| tables.get_key_value(name)) {
@@ -288,7 +292,7 @@ impl Snapshot<'_> {
         now: &Table,
         tables: &BTreeMap<TableName, Routed>,
         to: &mut Conn,
-    ) -> Result<Verdict, Error> {
+    ) -> Result<CopyDecision, Error> {
         let then = self.known.get(name);
         let target = target::structure(to, &routed.target.table).await?;
         let may_be_ours = routed.is_alone && then.is_some_and(|then| then.found_empty);
@@ -303,7 +307,7 @@ impl Snapshot<'_> {
             checks_parents: checks_foreign_keys(&self.ownership.config),
         };
         let mut verdict = revision::judge(&unfinished);
-        if verdict == Verdict::Count {
+        if verdict == CopyDecision::Count {
             // The target table was empty when the copy was planned. If it has more rows than this copy has written,
             // others write to it, too.
             let n_written = locked(&self.ledger).n_written(name);
@@ -320,8 +324,8 @@ impl Snapshot<'_> {
             );
         }
         match verdict {
-            Verdict::GoesOn | Verdict::BeginsAgain => Ok(verdict),
-            Verdict::Refused | Verdict::Count => {
+            CopyDecision::GoesOn | CopyDecision::BeginsAgain => Ok(verdict),
+            CopyDecision::Refused | CopyDecision::Count => {
                 Err(Error::CannotEmpty { table: name.clone(), target: routed.target.table.clone() })
             }
         }
@@ -364,7 +368,7 @@ impl Snapshot<'_> {
     }
 
     async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), Leave> {
-        let delete = Statement::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"));
+        let delete = SqlWrite::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"));
         loop {
             let affected = writer.write(std::slice::from_ref(&delete)).await.map_err(Refusal::into_leave)?;
             if affected.first() == Some(&0) {
@@ -386,7 +390,7 @@ impl Snapshot<'_> {
         *locked(&self.estimated) = estimated;
     }
 
-    fn structure_row(&self, plan: &TablePlan) -> Statement {
+    fn structure_row(&self, plan: &TablePlan) -> SqlWrite {
         let row = StructureRow {
             table: plan.name.clone(),
             from_sequence_number: self.ownership.takeover.taken.resume.low_watermark,

@@ -33,7 +33,7 @@ use super::{
     copy::{PairEnd, Round, TableCopy, locked, pair},
     error::Error,
     identity,
-    known::Known,
+    known::PlannedTable,
     plan::Routed,
     prepared, source, target,
     view::{self, View},
@@ -197,7 +197,7 @@ impl Snapshot<'_> {
         &self,
         name: &TableName,
         routed: &Routed,
-        known: &Known,
+        known: &PlannedTable,
         target_structure: &Table,
         begun: PartiallyCopied,
     ) -> Result<TableCopy, Error> {

@@ -45,17 +45,17 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
             has.extend(last_of_each(&variable(conn, "gtid_slave_pos").await?)?);
             judge_mariadb(&of_mariadb, &has)
         }
-        Flavor::MySql | Flavor::MariaDb => Verdict::Has,
+        Flavor::MySql | Flavor::MariaDb => GtidComparison::Has,
     };
     match verdict {
-        Verdict::Has => Ok(()),
-        Verdict::Behind(missing) => Err(refusal(Retry::Backoff, &missing, &found.server_uuid)),
-        Verdict::Other(missing) => Err(refusal(Retry::Never, &missing, &found.server_uuid)),
+        GtidComparison::Has => Ok(()),
+        GtidComparison::Behind(missing) => Err(refusal(Retry::Backoff, &missing, &found.server_uuid)),
+        GtidComparison::Other(missing) => Err(refusal(Retry::Never, &missing, &found.server_uuid)),
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
+enum GtidComparison {
     Has,
     /// It may still receive them.
     Behind(String),
@@ -65,17 +65,17 @@ enum Verdict {
 
 /// If the server numbered the missing transactions itself, they are lost. Transactions of other servers may still
 /// arrive.
-fn judge_mysql(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> Verdict {
+fn judge_mysql(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> GtidComparison {
     let missing = known.minus(executed);
     if missing.is_empty() {
-        return Verdict::Has;
+        return GtidComparison::Has;
     }
     let is_own = missing.iter().any(|(sid, _, _)| sid.uuid.eq_ignore_ascii_case(server_uuid));
-    if is_own { Verdict::Other(missing.to_string()) } else { Verdict::Behind(missing.to_string()) }
+    if is_own { GtidComparison::Other(missing.to_string()) } else { GtidComparison::Behind(missing.to_string()) }
 }
 
 /// `has` holds the last transaction of each pair of domain and server.
-fn judge_mariadb(known: &mariadb::Set, has: &[mariadb::Gtid]) -> Verdict {
+fn judge_mariadb(known: &mariadb::Set, has: &[mariadb::Gtid]) -> GtidComparison {
     let (mut behind, mut other) = (Vec::new(), Vec::new());
     for wanted in known.iter() {
         let in_domain = || has.iter().filter(|gtid| gtid.domain == wanted.domain);
@@ -87,9 +87,9 @@ fn judge_mariadb(known: &mariadb::Set, has: &[mariadb::Gtid]) -> Verdict {
         if went_on { other.push(*wanted) } else { behind.push(*wanted) }
     }
     match (behind.is_empty(), other.is_empty()) {
-        (true, true) => Verdict::Has,
-        (false, true) => Verdict::Behind(list(&behind)),
-        (_, false) => Verdict::Other(list(&other)),
+        (true, true) => GtidComparison::Has,
+        (false, true) => GtidComparison::Behind(list(&behind)),
+        (_, false) => GtidComparison::Other(list(&other)),
     }
 }
 
@@ -130,28 +130,28 @@ mod tests {
     const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
     const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
-    fn judge(known: &str, has: &str) -> Verdict {
+    fn judge(known: &str, has: &str) -> GtidComparison {
         judge_mariadb(&mariadb::Set::parse(known).unwrap(), &last_of_each(has).unwrap())
     }
 
     #[test]
     fn a_mariadb_must_have_what_each_domain_was_read_to() {
-        assert_eq!(judge("0-1-5", "0-1-5"), Verdict::Has);
-        assert_eq!(judge("0-1-5", "0-1-7,0-2-9"), Verdict::Has);
-        assert_eq!(judge("0-1-5,3-1-2", "0-1-5,3-1-2,7-1-1"), Verdict::Has);
-        assert_eq!(judge("0-1-5", "0-1-4"), Verdict::Behind("0-1-5".into()));
-        assert_eq!(judge("0-1-5", ""), Verdict::Behind("0-1-5".into()));
-        assert_eq!(judge("0-1-5", "5-1-50"), Verdict::Behind("0-1-5".into()));
-        assert_eq!(judge("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"), Verdict::Other("0-1-5".into()));
-        assert_eq!(judge("0-1-5", "0-2-5"), Verdict::Other("0-1-5".into()));
+        assert_eq!(judge("0-1-5", "0-1-5"), GtidComparison::Has);
+        assert_eq!(judge("0-1-5", "0-1-7,0-2-9"), GtidComparison::Has);
+        assert_eq!(judge("0-1-5,3-1-2", "0-1-5,3-1-2,7-1-1"), GtidComparison::Has);
+        assert_eq!(judge("0-1-5", "0-1-4"), GtidComparison::Behind("0-1-5".into()));
+        assert_eq!(judge("0-1-5", ""), GtidComparison::Behind("0-1-5".into()));
+        assert_eq!(judge("0-1-5", "5-1-50"), GtidComparison::Behind("0-1-5".into()));
+        assert_eq!(judge("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"), GtidComparison::Other("0-1-5".into()));
+        assert_eq!(judge("0-1-5", "0-2-5"), GtidComparison::Other("0-1-5".into()));
     }
 
     #[test]
     fn a_mysql_that_lost_its_own_transactions_will_not_get_them_again() {
         let set = |text: &str| mysql::Set::parse(text).unwrap();
         let known = set(&format!("{A}:1-10"));
-        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-12,{B}:1")), B), Verdict::Has);
-        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-7")), B), Verdict::Behind(format!("{A}:8-10")));
-        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-7")), A), Verdict::Other(format!("{A}:8-10")));
+        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-12,{B}:1")), B), GtidComparison::Has);
+        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-7")), B), GtidComparison::Behind(format!("{A}:8-10")));
+        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-7")), A), GtidComparison::Other(format!("{A}:8-10")));
     }
 }

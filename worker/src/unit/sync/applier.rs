@@ -17,7 +17,7 @@ use dm_model::{
     error::{Report, Retry, Scope},
 };
 use dm_mysql::{
-    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, Part, RunningDdl, Statement, prepared},
+    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, Part, RunningDdl, SqlWrite, prepared},
     time_zone::offset_at,
 };
 use dm_sync_core::{
@@ -232,7 +232,7 @@ impl ApplierTask {
     }
 
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
-        let mut statements: Vec<Statement> = structures::put(&self.shared.target, &batch.structures, &[]);
+        let mut statements: Vec<SqlWrite> = structures::put(&self.shared.target, &batch.structures, &[]);
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
         let n_before = statements.len();
         let written = match &self.shared.foreign_key_checks {
@@ -248,7 +248,7 @@ impl ApplierTask {
         Ok(())
     }
 
-    fn put_events(&self, stored: &StoredEvents) -> Vec<Statement> {
+    fn put_events(&self, stored: &StoredEvents) -> Vec<SqlWrite> {
         match stored {
             StoredEvents::Store { xid, events } => prepared::put(&self.shared.target, xid.as_str(), events),
             StoredEvents::Delete { xid } => vec![prepared::delete(&self.shared.target, xid.as_str())],
@@ -259,7 +259,7 @@ impl ApplierTask {
         &mut self,
         batch: Option<BatchId>,
         progress: Progress,
-        statements: &[Statement],
+        statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierEnd> {
         self.try_to_commit(batch, progress, statements).await.map_err(|not| not.into_end(batch))
     }
@@ -270,7 +270,7 @@ impl ApplierTask {
         &mut self,
         batch: Option<BatchId>,
         progress: Progress,
-        statements: &[Statement],
+        statements: &[SqlWrite],
     ) -> Result<Vec<u64>, NotCommitted> {
         let update = self.update(batch, progress)?;
         let mut retry = Retries::new(batch);

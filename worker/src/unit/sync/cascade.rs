@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dm_mysql::{
-    fence::Statement,
+    fence::SqlWrite,
     script::{LiteralRows, Script},
 };
 use dm_sync_core::{
@@ -19,9 +19,9 @@ struct Cascade {
 }
 
 /// What an applier executes for a statement of a batch.
-pub(super) fn statement(dml: Dml) -> Statement {
+pub(super) fn statement(dml: Dml) -> SqlWrite {
     let script = dml.walk.map(|walk| Arc::new(Cascade { walk: *walk, reading: None }) as Arc<dyn Script>);
-    Statement { sql: dml.sql, script }
+    SqlWrite { sql: dml.sql, script }
 }
 
 impl Script for Cascade {

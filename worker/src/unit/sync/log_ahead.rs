@@ -31,12 +31,12 @@ const EVENT_QUEUE: usize = 256;
 pub(super) struct LogAhead {
     source: Source,
     config: Arc<Config>,
-    known: Option<Known>,
+    known: Option<ScannedRange>,
 }
 
 /// Statements of a part of one server's log.
 #[derive(Debug)]
-struct Known {
+struct ScannedRange {
     server_uuid: String,
     from: BinlogPosition,
     until: BinlogPosition,
@@ -54,7 +54,7 @@ impl LogAhead {
         if server_uuid != asked {
             return Err(log_error::failed("the source is another server than before", String::new(), Retry::Backoff));
         }
-        let is_start = |known: &Known| known.server_uuid == server_uuid && known.from <= from.position;
+        let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
         let known = match self.known.take().filter(|known| is_start(known) && known.until >= from.position) {
             Some(mut known) => {
                 if known.until < until {
@@ -66,7 +66,7 @@ impl LogAhead {
             }
             None => {
                 let statements = self.read(from.clone(), until.clone()).await?;
-                Known { server_uuid, from: from.position.clone(), until, statements }
+                ScannedRange { server_uuid, from: from.position.clone(), until, statements }
             }
         };
         let later = known.statements.iter().filter(|statement| statement.end > from.position).cloned().collect();

@@ -14,7 +14,7 @@ use dm_mysql::{
     Purpose,
     checkpoint::replay,
     fence::{
-        Statement,
+        SqlWrite,
         fact::{self, Fact},
         outcome::OWNERSHIP_ENDED,
         prepared,
@@ -115,7 +115,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
         && let Some(row) = rows.first_mut()
     {
         let progress = unchanged(row);
-        write(ownership, row, progress, &[Statement::new(replay::clear_sql(target))]).await?;
+        write(ownership, row, progress, &[SqlWrite::new(replay::clear_sql(target))]).await?;
     }
     persist(ownership, &mut rows, first, facts.start_time.is_some()).await?;
     let mut resume = resume(&rows, StreamId::MAIN).unwrap_or_else(|| ownership.takeover.taken.resume.clone());
@@ -293,7 +293,7 @@ async fn write(
     ownership: &Ownership,
     row: &mut ProgressRow,
     progress: Progress,
-    statements: &[Statement],
+    statements: &[SqlWrite],
 ) -> Result<(), Leave> {
     let mut writer = ownership.writer(row.clone());
     let written = writer.advance(progress, statements).await;

@@ -204,7 +204,7 @@ pub(super) fn put(
     target: &FenceTarget,
     structures: &[StoredStructure],
     obsolete: &[ObsoleteVersions],
-) -> Vec<dm_mysql::fence::Statement> {
+) -> Vec<dm_mysql::fence::SqlWrite> {
     let mut statements = Vec::with_capacity(structures.len() + obsolete.len());
     for stored in structures {
         let row = structure::StructureRow {

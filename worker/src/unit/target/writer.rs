@@ -11,7 +11,7 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{
-    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, Statement},
+    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, SqlWrite},
     workaround,
 };
 use tracing::warn;
@@ -43,7 +43,7 @@ pub struct Writer {
 /// What kind of transaction it is.
 #[derive(Debug, Clone, Copy)]
 enum Work<'a> {
-    Rows(&'a [Statement]),
+    Rows(&'a [SqlWrite]),
     Ddl(&'a DdlPiece),
 }
 
@@ -73,16 +73,16 @@ impl Writer {
 
     /// Commits one transaction. Returns how many rows each statement has changed, or nothing when the answer was lost
     /// and the commit was found.
-    pub async fn write(&mut self, statements: &[Statement]) -> Result<Vec<u64>, Refusal> {
+    pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, Refusal> {
         self.transact(None, statements).await
     }
 
     /// Stores where replication begins, together with what has to be true from then on.
-    pub async fn advance(&mut self, progress: Progress, statements: &[Statement]) -> Result<(), Refusal> {
+    pub async fn advance(&mut self, progress: Progress, statements: &[SqlWrite]) -> Result<(), Refusal> {
         self.transact(Some(progress), statements).await.map(|_| ())
     }
 
-    async fn transact(&mut self, progress: Option<Progress>, statements: &[Statement]) -> Result<Vec<u64>, Refusal> {
+    async fn transact(&mut self, progress: Option<Progress>, statements: &[SqlWrite]) -> Result<Vec<u64>, Refusal> {
         let update = match progress {
             None => self.row.touch(),
             Some(progress) => self.row.advance(progress).map_err(|error| {

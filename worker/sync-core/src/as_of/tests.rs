@@ -46,7 +46,7 @@ fn since(changes: &[&str]) -> Since {
 /// The columns that rows are read with, by name; or why there are none.
 fn read(changes: &[&str], map: &dm_binlog::Table, now: &str, target: Option<&str>) -> Result<String, String> {
     let (now, target) = (structure(now), target.map(structure));
-    let known = Known {
+    let known = TableFacts {
         table: &TableName::new("d", "t"),
         map,
         flavor: Flavor::MariaDb,

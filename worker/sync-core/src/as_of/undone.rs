@@ -13,12 +13,12 @@ use dm_ddl::{
     table::{Column, DataType, IndexOn, Table},
 };
 
-use super::{Known, Since, Verdict, has_members};
+use super::{Evidence, Since, TableFacts, has_members};
 use crate::fits::fits;
 
 impl Since {
     /// `None` where the changes cannot be undone, or do not lead back to what the source has now.
-    pub(super) fn undone(&self, known: Known<'_>) -> Option<Table> {
+    pub(super) fn undone(&self, known: TableFacts<'_>) -> Option<Table> {
         let Self::Changed(pieces, _) = self else { return None };
         let mut table = known.now?.clone();
         for piece in pieces.iter().rev() {
@@ -29,12 +29,12 @@ impl Since {
                 column.data_type = of_width(*width)?;
             }
         }
-        let is_right = fits(&table, known.map, known.flavor) && self.judge(&table, known) == Verdict::Older;
+        let is_right = fits(&table, known.map, known.flavor) && self.judge(&table, known) == Evidence::Older;
         is_right.then_some(table)
     }
 }
 
-fn undo(table: &mut Table, piece: &Piece, known: Known<'_>) -> Option<()> {
+fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     let Body::AlterTable(alter) = &piece.statement().body else { return None };
     if piece.target().as_ref() != Some(known.table) {
         return None;
@@ -95,7 +95,7 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
 }
 
 /// Whether the table map tells what the column was before it was defined so.
-fn is_told(column: &Column, known: Known<'_>) -> bool {
+fn is_told(column: &Column, known: TableFacts<'_>) -> bool {
     let metadata = &known.map.metadata;
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_on_one_key_folds_together_in_order() {
+    fn a_chain_on_one_key_shares_a_batch_in_order() {
         let mut graph = Graph::default();
         for transaction in 1..=4 {
             add(&mut graph, transaction, 1, &[9]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn folds_grow_with_the_backlog_up_to_a_limit() {
+    fn batches_grow_with_the_backlog_up_to_a_limit() {
         let sizes = |n_ready: u64| {
             let mut graph = Graph::default();
             for transaction in 1..=n_ready {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_with_a_predecessor_in_another_fold_waits() {
+    fn a_transaction_with_a_predecessor_in_another_batch_waits() {
         let mut graph = Graph::default();
         add(&mut graph, 1, 3, &[1]);
         add(&mut graph, 2, 3, &[2]);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ddl_is_never_folded_even_behind_its_own_predecessors() {
+    fn a_ddl_is_never_batched_even_behind_its_own_predecessors() {
         let mut graph = Graph::default();
         let table = Resource(0);
         graph.add(SequenceNumber(1), Load::Rows { n_rows: 1, n_bytes: 1 }, vec![1], vec![(table, Access::Shared)]);

@@ -2,7 +2,7 @@
 //! start again, and how their target tables are prepared.
 //!
 //! All decisions about an interrupted copy are made here, from values that the worker has read. Rows that may belong to
-//! somebody else are never deleted: then the result is [`Verdict::Refused`].
+//! somebody else are never deleted: then the result is [`CopyDecision::Refused`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ pub struct Unfinished<'a> {
 
 /// What happens to an unfinished table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CopyDecision {
     /// The rest is read at the new snapshot position.
     GoesOn,
     /// Its rows are deleted from the target, and it is planned again.
@@ -65,32 +65,32 @@ pub enum Verdict {
 }
 
 /// Decides about one unfinished table.
-pub fn judge(table: &Unfinished<'_>) -> Verdict {
+pub fn judge(table: &Unfinished<'_>) -> CopyDecision {
     let is_like_then = table.then.is_some_and(|then| same_rows(then, table.now));
     if !is_like_then || table.same_table == SameTable::No || table.is_spoilt {
-        return if is_read_by_old_changes(table, is_like_then) { Verdict::Refused } else { begin_again(table) };
+        return if is_read_by_old_changes(table, is_like_then) { CopyDecision::Refused } else { begin_again(table) };
     }
     let may_go_on = |target| snapshot_positions::may_go_on(table.now, target, table.begun, table.checks_parents);
     match table.target.is_none_or(may_go_on) {
         // The table may have been emptied in the meantime: the rows are read again if possible, and kept otherwise.
         true if table.begun.own && table.same_table == SameTable::Likely => match table.own_rows {
-            OwnRows::Yes => Verdict::BeginsAgain,
-            OwnRows::No => Verdict::GoesOn,
-            OwnRows::NotCounted => Verdict::Count,
+            OwnRows::Yes => CopyDecision::BeginsAgain,
+            OwnRows::No => CopyDecision::GoesOn,
+            OwnRows::NotCounted => CopyDecision::Count,
         },
-        true => Verdict::GoesOn,
+        true => CopyDecision::GoesOn,
         false if table.begun.own => begin_again(table),
         // Another shard would have to start again.
-        false => Verdict::Refused,
+        false => CopyDecision::Refused,
     }
 }
 
-fn begin_again(table: &Unfinished<'_>) -> Verdict {
+fn begin_again(table: &Unfinished<'_>) -> CopyDecision {
     match table.own_rows {
-        _ if !table.begun.own => Verdict::BeginsAgain,
-        OwnRows::Yes => Verdict::BeginsAgain,
-        OwnRows::No => Verdict::Refused,
-        OwnRows::NotCounted => Verdict::Count,
+        _ if !table.begun.own => CopyDecision::BeginsAgain,
+        OwnRows::Yes => CopyDecision::BeginsAgain,
+        OwnRows::No => CopyDecision::Refused,
+        OwnRows::NotCounted => CopyDecision::Count,
     }
 }
 
@@ -148,11 +148,11 @@ pub fn clear(left: &Leftover<'_>) -> Clearing {
 /// The snapshot positions belong to servers that cannot be compared.
 pub fn missing<'a>(
     ledger: &Ledger,
-    verdicts: &BTreeMap<TableName, Option<Verdict>>,
+    verdicts: &BTreeMap<TableName, Option<CopyDecision>>,
     targets: &'a BTreeMap<TableName, TableName>,
 ) -> Result<Vec<&'a TableName>, Unordered> {
     let is_gone_half_way = verdicts.values().any(Option::is_none);
-    let is_kept = |name: &TableName| verdicts.get(name).is_none_or(|verdict| *verdict == Some(Verdict::GoesOn));
+    let is_kept = |name: &TableName| verdicts.get(name).is_none_or(|verdict| *verdict == Some(CopyDecision::GoesOn));
     let is_forward = is_gone_half_way || ledger.timeline_of(is_kept)?.oldest() != ledger.timeline()?.oldest();
     let planned: BTreeSet<&TableName> = ledger.tables().collect();
     let unfinished = verdicts.iter().filter(|(_, verdict)| verdict.is_some());

@@ -14,7 +14,7 @@ use crate::mapping::index_columns;
 
 /// The part of a source table that is in the target.
 #[derive(Debug)]
-pub struct Copied<'a, P> {
+pub struct CopiedChunks<'a, P> {
     pub structure: &'a Table,
     /// Ascending, each with its upper bound (the last has none) and the position at which it was read.
     pub chunks: Vec<(Option<Bound>, P)>,
@@ -55,7 +55,7 @@ fn row_identity(source: &Table, target: &Table) -> RowIdentity {
 
 /// As [`row_identity`], for the rows of several tables. If the result differs between tables, some rows would be
 /// written twice.
-fn row_identity_of_all<P>(tables: &[Copied<'_, P>], target: &Table) -> RowIdentity {
+fn row_identity_of_all<P>(tables: &[CopiedChunks<'_, P>], target: &Table) -> RowIdentity {
     let copied = tables.iter().filter(|table| !table.chunks.is_empty());
     let mut each = copied.map(|table| row_identity(table.structure, target));
     match each.next() {
@@ -123,8 +123,8 @@ pub fn are_replayed(source: &Table, target: &Table) -> bool {
     }
 }
 
-/// True when the tables' rows were read at several snapshot positions: then [`tests`] needs the target's structure.
-pub fn are_several<P: Ord>(tables: &[Copied<'_, P>]) -> bool {
+/// True when the tables' rows were read at several snapshot positions: then [`filters`] needs the target's structure.
+pub fn are_several<P: Ord>(tables: &[CopiedChunks<'_, P>]) -> bool {
     let mut positions = tables.iter().flat_map(|table| &table.chunks).map(|(_, position)| position);
     positions.next().is_some_and(|first| positions.any(|other| other != first))
 }
@@ -133,10 +133,10 @@ pub fn are_several<P: Ord>(tables: &[Copied<'_, P>]) -> bool {
 ///
 /// # Errors
 /// [`NoKey`]: the result cannot be exact. The rows have to be deleted and read again at one snapshot position.
-pub fn tests<P: Clone + Ord>(
+pub fn filters<P: Clone + Ord>(
     target: &Table,
     checks_parents: bool,
-    tables: Vec<Copied<'_, P>>,
+    tables: Vec<CopiedChunks<'_, P>>,
 ) -> Result<Vec<Option<TableFilter<P>>>, NoKey> {
     let is_merged = tables.iter().filter(|table| !table.chunks.is_empty()).count() > 1;
     if is_merged && are_several(&tables) {
@@ -144,22 +144,22 @@ pub fn tests<P: Clone + Ord>(
         let (Some(oldest), Some(newest)) = (positions().min(), positions().max()) else { return Ok(Vec::new()) };
         match row_identity_of_all(&tables, target) {
             RowIdentity::All => {
-                let test = |table: &Copied<'_, P>| {
+                let filter = |table: &CopiedChunks<'_, P>| {
                     let (oldest, newest) = (oldest.clone(), newest.clone());
                     (!table.chunks.is_empty()).then_some(TableFilter::Safe { oldest, newest })
                 };
-                return Ok(tables.iter().map(test).collect());
+                return Ok(tables.iter().map(filter).collect());
             }
             RowIdentity::Some => return Err(NoKey),
             // Values of one shard never conflict with another.
             RowIdentity::None => {}
         }
     }
-    let alone = |table: Copied<'_, P>| {
+    let alone = |table: CopiedChunks<'_, P>| {
         let is_tied = is_tied(table.structure, target, checks_parents);
         match TableFilter::new(table.structure, is_tied, table.chunks) {
             Some(TableFilter::Safe { .. }) if row_identity(table.structure, target) != RowIdentity::All => Err(NoKey),
-            test => Ok(test),
+            filter => Ok(filter),
         }
     };
     tables.into_iter().map(alone).collect()
@@ -190,13 +190,13 @@ mod tests {
         let copied = shards.iter().map(|positions| {
             let bounds = (1..).map(|n| Some(Bound::of_integer(n * 10))).take(positions.len().saturating_sub(1));
             let chunks = bounds.chain([None]).zip(positions.iter().copied()).collect();
-            Copied { structure: &source, chunks }
+            CopiedChunks { structure: &source, chunks }
         });
-        let found = match tests(&table(target), true, copied.collect()) {
+        let found = match filters(&table(target), true, copied.collect()) {
             Ok(found) => found,
             Err(NoKey) => return "no key".to_owned(),
         };
-        let name = |test: &Option<TableFilter<u32>>| match test {
+        let name = |filter: &Option<TableFilter<u32>>| match filter {
             None => "-".to_owned(),
             Some(TableFilter::Single(at)) => format!("at {at}"),
             Some(TableFilter::ByChunk { chunks, .. }) => {
@@ -277,8 +277,9 @@ mod tests {
     #[test]
     fn shards_of_which_only_some_write_the_targets_key_are_refused() {
         let (with, without) = (table(NUMBERED), table(BAG));
-        let copied = [(&with, 5), (&without, 9)].map(|(structure, at)| Copied { structure, chunks: vec![(None, at)] });
-        assert_eq!(tests(&with, true, copied.into()).err(), Some(NoKey));
+        let copied =
+            [(&with, 5), (&without, 9)].map(|(structure, at)| CopiedChunks { structure, chunks: vec![(None, at)] });
+        assert_eq!(filters(&with, true, copied.into()).err(), Some(NoKey));
     }
 
     #[test]

@@ -186,7 +186,7 @@ impl<'a> World<'a> {
         if let Some(copied) = &self.copied {
             fresh.resume.location.position = copied.start(self.broken);
             fresh.resume.location.gtid = self.history.binlog.gtids(fresh.resume.location.position.offset);
-            held = copied.tests(self.plan, &self.history, self.broken);
+            held = copied.filters(self.plan, &self.history, self.broken);
         }
         let mut resume =
             resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()).unwrap_or(fresh.resume);

@@ -205,7 +205,7 @@ impl Binlog {
 
     /// The same without statements that are not replicated: the result of filtering before counting.
     pub(super) fn without_others(&self, position: &BinlogPosition) -> Vec<Vec<u8>> {
-        let is_other = |raw: &[u8]| raw.windows(10).any(|committed| committed == b"FLUSH LOGS");
+        let is_other = |raw: &[u8]| raw.windows(10).any(|bytes| bytes == b"FLUSH LOGS");
         let mut events = self.stream(position);
         while let Some(at) = events.iter().position(|raw| is_other(raw)) {
             events.remove(at);
@@ -376,10 +376,10 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
 }
 
 /// The state of a copy that was read from `server` when its binlog ended at these offsets.
-pub(super) fn copied(server: &str, ends: &[u64], tests: Vec<(TableName, TableFilter<Rank>)>) -> Copied {
+pub(super) fn copied(server: &str, ends: &[u64], filters: Vec<(TableName, TableFilter<Rank>)>) -> Copied {
     let snapshot_position = |end: &u64| SnapshotPosition {
         server: server.to_owned(),
         location: Location::new(BinlogPosition::new(FILE, *end), None),
     };
-    Copied { timeline: Timeline::new(ends.iter().map(snapshot_position)).expect("one server"), tests }
+    Copied { timeline: Timeline::new(ends.iter().map(snapshot_position)).expect("one server"), filters }
 }

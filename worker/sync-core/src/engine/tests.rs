@@ -466,7 +466,7 @@ fn what_the_copy_holds_is_told_by_gtid_on_another_server() {
         let location = dm_model::Location::new(position, binlog.gtids(second_end));
         start.resume.source_uuid = "old".to_owned();
         start.copied.timeline = Timeline::new([SnapshotPosition { server: "old".to_owned(), location }]).unwrap();
-        start.copied.tests = vec![(t(), TableFilter::Single(Rank(0)))];
+        start.copied.filters = vec![(t(), TableFilter::Single(Rank(0)))];
         let mut script = Script::new(config, start, CREATE);
         script.run(&binlog).unwrap();
         let written: Vec<bool> = (1..=4).map(|id| script.log.contains(&format!(r#"+["{id}", "NULL"]"#))).collect();

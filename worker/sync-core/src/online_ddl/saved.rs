@@ -10,17 +10,17 @@ use dm_ddl::{
 use dm_model::TableName;
 
 use super::{derived, equivalence::changes, problem::Problem};
-use crate::tool_table::Statement;
+use crate::tool_table::GhostDdl;
 
 /// `statements` begin with the CREATE TABLE. `before` is the real table's structure, if it is known.
 pub(super) fn pieces(
-    statements: &[Statement],
+    statements: &[GhostDdl],
     real: &TableName,
     before: Option<&Table>,
     context: &ParseContext,
 ) -> Result<Vec<Piece>, Problem> {
     let mut saved = Vec::new();
-    for Statement { sql, sql_mode } in statements {
+    for GhostDdl { sql, sql_mode } in statements {
         for piece in derived::parse(sql, SqlMode(*sql_mode), context)? {
             saved.push(piece.with_target(real)?);
         }

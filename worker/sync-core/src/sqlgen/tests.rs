@@ -272,7 +272,7 @@ fn execute(model: &mut Model, changes: &[&RowChange], mode: Mode) -> Result<(), 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
     #[test]
-    fn folded_statements_equal_single_ones_in_their_order(
+    fn combined_statements_equal_single_ones_in_their_order(
         unique: bool,
         start in proptest::collection::vec((0i64..5, 0i64..6), 0..4),
         draws in proptest::collection::vec((0u8..8, 0i64..5, 0i64..5, 0i64..6, 0i64..3), 1..25),

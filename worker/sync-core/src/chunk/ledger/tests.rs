@@ -74,7 +74,7 @@ fn every_key_is_in_one_chunk_after_a_split() {
 }
 
 #[test]
-fn a_chunk_that_lacks_only_its_marker_is_whole() {
+fn a_chunk_that_lacks_only_its_checkpoint_is_whole() {
     let mut ledger = plan();
     set(&mut ledger, 0, ChunkState::Copying, Some(10), 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(20), 100);
@@ -113,7 +113,7 @@ fn the_oldest_position_is_that_of_the_tables_meant() {
 
 /// The copy began on a server that is gone and continued on its replica, whose positions are lower.
 #[test]
-fn moments_of_two_servers_are_in_the_order_of_their_gtids() {
+fn snapshot_positions_of_two_servers_are_in_the_order_of_their_gtids() {
     let at = |offset, last: u64| {
         let set = GtidSet::parse(Flavor::MariaDb, &format!("0-1-{last}")).unwrap();
         Some(Location::new(BinlogPosition::new("b.000001", offset), Some(set)))

@@ -21,7 +21,7 @@ fn table(sql: &str) -> Table {
 }
 
 /// What becomes of a table that was `then` and is `now`, once its rows were counted where that is asked for.
-fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_own: bool) -> Verdict {
+fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_own: bool) -> CopyDecision {
     let (then, now) = (table(then), table(now));
     let mut unfinished = Unfinished {
         then: Some(&then),
@@ -34,7 +34,7 @@ fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_
         checks_parents: false,
     };
     match judge(&unfinished) {
-        Verdict::Count => {
+        CopyDecision::Count => {
             unfinished.own_rows = if are_own { OwnRows::Yes } else { OwnRows::No };
             judge(&unfinished)
         }
@@ -45,30 +45,30 @@ fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_
 #[test]
 fn a_table_that_is_as_it_was_goes_on() {
     for begun in [UNTOUCHED, BEGUN, SHARDS_BEGUN] {
-        assert_eq!(of(BY_ID, BY_ID, SameTable::Certain, begun, false), Verdict::GoesOn, "{begun:?}");
+        assert_eq!(of(BY_ID, BY_ID, SameTable::Certain, begun, false), CopyDecision::GoesOn, "{begun:?}");
     }
 }
 
 #[test]
 fn a_table_that_changed_begins_again_unless_others_have_rows_there() {
     for (now, same_table) in [(WIDER, SameTable::Certain), (BY_ID, SameTable::No)] {
-        assert_eq!(of(BY_ID, now, same_table, BEGUN, true), Verdict::BeginsAgain);
-        assert_eq!(of(BY_ID, now, same_table, BEGUN, false), Verdict::Refused);
-        assert_eq!(of(BY_ID, now, same_table, UNTOUCHED, false), Verdict::BeginsAgain, "nothing of it has to go");
+        assert_eq!(of(BY_ID, now, same_table, BEGUN, true), CopyDecision::BeginsAgain);
+        assert_eq!(of(BY_ID, now, same_table, BEGUN, false), CopyDecision::Refused);
+        assert_eq!(of(BY_ID, now, same_table, UNTOUCHED, false), CopyDecision::BeginsAgain, "nothing of it has to go");
     }
 }
 
 #[test]
 fn a_table_that_may_have_been_emptied_begins_again_where_that_can_be_done() {
-    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, BEGUN, true), Verdict::BeginsAgain);
-    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, BEGUN, false), Verdict::GoesOn);
-    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, UNTOUCHED, true), Verdict::GoesOn);
+    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, BEGUN, true), CopyDecision::BeginsAgain);
+    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, BEGUN, false), CopyDecision::GoesOn);
+    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, UNTOUCHED, true), CopyDecision::GoesOn);
 }
 
 #[test]
 fn older_changes_of_shards_are_not_read_by_a_newer_structure() {
-    assert_eq!(of(BY_ID, WIDER, SameTable::Certain, SHARDS_BEGUN, false), Verdict::Refused);
-    assert_eq!(of(BAG, "CREATE TABLE t (id INT)", SameTable::Certain, SHARDS_BEGUN, false), Verdict::BeginsAgain);
+    assert_eq!(of(BY_ID, WIDER, SameTable::Certain, SHARDS_BEGUN, false), CopyDecision::Refused);
+    assert_eq!(of(BAG, "CREATE TABLE t (id INT)", SameTable::Certain, SHARDS_BEGUN, false), CopyDecision::BeginsAgain);
 }
 
 /// Every combination of structures and facts.
@@ -102,17 +102,17 @@ fn for_all(mut check: impl FnMut(&Unfinished<'_>)) {
 #[test]
 fn rows_of_others_never_go_and_are_counted_once_at_most() {
     for_all(|unfinished| match judge(unfinished) {
-        Verdict::BeginsAgain => {
+        CopyDecision::BeginsAgain => {
             assert!(!unfinished.begun.own || unfinished.own_rows == OwnRows::Yes, "{unfinished:?}");
         }
-        Verdict::Count => {
+        CopyDecision::Count => {
             assert!(unfinished.begun.own && unfinished.own_rows == OwnRows::NotCounted, "{unfinished:?}");
         }
-        Verdict::GoesOn => {
+        CopyDecision::GoesOn => {
             let is_same = unfinished.same_table != SameTable::No && unfinished.then == Some(unfinished.now);
             assert!(is_same && !unfinished.is_spoilt, "{unfinished:?}");
         }
-        Verdict::Refused => {}
+        CopyDecision::Refused => {}
     });
 }
 
@@ -174,7 +174,7 @@ fn ledger(tables: &[(&str, u64)]) -> Ledger {
     Ledger::new(rows.collect())
 }
 
-fn added(ledger: &Ledger, verdicts: &[(&str, Option<Verdict>)], targets: &[(&str, &str)]) -> Vec<String> {
+fn added(ledger: &Ledger, verdicts: &[(&str, Option<CopyDecision>)], targets: &[(&str, &str)]) -> Vec<String> {
     let verdicts = verdicts.iter().map(|(table, verdict)| (name(table), *verdict)).collect();
     let targets = targets.iter().map(|(table, target)| (name(table), name(target))).collect();
     missing(ledger, &verdicts, &targets).expect("one server").into_iter().map(|table| table.table.clone()).collect()
@@ -184,10 +184,10 @@ fn added(ledger: &Ledger, verdicts: &[(&str, Option<Verdict>)], targets: &[(&str
 fn replication_brings_later_tables_unless_it_begins_after_them() {
     let plan = ledger(&[("a", 100), ("b", 200)]);
     let targets = [("a", "a"), ("b", "b"), ("new", "new")];
-    let goes_on = Some(Verdict::GoesOn);
+    let goes_on = Some(CopyDecision::GoesOn);
     assert!(added(&plan, &[("a", goes_on), ("b", goes_on)], &targets).is_empty());
-    assert!(added(&plan, &[("a", goes_on), ("b", Some(Verdict::BeginsAgain))], &targets).is_empty());
-    assert_eq!(added(&plan, &[("a", Some(Verdict::BeginsAgain)), ("b", goes_on)], &targets), ["new"]);
+    assert!(added(&plan, &[("a", goes_on), ("b", Some(CopyDecision::BeginsAgain))], &targets).is_empty());
+    assert_eq!(added(&plan, &[("a", Some(CopyDecision::BeginsAgain)), ("b", goes_on)], &targets), ["new"]);
     assert_eq!(added(&plan, &[("a", goes_on), ("b", None)], &targets), ["new"], "it may be b under another name");
 }
 
@@ -195,5 +195,8 @@ fn replication_brings_later_tables_unless_it_begins_after_them() {
 fn shards_of_a_target_are_read_together() {
     let plan = ledger(&[("a", 100), ("b", 0)]);
     let targets = [("a", "all"), ("b", "b"), ("new", "all"), ("newer", "newer")];
-    assert_eq!(added(&plan, &[("a", Some(Verdict::GoesOn)), ("b", Some(Verdict::GoesOn))], &targets), ["new"]);
+    assert_eq!(
+        added(&plan, &[("a", Some(CopyDecision::GoesOn)), ("b", Some(CopyDecision::GoesOn))], &targets),
+        ["new"]
+    );
 }

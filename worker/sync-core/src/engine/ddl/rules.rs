@@ -10,7 +10,7 @@ use dm_ddl::{
 };
 use dm_fence::DdlEffect;
 use dm_model::TableName;
-use dm_rules::{EventName, event_filter::Verdict, online_ddl::TableKind};
+use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
 use crate::{changed_tables::changed_tables, engine::Error, sharing::TargetObject};
@@ -209,11 +209,11 @@ impl Judge<'_> {
     }
 }
 
-fn is_dropped_by(verdict: Verdict<'_>) -> Result<bool, Error> {
+fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
     match verdict {
-        Verdict::Keep => Ok(false),
-        Verdict::Drop => Ok(true),
-        Verdict::Error(rule) => Err(Error::Filter { rule: rule.to_owned() }),
+        FilterDecision::Keep => Ok(false),
+        FilterDecision::Drop => Ok(true),
+        FilterDecision::Error(rule) => Err(Error::Filter { rule: rule.to_owned() }),
     }
 }
 

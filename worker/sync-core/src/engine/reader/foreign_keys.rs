@@ -13,7 +13,7 @@ use dm_ddl::{
     table::{ForeignKey, IndexOn, Table},
 };
 use dm_model::TableName;
-use dm_rules::{EventName, event_filter::Verdict};
+use dm_rules::{EventName, event_filter::FilterDecision};
 
 use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling};
 use crate::{
@@ -192,7 +192,8 @@ impl Reader {
             if link.key.parent_columns.is_empty() {
                 link.key.parent_columns = self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
             }
-            let keeps = |event| matches!(self.config.event_filter.judge_dml(&routed.source, event), Verdict::Keep);
+            let keeps =
+                |event| matches!(self.config.event_filter.judge_dml(&routed.source, event), FilterDecision::Keep);
             let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
             links.push(Link {
                 target: routed.target.clone(),

@@ -8,7 +8,7 @@ use dm_binlog::{
 };
 use dm_ddl::{CharsetDefaults, ParseContext, Piece, SqlMode, Statement, StatementKind, Timestamps, Treatment};
 use dm_model::{Flavor, TableName};
-use dm_rules::event_filter::Verdict;
+use dm_rules::event_filter::FilterDecision;
 
 use super::{Config, Error, Reader, RunError, dml_target, events::Flow, spelling::Spelling};
 use crate::{
@@ -168,9 +168,9 @@ impl Reader {
             }
         }
         match self.config.event_filter.judge("", "", None, Some(&text.sql)) {
-            Verdict::Keep => Ok(false),
-            Verdict::Drop => Ok(true),
-            Verdict::Error(rule) => Err(self.ddl_error(&Error::Filter { rule: rule.to_owned() }, &text.sql)),
+            FilterDecision::Keep => Ok(false),
+            FilterDecision::Drop => Ok(true),
+            FilterDecision::Error(rule) => Err(self.ddl_error(&Error::Filter { rule: rule.to_owned() }, &text.sql)),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_binlog::{Rows, RowsKind, TableMap};
 use dm_checkpoint::replay::Written;
 use dm_model::{TableName, UnixMillis};
-use dm_rules::{EventName, event_filter::Verdict};
+use dm_rules::{EventName, event_filter::FilterDecision};
 
 use super::{Blocked, Command, Error, Need, Reader, RunError, events::Flow};
 use crate::{
@@ -106,9 +106,9 @@ impl Reader {
             RowsKind::Delete => EventName::Delete,
         };
         match self.config.event_filter.judge_dml(source, event) {
-            Verdict::Keep => {}
-            Verdict::Drop => return Ok(None),
-            Verdict::Error(rule) => return Err(self.error(&Error::Filter { rule: rule.to_owned() })),
+            FilterDecision::Keep => {}
+            FilterDecision::Drop => return Ok(None),
+            FilterDecision::Error(rule) => return Err(self.error(&Error::Filter { rule: rule.to_owned() })),
         }
         Ok(Some(routed))
     }

@@ -50,7 +50,7 @@ impl Spelling {
         for entry in &mut start.structures {
             entry.table = self.of_table(&entry.table);
         }
-        for table in start.copied.tests.iter_mut().map(|(table, _)| table).chain(&mut start.children) {
+        for table in start.copied.filters.iter_mut().map(|(table, _)| table).chain(&mut start.children) {
             *table = self.of_table(table);
         }
     }

@@ -188,7 +188,7 @@ impl Copied {
         BinlogPosition::new(FILE, at.unwrap_or(4))
     }
 
-    pub(super) fn tests(
+    pub(super) fn filters(
         &self,
         plan: &Plan,
         history: &History,
@@ -212,7 +212,7 @@ impl Copied {
             }
         }
         let ends: BTreeSet<u64> = self.chunks.iter().flatten().map(|chunk| chunk.position).collect();
-        let mut tests = Vec::new();
+        let mut filters = Vec::new();
         for group in groups {
             let first = &plan.tables[group[0]];
             let n_keys = if by_chunk || plan.fewer_keys { 1 } else { usize::MAX };
@@ -220,11 +220,11 @@ impl Copied {
             let copied = group.iter().map(|table| {
                 let at = |chunk: &Chunk| Rank(ends.iter().take_while(|end| **end < chunk.position).count());
                 let chunks = self.chunks[*table].iter().map(|chunk| (chunk.upper.as_ref().map(bound), at(chunk)));
-                snapshot_positions::Copied { structure: &structures[*table], chunks: chunks.collect() }
+                snapshot_positions::CopiedChunks { structure: &structures[*table], chunks: chunks.collect() }
             });
-            let found = snapshot_positions::tests(&there, false, copied.collect()).expect("a key for what is mixed");
+            let found = snapshot_positions::filters(&there, false, copied.collect()).expect("a key for what is mixed");
             let names = group.iter().map(|table| plan.tables[*table].name.clone());
-            tests.extend(names.zip(found).filter_map(|(name, test)| Some((name, test?))));
+            filters.extend(names.zip(found).filter_map(|(name, test)| Some((name, test?))));
         }
         let snapshot_positions = ends.into_iter().map(|end| match history.binlog.gtids(end) {
             None => SnapshotPosition {
@@ -238,7 +238,7 @@ impl Copied {
                 SnapshotPosition { server: "gone".into(), location: Location::new(position, Some(set)) }
             }
         });
-        crate::overlap_filter::Copied { timeline: Timeline::new(snapshot_positions).expect("one server"), tests }
+        crate::overlap_filter::Copied { timeline: Timeline::new(snapshot_positions).expect("one server"), filters }
     }
 }
 

@@ -192,7 +192,7 @@ fn a_ddl_before_the_copy_of_its_table_is_in_the_copy() {
 
 /// `s1` is changed by `sql` between the snapshot positions at which it and `shards` were read; the rows in between are
 /// replayed.
-fn changed_between_moments(sql: &str, shards: &[&str]) -> (Result<(), super::RunError>, String) {
+fn changed_between_snapshot_positions(sql: &str, shards: &[&str]) -> (Result<(), super::RunError>, String) {
     let mut binlog = Binlog::new(Shape::MariaDb);
     let s1 = TableName::new("s", "s1");
     one_insert(&mut binlog, &s1, 1);
@@ -227,21 +227,21 @@ fn changed_between_moments(sql: &str, shards: &[&str]) -> (Result<(), super::Run
 
 #[test]
 fn a_shard_that_is_altered_between_the_snapshot_positions_of_a_copy_stops_the_run() {
-    let (end, _) = changed_between_moments("ALTER TABLE s1 ADD COLUMN w INT", &["s1", "s2"]);
+    let (end, _) = changed_between_snapshot_positions("ALTER TABLE s1 ADD COLUMN w INT", &["s1", "s2"]);
     assert_eq!(end.expect_err("a merged table").report.code, 60021);
 }
 
 #[test]
 fn a_shard_that_is_emptied_between_the_snapshot_positions_of_a_copy_leaves_its_rows_as_any_shard_does() {
     // the result does not depend on whether the other shard still exists in the source
-    let (end, log) = changed_between_moments("TRUNCATE TABLE s1", &["s1", "s2"]);
+    let (end, log) = changed_between_snapshot_positions("TRUNCATE TABLE s1", &["s1", "s2"]);
     end.expect("nothing to stop for");
     assert!(!log.contains("TRUNCATE") && log.contains(r#"["2", "NULL"]"#), "{log}");
 }
 
 #[test]
 fn a_table_that_is_emptied_while_its_rows_are_made_again_is_emptied_in_the_target() {
-    let (end, log) = changed_between_moments("TRUNCATE TABLE s1", &["s1"]);
+    let (end, log) = changed_between_snapshot_positions("TRUNCATE TABLE s1", &["s1"]);
     end.expect("nothing to stop for");
     assert!(log.contains("ddl 2.0 `TRUNCATE TABLE `s`.`t``"), "{log}");
 }
