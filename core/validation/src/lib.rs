@@ -1,7 +1,7 @@
 //! The rules for comparing source tables with their target table, and the rules of the cutover. No I/O.
 //!
 //! A [`Plan`] says how each table is read. Every value is brought into a normal form that is the same on all servers,
-//! and every row is added to [`Checksums`]. The [`TableResult`] is "equal" only if all migrated columns of all rows were
+//! and every row is added to [`Checksums`]. The [`Equality`] is "equal" only if all migrated columns of all rows were
 //! compared.
 
 mod checksum;
@@ -15,4 +15,4 @@ mod verdict;
 pub use checksum::Checksums;
 pub use plan::{Plan, Side};
 pub use scan::{Bound, Scan};
-pub use verdict::TableResult;
+pub use verdict::Equality;

@@ -9,7 +9,7 @@ use crate::{
     checksum::Checksums,
     normal_form::{Form, is_integer},
     scan::{Scan, text_literal},
-    verdict::TableResult,
+    verdict::Equality,
 };
 
 /// A verdict names at most so many ranges of keys.
@@ -83,24 +83,24 @@ impl Plan {
     }
 
     /// Judges the checksums of complete scans.
-    pub fn verdict(&self, sources: Checksums, target: Checksums) -> TableResult {
+    pub fn verdict(&self, sources: Checksums, target: Checksums) -> Equality {
         let ranges = sources.differences(target);
         if ranges.is_empty() {
             return match self.unmatched_columns.as_slice() {
-                [] => TableResult::Equal,
-                columns => TableResult::NotCompared(format!(
+                [] => Equality::Equal,
+                columns => Equality::NotCompared(format!(
                     "the target or a shard lacks these columns: {}; the other columns are equal",
                     columns.join(", ")
                 )),
             };
         }
-        let Some(column) = &self.range_column else { return TableResult::Different("the checksums differ".to_owned()) };
+        let Some(column) = &self.range_column else { return Equality::Different("the checksums differ".to_owned()) };
         let mut shown: Vec<String> =
             ranges.iter().take(SHOWN_RANGES).map(|range| format!("{} to {}", range.start(), range.end())).collect();
         if ranges.len() > SHOWN_RANGES {
             shown.push(format!("and in {} more ranges", ranges.len() - SHOWN_RANGES));
         }
-        TableResult::Different(format!("the checksums differ where {column} is {}", shown.join(", ")))
+        Equality::Different(format!("the checksums differ where {column} is {}", shown.join(", ")))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The result of comparing a target table with its source tables. It contains no row values.
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TableResult {
+pub enum Equality {
     Equal,
     /// The text says where.
     Different(String),
@@ -9,7 +9,7 @@ pub enum TableResult {
     NotCompared(String),
 }
 
-impl TableResult {
+impl Equality {
     /// A difference proves no error if there is another reason for it, such as a filter or a running application.
     pub fn explained_by(self, reason: Option<&str>) -> Self {
         match (self, reason) {

@@ -12,7 +12,7 @@ use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::{TableName, error::Chain};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb::{self, TableResult};
-use dm_validation::{Checksums, Plan, Scan, Side, TableResult};
+use dm_validation::{Checksums, Equality, Plan, Scan, Side};
 use futures::{StreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,7 +26,7 @@ use crate::error::Error;
 const MAX_THREADS: u32 = 64;
 
 pub(super) struct Compared {
-    verdict: TableResult,
+    verdict: Equality,
     /// Everything but the verdict.
     message: pb::ComparedTable,
 }
@@ -35,9 +35,9 @@ impl Compared {
     /// `unsettled`: why a difference may be only a matter of time.
     pub(super) fn into_message(self, unsettled: Option<&str>) -> pb::ComparedTable {
         let (result, msg) = match self.verdict.explained_by(unsettled) {
-            TableResult::Equal => (TableResult::Equal, String::new()),
-            TableResult::Different(place) => (TableResult::Different, place),
-            TableResult::NotCompared(reason) => (TableResult::NotCompared, reason),
+            Equality::Equal => (TableResult::Equal, String::new()),
+            Equality::Different(place) => (TableResult::Different, place),
+            Equality::NotCompared(reason) => (TableResult::NotCompared, reason),
         };
         pb::ComparedTable { result: result.into(), msg, ..self.message }
     }
@@ -81,17 +81,17 @@ impl Comparison<'_> {
             table.shards.iter().map(|it| format!("{}: {}", sources[it.source_idx].id(), it.name)).collect();
         let mut message =
             pb::ComparedTable { table: table.name.to_string(), source_tables, ..pb::ComparedTable::default() };
-        let verdict = self.verdict(table, &mut message).await.unwrap_or_else(TableResult::NotCompared);
+        let verdict = self.verdict(table, &mut message).await.unwrap_or_else(Equality::NotCompared);
         let filter = table.shards.iter().find_map(|shard| sources[shard.source_idx].row_filter(&shard.name));
         Compared { verdict: verdict.explained_by(filter), message }
     }
 
-    async fn verdict(&self, table: &TargetTable, message: &mut pb::ComparedTable) -> Result<TableResult, String> {
+    async fn verdict(&self, table: &TargetTable, message: &mut pb::ComparedTable) -> Result<Equality, String> {
         if self.job.skips(&table.name) {
             return Err("left out by --skip".to_owned());
         }
         let Some(create_sql) = &table.create_sql else {
-            return Ok(TableResult::Different("the target has no such table".to_owned()));
+            return Ok(Equality::Different("the target has no such table".to_owned()));
         };
         let target = Side { is_tidb: self.is_target_tidb, ..side(&table.name, create_sql)? };
         let mut shards = Vec::new();

@@ -116,6 +116,8 @@ mod tests {
                 Rule { schema_pattern, target_schema, extract_schema: extracts.then_some(extract), ..Rule::default() };
             let table = |name: &str| SourceTable {
                 name: TableName::new(&name[..1], &name[2..]),
+                create_sql: String::new(),
+                extracted: Vec::new(),
                 target: Ok(TableName::new("all", &name[2..])),
                 structure: structure(if name.ends_with('c') {
                     "p INT REFERENCES p (id) ON DELETE CASCADE"

@@ -5,6 +5,7 @@ use crate::SqlMode;
 
 #[derive(serde::Deserialize)]
 struct Entry {
+    class: String,
     dialect: String,
     sql: String,
     #[serde(default)]

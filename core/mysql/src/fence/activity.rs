@@ -18,7 +18,7 @@ pub enum Activity {
     /// The target has not told anything yet.
     Unknown,
     /// MySQL, MariaDB.
-    SqlWrite {
+    Statement {
         /// As in the processlist.
         state: String,
         /// MySQL tells it only if `performance_schema` records stages.

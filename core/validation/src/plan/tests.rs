@@ -11,7 +11,7 @@ fn side(columns: &str) -> Side {
 }
 
 /// Rows are separated by spaces and values by commas.
-fn verdict(plan: &Plan, sources: &[&str], target: &str) -> TableResult {
+fn verdict(plan: &Plan, sources: &[&str], target: &str) -> Equality {
     let add = |scan: &Scan, rows: &str, checksums: &mut Checksums| {
         for row in rows.split_whitespace() {
             let row: Vec<_> = row.split(',').map(|value| (value != "NULL").then_some(value.as_bytes())).collect();
@@ -28,9 +28,9 @@ fn verdict(plan: &Plan, sources: &[&str], target: &str) -> TableResult {
 fn rows_without_a_key_are_equal_only_if_each_occurs_as_often() {
     let plan = Plan::new(&[side("a TEXT, b TEXT")], &side("b TEXT, a TEXT")).unwrap();
     assert_eq!(plan.target.chunk_query(None, None), "SELECT `a`, `b` FROM `s`.`t`");
-    assert_eq!(verdict(&plan, &["x,y x,y z,"], "z, x,y x,y"), TableResult::Equal);
+    assert_eq!(verdict(&plan, &["x,y x,y z,"], "z, x,y x,y"), Equality::Equal);
     for wrong in ["z, z, z,", "x,y z,", "x,y xy, z,", "x,y y,x z,", "x,y x,y z,NULL", "x,y x, z,y", ""] {
-        assert!(matches!(verdict(&plan, &["x,y x,y z,"], wrong), TableResult::Different(_)), "{wrong}");
+        assert!(matches!(verdict(&plan, &["x,y x,y z,"], wrong), Equality::Different(_)), "{wrong}");
     }
 }
 
@@ -41,9 +41,9 @@ fn shards_add_up_with_their_extracted_columns() {
     let plan = Plan::new(&[shard("01"), shard("02")], &target).unwrap();
     assert_eq!(plan.sources[1].chunk_query(None, None), "SELECT `id`, '02' FROM `s`.`t`");
     assert_eq!(plan.ignored_columns, ["own", "g"]);
-    assert_eq!(verdict(&plan, &["7,01", "7,02 345,02"], "7,1 7,2 345,2"), TableResult::Equal);
+    assert_eq!(verdict(&plan, &["7,01", "7,02 345,02"], "7,1 7,2 345,2"), Equality::Equal);
     let wrong = verdict(&plan, &["7,01", "7,02 345,02"], "7,1 7,2 345,1");
-    assert_eq!(wrong, TableResult::Different("the checksums differ where `id` is 300 to 399".into()));
+    assert_eq!(wrong, Equality::Different("the checksums differ where `id` is 300 to 399".into()));
 }
 
 #[test]
@@ -51,8 +51,8 @@ fn a_table_with_a_column_that_was_not_compared_is_not_equal() {
     let (wide, narrow) = (side("a INT, b INT"), side("a INT"));
     for (sources, target) in [([wide.clone(), wide.clone()], &narrow), ([wide.clone(), narrow.clone()], &wide)] {
         let plan = Plan::new(&sources, target).unwrap();
-        assert!(matches!(verdict(&plan, &["1", "2"], "1 2"), TableResult::NotCompared(why) if why.contains(": b;")));
-        assert!(matches!(verdict(&plan, &["1", "2"], "1 3"), TableResult::Different(_)));
+        assert!(matches!(verdict(&plan, &["1", "2"], "1 2"), Equality::NotCompared(why) if why.contains(": b;")));
+        assert!(matches!(verdict(&plan, &["1", "2"], "1 3"), Equality::Different(_)));
     }
     assert!(Plan::new(&[narrow], &side("c INT")).is_none());
 }
