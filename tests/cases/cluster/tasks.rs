@@ -66,12 +66,12 @@ async fn all_from_copy_to_stop(bench: &Bench) -> Result<()> {
     ensure!(dmctl.json(&["query-status", "life"]).await?["result"] == false);
     bench.start_task("life", "all", &["one"], "life").await?;
     bench.wait_stage("life", "Running", "Sync").await?;
-    bench.same_rows("life").await?;
     let sums = "SELECT COUNT(*), SUM(w) FROM life.t";
     wait::until("the sums", SOON, || async {
         Ok((rows(&bench.source, sums).await? == rows(&bench.target, sums).await?).then_some(()))
     })
     .await?;
+    bench.same_rows("life").await?;
     ensure!(bench.epochs("life").await? != before, "a new life has a new epoch");
     Ok(())
 }
