@@ -5,7 +5,7 @@
 use serde_json::Value;
 
 /// The first line of every report with findings.
-const HEADER: &str = "fail to check synchronization configuration with type";
+pub(crate) const HEADER: &str = "fail to check synchronization configuration with type";
 
 /// `answer` is JSON that has `text` in one of its strings.
 pub(crate) fn unfold(answer: String, text: &str) -> String {

@@ -29,7 +29,10 @@ pub(crate) fn render(response: &CheckTaskResponse) -> String {
     }
     instructions.dedup();
     let summary = &report["summary"];
+    // What a start would take over from DM stands before the report.
+    let (from_dm, _) = response.msg.split_once(crate::precheck::HEADER).filter(|_| response.result).unwrap_or_default();
     page([
+        from_dm.trim().to_owned(),
         table(["RESULT", "CHECK", "FINDING"], rows),
         list("What to do", instructions),
         detail[values.byte_offset()..].trim_start_matches(',').trim().to_owned(),
