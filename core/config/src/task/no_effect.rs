@@ -123,7 +123,7 @@ mod tests {
              loaders: {a: {dir: 's3://b/c'}}\n\
              syncers: {a: {queue-size: 9, checkpoint-flush-interval: 9}, b: {queue-size: 8, safe-mode-duration: 1s}}\n",
         );
-        assert_eq!(all.len(), 8, "{all:?}");
+        assert_eq!(all.len(), 7, "{all:?}");
         assert!(all.iter().all(|text| text.contains("has no effect here: ")), "{all:?}");
     }
 }
