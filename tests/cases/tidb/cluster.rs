@@ -40,7 +40,7 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server(
     pair.instance = "block-allow-list: app".to_owned();
     pair.sections = "block-allow-list: {app: {do-dbs: [app]}}".to_owned();
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(folder.path(), Options::default()).await?;
+    let mut cluster = Cluster::start(folder.path(), Options { n_masters: 1, ..Options::default() }).await?;
     let [source, task] = ["source.yaml", "task.yaml"].map(|name| folder.path().join(name).display().to_string());
     std::fs::write(&source, pair.source_yaml())?;
     std::fs::write(&task, pair.task_yaml().replace("user: dm", "user: few"))?;
