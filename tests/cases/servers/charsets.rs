@@ -126,7 +126,9 @@ async fn characters(conn: &mut Conn, charset: &str, n_bytes: u32) -> Result<Vec<
     let sql = format!(
         "SELECT n, LEFT({text}, 1) AS c FROM ({codes}) codes WHERE HEX(SUBSTRING({text}, 2)) = '20' HAVING HEX(c) <> '3F'"
     );
-    let found: Vec<(u32, String)> = conn.query(sql).await?;
+    let mut found: Vec<(u32, String)> = conn.query(sql).await?;
+    // In Shift JIS, these first bytes are whole characters.
+    found.retain(|(code, _)| !["sjis", "cp932"].contains(&charset) || !(0xa100..0xe000).contains(code));
     ensure!(found.len() > 120, "{charset} has only {} characters", found.len());
     Ok(found)
 }

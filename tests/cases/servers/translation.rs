@@ -47,19 +47,21 @@ async fn what_one_version_takes_arrives_in_another() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_alter_arrives_in_tidb_or_offers_a_replacement_that_works() -> Result<()> {
+async fn alters_of_mysql_arrive_in_tidb() -> Result<()> {
+    alters_arrive_or_offer_a_replacement(Version::MYSQL_9_7).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alters_of_mariadb_arrive_in_tidb() -> Result<()> {
+    alters_arrive_or_offer_a_replacement(Version::MARIADB_10_11).await
+}
+
+async fn alters_arrive_or_offer_a_replacement(source: Version) -> Result<()> {
     dm_tests::require_tidb!();
-    let mut failures = Vec::new();
-    for source in recording::SOURCES {
-        match Box::pin(migrate(source, Version::TIDB, &[forms::DIALECTS, forms::ALTERS])).await {
-            Ok((translator, verdicts)) if std::env::var("DM_RECORD").is_ok() => {
-                recording::write(&translator, source, &verdicts)?
-            }
-            Ok(_) => {}
-            Err(error) => failures.push(format!("{source}: {error:#}")),
-        }
+    let (translator, verdicts) = Box::pin(migrate(source, Version::TIDB, &[forms::DIALECTS, forms::ALTERS])).await?;
+    if std::env::var("DM_RECORD").is_ok() {
+        recording::write(&translator, source, &verdicts)?;
     }
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 
