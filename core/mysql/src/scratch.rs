@@ -14,6 +14,8 @@ const PREFIX: &str = "dm_precheck_";
 const ABANDONED_AFTER_SECS: u64 = 3600;
 /// TiDB's warning for a clause that it accepts and ignores.
 const IGNORED_CLAUSE: u16 = 8200;
+/// Without strict mode, TiDB cuts a primary key that is too long and only warns. Keys of the source could become equal.
+const KEY_TOO_LONG: u16 = 1071;
 
 /// What the target has answered to a CREATE TABLE.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +65,10 @@ impl Scratch {
         let warnings: Vec<(String, u16, String)> =
             self.conn.query("SHOW WARNINGS").await.map_err(Error::query(DOING))?;
         self.conn.query_drop(format!("DROP TABLE {}", self.table())).await.map_err(Error::query(DOING))?;
+        if let Some((_, number, message)) = warnings.iter().find(|(level, n, _)| *n == KEY_TOO_LONG && level != "Note")
+        {
+            return Ok(Answer::Refused { number: *number, message: message.clone() });
+        }
         let ignored = warnings.into_iter().filter(|(_, number, _)| *number == IGNORED_CLAUSE);
         Ok(Answer::Created { ignored: ignored.map(|(_, _, message)| message).collect() })
     }
