@@ -112,7 +112,16 @@ impl Since {
     /// The structure that the rows had. The error says why nothing tells it.
     pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
         let fits = |structure: &&Table| fits(structure, known.map, known.flavor);
-        let (now, target) = (known.now.filter(fits), known.target.filter(fits));
+        // MariaDB shows a JSON column as LONGTEXT.
+        let mut target = known.target.cloned();
+        for (column, logged) in target.iter_mut().flat_map(|table| &mut table.columns).zip(&known.map.columns) {
+            if column.data_type == dm_ddl::table::DataType::LongText
+                && matches!(logged, dm_binlog::table_map::ColumnType::Json { .. })
+            {
+                (column.data_type, column.charset, column.collation) = (dm_ddl::table::DataType::Json, None, None);
+            }
+        }
+        let (now, target) = (known.now.filter(fits), target.as_ref().filter(fits));
         // The column names in the binlog tell everything but charsets.
         let is_named = known.map.metadata.names.is_some() && self.keeps_charsets();
         let of_now = now.map_or(Evidence::Unsure, |now| self.judge(now, known));
