@@ -56,9 +56,9 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server(
     shows(&dmctl, r#""synced":true"#).await?;
 
     let blocker = blocker(&pair.target).await?;
-    // Without a name, a second run would add a second index.
     pair.on_source(&["ALTER TABLE app.t ADD INDEX (v)"]).await?;
-    let cancel = format!("ADMIN CANCEL DDL JOBS {}", job(&pair.target, "INDEX (v)").await?);
+    shows(&dmctl, "ADMIN CANCEL").await?;
+    let cancel = format!("ADMIN CANCEL DDL JOBS {}", job(&pair.target, "ALTER TABLE `app`.`t` ADD").await?);
     let owner = shows(&dmctl, &format!("KILL {}", blocker.id())).await?;
     let goes_on = async |id: u32| {
         pair.on_source(&[&format!("INSERT INTO app.t VALUES ({id}, {id})")]).await?;
@@ -79,7 +79,7 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server(
     pair.target.kill();
     pair.target.start_again().await?;
     shows(&dmctl, r#""synced":true"#).await?;
-    assert_eq!(n_finished(&pair.target, "INDEX (v)").await?, 1);
+    assert_eq!(n_finished(&pair.target, "ALTER TABLE `app`.`t` ADD").await?, 1);
     pair.on_target(&["ADMIN CHECK INDEX app.t v"]).await?;
     pair.same(&["app"]).await
 }
