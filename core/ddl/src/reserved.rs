@@ -116,6 +116,8 @@ impl Source {
         };
         match word {
             "ARRAY" => is(after, &[")"]) && !is(before, &["(", ","]),
+            "EXTERNAL" => is(after, &["TABLE"]),
+            "REF_SYSTEM_ID" => is(after, &["="]),
             "GENERATED" => is(after, &["ALWAYS"]),
             "STORED" | "VIRTUAL" => is(before, &[")"]),
             "SYSTEM" => is(after, &["VERSIONING"]),
