@@ -47,7 +47,10 @@ impl Process {
         let binary = binary(program)?;
         let log = folder.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log).context("open log file")?;
-        let mut command = match wrapper {
+        // Masters must answer heartbeats within 50 ms, although here they share the processors with busy databases.
+        let is_preferred = program == "dm-master" && nix::unistd::Uid::current().is_root();
+        let nice = if is_preferred { ["nice", "-n", "-10"].map(str::to_owned).to_vec() } else { Vec::new() };
+        let mut command = match [&nice, wrapper].concat().as_slice() {
             [] => Command::new(&binary),
             [first, rest @ ..] => {
                 let mut command = Command::new(first);
