@@ -65,6 +65,7 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
     let cells: Vec<Cell> = cell::cells(seed, all)
         .into_iter()
         .filter(|cell| wanted == "all" || cell.to_string().contains(&wanted))
+        .step_by(number("DM_MATRIX_STEP", 1).max(1) as usize)
         .collect();
     let n_cells = cells.len();
     assert!(n_cells > 0, "no cell has `{wanted}`");
