@@ -72,9 +72,10 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
     ensure!(
         bench.target.number("SELECT COUNT(*) FROM information_schema.statistics WHERE index_name = 'by_v'").await? == 1
     );
-    let n_logged = reader.query::<mysql_async::Row, _>("SHOW BINLOG EVENTS").await?;
-    let n_logged =
-        n_logged.iter().filter(|row| row.get::<String, _>(5).is_some_and(|info| info.contains("ADD INDEX"))).count();
+    // The intents contain the statement's text, too, but they are not logged as queries.
+    let has = |row: &mysql_async::Row, at: usize, text| row.get::<String, _>(at).is_some_and(|it| it.contains(text));
+    let events = reader.query::<mysql_async::Row, _>("SHOW BINLOG EVENTS").await?;
+    let n_logged = events.iter().filter(|row| has(row, 2, "Query") && has(row, 5, "ADD INDEX")).count();
     ensure!(n_logged == 1, "the target has executed the statement {n_logged} times");
     bench.prove("slow", "src", "slow").await
 }
@@ -82,5 +83,5 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn long_ddl() {
     let mut bench = Bench::start(ServerKind::MariaDb, Options::default()).await.expect("start a cluster");
-    runs_once(&mut bench).await.expect("the statement runs once");
+    runs_once(&mut bench).await.with_context(|| bench.cluster.log_tails()).expect("the statement runs once");
 }
