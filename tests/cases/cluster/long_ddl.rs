@@ -43,6 +43,9 @@ async fn runs_once(bench: &mut Bench) -> Result<()> {
 
     let dmctl = bench.dmctl();
     dmctl.ok(&["pause-task", "slow"]).await?;
+    // The worker first waits some seconds for the statement, and takes no resume until then.
+    wait::until("the pause", SOON, || async { Ok((at.subtask("slow").await?["stage"] == "Paused").then_some(())) })
+        .await?;
     dmctl.ok(&["resume-task", "slow"]).await?;
     runs_on(bench, "pause and resume").await?;
 

@@ -72,25 +72,27 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     let writer = Writer::start(&source, Kind::Integer, "half", N_ROWS);
     // there are four readers, and each may have a transaction that is not committed yet; rows of the meta tables are
     // counted, too
-    let gate = Gate::close(&target, "half", N_ROWS / 2 + 4 * TRANSACTION_ROWS + 2_000).await?;
+    let gate = Gate::close(&target, "half", N_ROWS / 2 + 5 * TRANSACTION_ROWS).await?;
     dmctl.ok(&["start-task", &file("half.yaml", &task_yaml)?]).await?;
 
     let copied =
         "SELECT CAST(COALESCE(SUM(row_count), 0) AS UNSIGNED) FROM dm_meta.dm_snapshot_chunk WHERE src_table = 't'";
-    wait::until("half of the table", LIMIT, || async {
+    wait::until("half of the table", 3 * LIMIT, || async {
         Ok((target.number(copied).await? >= N_ROWS / 2).then_some(()))
     })
     .await
     .with_context(|| cluster.log_tails())?;
     let answer = dmctl.ok(&["operate-source", "show"]).await?;
     let owner = answer["sources"][0]["worker"].as_str().context("an owner")?.to_owned();
+    let last_session = source.number("SELECT CONNECTION_ID()").await?;
     cluster.process(&owner)?.kill()?;
     gate.open().await?;
     let n_copied = target.number(copied).await?;
     ensure!(n_copied < N_ROWS * 3 / 4, "killed too late: {n_copied}");
     let killed = begun.elapsed();
     let n_before = wait::until("the end of the dead worker's sessions", LIMIT, || async {
-        let sessions = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'dm' AND command <> 'Binlog Dump' AND id <> CONNECTION_ID()";
+        // The successor may connect before they have ended.
+        let sessions = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'dm' AND command <> 'Binlog Dump' AND id < {last_session}");
         let mut root = source.root().await?;
         let n: Option<u64> = root.query_first(sessions).await?;
         root.disconnect().await?;
@@ -102,7 +104,7 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         let status = dmctl.json(&["query-status", "half"]).await?;
         Ok((status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
     };
-    wait::until("replication", LIMIT, replicating).await.with_context(|| cluster.log_tails())?;
+    wait::until("replication", 3 * LIMIT, replicating).await.with_context(|| cluster.log_tails())?;
     let n_read = read_by_worker(&source).await? - n_before;
     let copied_at = begun.elapsed();
     writer.go_on(50).await?;

@@ -181,7 +181,11 @@ async fn write(
     let mut conn = Conn::new(opts).await?;
     conn.query_drop("SET NAMES utf8mb4").await?;
     conn.query_drop("SET sql_mode = ''").await?;
+    // Without a limit, the client takes the processors from the copy that it is meant to disturb.
+    let mut pace = tokio::time::interval(std::time::Duration::from_millis(5));
+    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !stop.load(Ordering::Relaxed) {
+        pace.tick().await;
         for sql in kind.change(&schema, n_rows, &mut rng) {
             match conn.query_drop(&sql).await {
                 // The value existed already, or there was a deadlock with a DDL.

@@ -13,6 +13,9 @@ use tokio::task::JoinHandle;
 
 use crate::{check::coverage::Effect, place::Place};
 
+/// On a slow machine the planned time may be over after one move. Then the storm goes on up to this many tries.
+const MIN_TRIES: usize = 6;
+
 #[derive(Debug)]
 pub(super) struct Storm {
     stop: Arc<AtomicBool>,
@@ -26,8 +29,8 @@ pub(super) fn begin(place: &Arc<Place>, pause: Duration) -> Storm {
     let task = tokio::spawn(async move {
         let names = place.nodes().master_names();
         let mut moved = Vec::new();
-        for name in names.iter().cycle() {
-            if stopped.load(Ordering::Relaxed) {
+        for (n_tries, name) in names.iter().cycle().enumerate() {
+            if stopped.load(Ordering::Relaxed) && (moved.len() >= 2 || n_tries >= MIN_TRIES) {
                 break;
             }
             let dmctl = place.dmctl();
