@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use dm_model::{BinlogPosition, error::Retry};
-use dm_tests::{Pair, contents, pair::end_of_log, subtask::Run, wait};
+use dm_tests::{Pair, Version, contents, pair::end_of_log, subtask::Run, wait};
 use dm_worker::{
     status::UnitView,
     unit::{Failure, UnitEnd},
@@ -104,7 +104,9 @@ fn begin(pair: &mut Pair, from: &BinlogPosition, follows: bool) {
 async fn clean(pair: &Pair) -> Result<()> {
     for server in [&pair.source, &pair.target] {
         let mut conn = server.root().await?;
-        conn.query_drop("SET SESSION sql_log_bin = 0").await?;
+        if server.version() != Version::TIDB {
+            conn.query_drop("SET SESSION sql_log_bin = 0").await?;
+        }
         conn.query_drop("SET SESSION foreign_key_checks = 0").await?;
         conn.query_drop("DROP DATABASE IF EXISTS app").await?;
         conn.query_drop("DROP DATABASE IF EXISTS dm_meta").await?;
