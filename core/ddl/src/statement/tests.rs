@@ -46,7 +46,9 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
                 writeln!(wrong, "{}\n    {}\n    {again:?}", entry.sql, piece.text()).unwrap();
             }
             let is_as_written = piece.statement().treatment() == Treatment::Ddl && piece.engine_edits().is_empty();
-            if is_as_written && piece.rename(&|name| name.clone()) != piece.text() {
+            // The only name in the committed corpus that some server reserves. No keyword may get quotes.
+            let quoted = piece.text().replace(" vector INT", " `vector` INT");
+            if is_as_written && piece.rename(&|name| name.clone()) != quoted {
                 writeln!(wrong, "{}\n    {}", piece.text(), piece.rename(&|name| name.clone())).unwrap();
             }
             // The filter has a name for every change of a table.
