@@ -7,8 +7,10 @@ use super::{ddl, world::Servers};
 /// The name of histories about foreign keys, beside those of [`ddl::KINDS`].
 pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
 
+type Between = fn(Servers) -> bool;
+
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
-const REFUSED: &[(&str, fn(Servers) -> bool, &str)] = &[(
+const REFUSED: &[(&str, Between, &str)] = &[(
     "the target's TIMESTAMP has no room for it",
     |servers| servers.source.kind != servers.target.kind,
     "MariaDB has the first second of 1970, MySQL does not",
