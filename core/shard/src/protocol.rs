@@ -1,0 +1,117 @@
+//! What a worker and the leader tell each other about merged tables.
+//!
+//! Both messages are states, not events, so each may be lost, repeated or late. A worker reports only what is committed
+//! in the target. It commits everything that an answer demands before it makes its next report.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::table::Table;
+use dm_model::{TableName, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+/// [`Table::hash`] of a structure.
+pub type StructureId = String;
+
+/// The replicated tables of one subtask, and what it has done to their targets.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// Grows with every change of the report within one epoch.
+    pub version: u64,
+    /// Sorted by table. A table that was dropped is not listed.
+    pub members: Vec<Member>,
+    pub structures: BTreeMap<StructureId, Table>,
+    pub merged_tables: Vec<MergedTable>,
+}
+
+/// A source table. All members with the same target are a shard group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub table: TableName,
+    pub target: TableName,
+    /// The structure of the rows that it has written so far. `None`: it is new, and waits to join the group.
+    pub structure: Option<StructureId>,
+    pub state: MemberState,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberState {
+    /// It writes rows, or will do so again with the same structure.
+    Active,
+    /// All its changes before this DDL are committed, and none after it.
+    Waiting(Announcement),
+    /// It writes no row until it is copied again. Nobody waits for it.
+    SetAside,
+}
+
+/// A DDL of a member. It is the same after every restart.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The DDL's sequence number in its source.
+    pub number: u64,
+    /// What the event filter has kept, with the name of the target table. Empty for a table that joins its group.
+    pub statements: Vec<String>,
+    pub sql_mode: u64,
+    /// The member's structure after these statements.
+    pub after: StructureId,
+    /// When the source executed it.
+    pub since: UnixMillis,
+}
+
+/// What one subtask keeps in the target about a merged table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergedTable {
+    pub target: TableName,
+    /// Of the last execution that this subtask has completed.
+    pub record: Option<Record>,
+    /// Stored before its first statement is sent, and replaced by its record after the last one.
+    pub executing: Option<Execution>,
+    /// The target's error for `executing`. Nothing runs; the worker waits for another `attempt`, or for none.
+    pub refusal: Option<String>,
+}
+
+/// The lock's memory of a merged table. Workers store and report it, so a leader that has lost its state learns it again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// Counts the executions on the table. The record with the largest one is valid.
+    pub version: u64,
+    /// The structure that the target has for its shards, in the sources' terms.
+    pub structure: Table,
+}
+
+/// Statements that one subtask has to run on a merged table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Execution {
+    pub target: TableName,
+    /// The waiting member of this subtask whose source session the statements get.
+    pub member: Option<TableName>,
+    /// Grows when an operator wants a refused execution to be tried again.
+    pub attempt: u32,
+    /// The structure before the statements, in the sources' terms.
+    pub from: Table,
+    /// In the sources' dialect, with the name of the target table. The worker translates them. There may be none.
+    pub statements: Vec<String>,
+    pub sql_mode: u64,
+    /// What is true afterwards.
+    pub record: Record,
+}
+
+/// What the leader says about one member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The target takes the rows that follow the DDL with this number. The table goes on.
+    Skip { number: u64 },
+    /// The table waits. The sentence says for what.
+    Suspend { reason: String },
+    /// Its rows will not fit the target. The worker stops the table until it is copied again.
+    SetAside { reason: String },
+}
+
+/// The leader's answer to a [`Report`]. A member without a verdict stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Answer {
+    pub verdicts: Vec<(TableName, Verdict)>,
+    /// Repeated until the report has their records. The member gets its `Skip` after that.
+    pub executions: Vec<Execution>,
+    /// [`Record::version`] of this subtask's targets that have several members or a record; 0 without a record.
+    pub versions: Vec<(TableName, u64)>,
+}
