@@ -9,6 +9,7 @@ mod alter;
 mod capabilities;
 mod collation;
 mod column;
+mod conversion;
 mod create;
 mod default_value;
 mod duplicates;
@@ -144,10 +145,10 @@ impl Translator {
         let Some(piece) = piece else { return Ok(Translation::default()) };
         let piece = without_version_comments(&piece, self.servers.target.product)?;
         let after = piece.structure_after(subject);
-        let mut rebuild = Rebuild::new(&piece, subject, after.as_ref(), |create| {
+        let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, subject.before, after.as_ref());
+        let mut rebuild = Rebuild::new(&piece, subject, after.as_ref(), &rewrite.conversions(), |create| {
             self.definition(create).ok()?.steps.pop().map(|step| step.piece)
         });
-        let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, subject.before, after.as_ref());
         let texts = match rewrite.alter_table(subject.target) {
             Err(Refusal::Unsupported(unsupported)) if unsupported.advice.is_empty() => {
                 return Err(Refusal::Unsupported(rebuild.offer(unsupported)));

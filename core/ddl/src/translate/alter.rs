@@ -7,7 +7,7 @@ use dm_model::name::quote_identifier;
 
 use super::capabilities::Feature;
 use super::expression::mentions;
-use super::refusal::{BY_HAND, Refusal, Unsupported};
+use super::refusal::{COPY_AGAIN, Refusal, Unsupported};
 use super::rewrite::{Rewrite, charset_clause};
 use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::column::ColumnDef;
@@ -182,11 +182,7 @@ impl<'a> Rewrite<'a> {
     fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), Refusal> {
         let old = self.before.and_then(|table| table.column(old)).map(|(_, column)| column);
         if let Some(old) = old.filter(|old| self.converts_otherwise(old, &def.column)) {
-            let (product, name) = (self.servers.target.product, &old.name);
-            let message = format!(
-                "{product} cannot convert the values of column `{name}` as the source does: it lacks their type or charset"
-            );
-            return Err(Refusal::Unsupported(Unsupported { message, advice: BY_HAND.to_owned() }));
+            return Err(self.cannot_convert(&old.name));
         }
         self.column(def, old)?;
         self.column_default(def);
@@ -274,6 +270,9 @@ impl<'a> Rewrite<'a> {
         run: Range<usize>,
         out: &mut Clauses,
     ) -> Result<(), Refusal> {
+        if let Some(column) = self.conversions().keys().next() {
+            return Err(self.cannot_convert(column));
+        }
         let old = self.before.and_then(|table| self.table_collation(table));
         if let Some(collation) = self.collation_to_write(said, old.as_deref())? {
             self.editor.replace(run, format!("CONVERT TO {}", charset_clause(&collation)));
@@ -317,7 +316,7 @@ impl<'a> Rewrite<'a> {
         if moves_rows && is_hashed && !self.editor.is(run.end - 1, &["ALL"]) {
             let what = "tell which rows the source has in a partition by KEY or LINEAR HASH";
             let reason = Unsupported::tidb_cannot(what, "partitioned-table/#key-partitioning");
-            return Err(Refusal::Unsupported(Unsupported { advice: BY_HAND.to_owned(), ..reason }));
+            return Err(Refusal::Unsupported(Unsupported { advice: COPY_AGAIN.to_owned(), ..reason }));
         }
         if self.editor.is(run.start, &["REBUILD", "OPTIMIZE", "REPAIR", "CHECK", "ANALYZE"]) {
             self.leave_out_clause(run);

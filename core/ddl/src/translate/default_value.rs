@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use dm_model::name::quote_identifier;
 
-use super::capabilities::{Feature, Product};
+use super::capabilities::Feature;
 use super::expression::{functions, is_volatile};
 use super::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
 use super::rewrite::Rewrite;
@@ -61,12 +61,11 @@ impl Rewrite<'_> {
             _ if self.is_literal(value.clone()) => self.editor.source.slice(value.clone()),
             _ => {
                 let what = format!("fill the new column `{}` with its default expression", column.name);
-                return Err(Refusal::Unsupported(match self.servers.target.product {
-                    Product::TiDb => Unsupported::tidb_cannot(&what, DEFAULT_VALUES),
-                    other @ (Product::MySql | Product::MariaDb) => {
-                        Unsupported { message: format!("this {other} cannot {what}"), advice: String::new() }
-                    }
-                }));
+                return Err(Refusal::Unsupported(Unsupported::cannot(
+                    self.servers.target.product,
+                    &what,
+                    DEFAULT_VALUES,
+                )));
             }
         };
         // The column begins as a VARCHAR, which may have a default, and gets its type afterwards.

@@ -6,12 +6,9 @@
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use super::refusal::{Refusal, Unsupported};
+use super::refusal::{COPY_AGAIN, Refusal, Unsupported};
 use super::rewrite::Rewrite;
 use crate::table::{Column, Index, IndexOn, IndexPart, Table};
-
-const ADVICE: &str = "Delete the rows in the target that this statement has deleted in the source, if there are any. \
-                      Then `binlog replace` it with the same statement without IGNORE.";
 
 impl Rewrite<'_> {
     /// The DELETE that comes before the ALTER. Without one, the target refuses the new key if there are duplicates.
@@ -31,10 +28,13 @@ impl Rewrite<'_> {
             .iter()
             .any(|key| self.shortened(after, key).is_some() || columns(after, key).into_iter().any(compares_otherwise))
         {
-            let product = self.servers.target.product;
-            let message =
-                format!("{product} cannot tell which rows ALTER IGNORE has deleted: its key compares otherwise");
-            return Err(Refusal::Unsupported(Unsupported { message, advice: ADVICE.to_owned() }));
+            let what = "tell which rows ALTER IGNORE has deleted: its key compares otherwise";
+            let page = "character-set-and-collation/#character-sets-and-collations-supported-by-tidb";
+            let reason = Unsupported::cannot(self.servers.target.product, what, page);
+            let advice = format!(
+                "{COPY_AGAIN} If the source has deleted no row, `binlog replace` the statement without IGNORE."
+            );
+            return Err(Refusal::Unsupported(Unsupported { advice, ..reason }));
         }
         let is_reordered = self.editor.find(self.editor.all(), &["ORDER"]).is_some();
         let ([key], Some(order), false) = (new.as_slice(), read_order(before), is_reordered) else { return Ok(None) };

@@ -6,7 +6,8 @@
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use super::refusal::{BY_HAND, Unsupported};
+use super::conversion::Conversions;
+use super::refusal::{COPY_AGAIN, Unsupported};
 use super::{default_value::implicit_default, expression::is_volatile, rewrite::Subject};
 use crate::Piece;
 use crate::alter::Change;
@@ -28,7 +29,7 @@ pub fn fills_rebuild_table(statement: &Statement) -> bool {
 
 /// Follows the steps of an ALTER, so that its offer fits the table as the earlier steps have left it.
 pub(super) struct Rebuild {
-    /// `None`: the structure is not known, or the statement changes more than the structure.
+    /// `None`: the structure is not known, or the target cannot compute the rows after the statement.
     plan: Option<Plan>,
 }
 
@@ -55,11 +56,16 @@ impl Rebuild {
         alter: &Piece,
         subject: Subject<'_>,
         after: Option<&Table>,
+        conversions: &Conversions,
         translate: impl Fn(&Piece) -> Option<Piece>,
     ) -> Self {
         let may_change_rows =
             alter.clauses().iter().any(|it| matches!(it.change, Change::Partition(_) | Change::Inert));
-        Self { plan: after.filter(|_| !may_change_rows).and_then(|after| Plan::new(alter, subject, after, translate)) }
+        Self {
+            plan: after
+                .filter(|_| !may_change_rows)
+                .and_then(|after| Plan::new(alter, subject, after, conversions, translate)),
+        }
     }
 
     /// The target has executed a step.
@@ -72,7 +78,7 @@ impl Rebuild {
     }
 
     pub(super) fn offer(&self, reason: Unsupported) -> Unsupported {
-        Unsupported { advice: self.plan.as_ref().map_or_else(|| BY_HAND.to_owned(), Plan::advice), ..reason }
+        Unsupported { advice: self.plan.as_ref().map_or_else(|| COPY_AGAIN.to_owned(), Plan::advice), ..reason }
     }
 }
 
@@ -81,6 +87,7 @@ impl Plan {
         alter: &Piece,
         subject: Subject<'_>,
         after: &Table,
+        conversions: &Conversions,
         translate: impl Fn(&Piece) -> Option<Piece>,
     ) -> Option<Self> {
         let (before, name) = (subject.before?, alter.table());
@@ -89,7 +96,11 @@ impl Plan {
         let new = TableName::new(old.schema.clone(), short);
         let (mut values, mut left_out) = (Vec::new(), Vec::new());
         for column in after.columns.iter().filter(|column| column.generated.is_none()) {
-            match value(alter, before, column) {
+            let found = match conversions.get(&column.name) {
+                Some(expression) => Some(Value::Expression(expression.clone()?)),
+                None => value(alter, before, column),
+            };
+            match found {
                 Some(value) => values.push((quote_identifier(&column.name), value)),
                 None => left_out.push(column.name.clone()),
             }

@@ -2,6 +2,7 @@
 
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 
+use super::Product;
 use crate::Piece;
 use crate::alter::Change;
 use crate::table::Table;
@@ -16,7 +17,7 @@ const COLLATION: Code = Code::new(
     Level::High,
     "Set `collation_compatible: loose` in the task, or create the schema or table in the target yourself",
 );
-const UNSUPPORTED: Code = Code::new(60501, Class::SyncUnit, Scope::Downstream, Level::High, BY_HAND);
+const UNSUPPORTED: Code = Code::new(60501, Class::SyncUnit, Scope::Downstream, Level::High, COPY_AGAIN);
 const UNREADABLE: Code = Code::new(
     60502,
     Class::Functional,
@@ -24,7 +25,10 @@ const UNREADABLE: Code = Code::new(
     Level::High,
     "Create or change the table in the target yourself, and report the statement",
 );
-pub(super) const BY_HAND: &str = "Give the target's table the structure and the rows that the source's had after this statement, then `binlog skip`.";
+/// Where no statement in the target can give the source's rows.
+pub(super) const COPY_AGAIN: &str = "Only the source knows the rows after this statement, so copy the table again: `stop-task`, \
+    add the table to `ignore-tables`, and `start-task`. Then drop it in the target, and migrate it with a second task in mode \
+    `all`. Or give the target's table the structure and the rows that the source's had after this statement, and `binlog skip`.";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
@@ -66,6 +70,16 @@ impl Unsupported {
     /// Without advice so far. `page` is a place in TiDB's manual.
     pub(super) fn tidb_cannot(what: &str, page: &str) -> Self {
         Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new() }
+    }
+
+    /// The same for any target.
+    pub(super) fn cannot(target: Product, what: &str, tidb_page: &str) -> Self {
+        match target {
+            Product::TiDb => Self::tidb_cannot(what, tidb_page),
+            Product::MySql | Product::MariaDb => {
+                Self { message: format!("this {target} cannot {what}"), advice: String::new() }
+            }
+        }
     }
 
     /// What it means if TiDB does not support a step.

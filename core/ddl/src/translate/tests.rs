@@ -19,13 +19,18 @@ fn what_would_give_other_rows_is_refused() {
     for (columns, sql) in [
         ("(s CHAR(3)) CHARSET latin1", "ALTER TABLE t MODIFY s BLOB"),
         ("(s BLOB) CHARSET latin1", "ALTER TABLE t MODIFY s TEXT"),
-        ("(s CHAR(32))", "ALTER TABLE t MODIFY s UUID"),
+        ("(s CHAR(32))", "ALTER TABLE t MODIFY s INET6"),
+        ("(s TEXT) CHARSET latin1 COLLATE latin1_bin", "ALTER TABLE t MODIFY s BINARY(9)"),
+        ("(s CHAR(3)) CHARSET latin1", "ALTER TABLE t CONVERT TO CHARACTER SET binary"),
+        // The rebuild for the first clause would copy other bytes for the second.
+        ("(a INT, s BLOB) CHARSET latin1", "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT"),
         ("(id INT PRIMARY KEY, s CHAR(3)) CHARSET latin1", "ALTER IGNORE TABLE t ADD UNIQUE (s)"),
         ("(id INT) PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE t TRUNCATE PARTITION p0"),
         ("", "ALTER TABLE t ADD w INT DEFAULT (a + 1)"),
     ] {
         let Err(Refusal::Unsupported(reason)) = translate(columns, sql) else { panic!("{sql}") };
-        assert!(reason.message.starts_with("TiDB cannot") && reason.advice.contains("`binlog "), "{reason:?}");
+        assert!(reason.message.starts_with("TiDB cannot") && reason.message.contains("https://"), "{reason:?}");
+        assert!(reason.advice.starts_with(refusal::COPY_AGAIN), "{reason:?}");
     }
 }
 
