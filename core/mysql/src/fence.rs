@@ -22,6 +22,7 @@ pub mod remove_meta;
 pub mod resolve;
 pub mod row;
 mod running;
+pub mod sender;
 pub mod session;
 pub mod structure;
 pub mod tables;

@@ -35,7 +35,7 @@ async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<(
         .server
         .execute(&[
             "ALTER TABLE dm_meta.dm_fence_session DROP alias",
-            "ALTER TABLE dm_meta.dm_ddl_intent DROP job_floor",
+            "ALTER TABLE dm_meta.dm_ddl_intent DROP job_floor, DROP sender",
         ])
         .await?;
     let mut owner = Owner::take(bench.target_at(tidb.port(), 2, "cluster-a")).await?;
@@ -63,17 +63,27 @@ async fn a_connection_is_killed_by_its_alias_and_not_by_its_id(version: Version)
 
 /// The sender has committed the fence, and submits its job only after the successor has looked for it.
 async fn a_job_that_is_submitted_late_is_waited_for(version: Version) -> Result<()> {
+    submit_late(version, "DO GET_LOCK('dm:late', 0)").await
+}
+
+/// The same after a freeze, in which the user lock has expired.
+async fn a_job_of_a_frozen_server_is_waited_for(version: Version) -> Result<()> {
+    submit_late(version, "UPDATE dm_meta.dm_ddl_intent SET sender = 'frozen:4000'").await
+}
+
+async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
     let bench = Bench::start(version).await?;
     bench.own(1).await?;
     let mut sender = bench.server.connect().await?;
     sender
         .query_drop(
-            "DO GET_LOCK('dm:late', 0); INSERT INTO dm_meta.dm_ddl_intent SET task = 'task', source = 'source', \
+            "INSERT INTO dm_meta.dm_ddl_intent SET task = 'task', source = 'source', \
              sequence_number = 1, piece = 0, stream = 0, epoch = 1, uuid = 'late', state = 'sent', stmt = '', \
              target_schema = 'app', target_table = 't', effect = 'repeatable', \
              job_floor = (SELECT MAX(job_id) FROM mysql.tidb_ddl_history)",
         )
         .await?;
+    sender.query_drop(trace_of_sender).await?;
     let mut next = bench.own(2).await?;
     // If the successor executed this text, it would be refused.
     let piece = piece_of(1, "TRUNCATE nonsense nonsense", "t", DdlEffect::Repeatable);
@@ -96,4 +106,5 @@ on_tidb!(
     a_flashback_stops_an_applier_that_lost_nothing_itself,
     a_connection_is_killed_by_its_alias_and_not_by_its_id,
     a_job_that_is_submitted_late_is_waited_for,
+    a_job_of_a_frozen_server_is_waited_for,
 );

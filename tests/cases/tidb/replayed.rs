@@ -77,6 +77,35 @@ async fn a_job_that_stays_is_shown_adopted_and_never_sent_again() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ddl_without_a_job_waits_for_the_server_that_received_it() -> Result<()> {
+    const SENDER: &str = "SELECT CONCAT(@@hostname";
+    let (pair, tidb) = start().await?;
+    let run = pair.begin().await?;
+    let this = pair.target.text("SELECT CONCAT(@@hostname, ':', @@port)").await?;
+    // First the server still has the statement, and then only other servers answer.
+    for (round, server, n_connections) in [(0, this.as_str(), "1"), (1, "another:4000", "0")] {
+        let answer = Answer::Rows(vec![vec![Some(server.to_owned()), Some(n_connections.to_owned())]]);
+        tidb.answer(SENDER, &answer, usize::MAX);
+        tidb.answer(StandIn::DDL, &Answer::recorded("killed DDL")?, 1);
+        tidb.replay(JOBS, "job queued")?;
+        pair.on_source(&["TRUNCATE app.t", "INSERT INTO app.t VALUES (1, 1)"]).await?;
+        shows(&run, "is queued").await?;
+        tidb.answer(JOBS, &Answer::Rows(Vec::new()), usize::MAX);
+        shows(&run, &format!("tidb-server {this} has received it")).await?;
+        assert_eq!(tidb.count(StandIn::DDL), 2 * round + 1);
+        if server == this {
+            tidb.answer(SENDER, &answer, 0);
+        } else {
+            let status = run.view().sync().context("a status")?.running_ddls.concat();
+            let (_, release) = status.split_once("execute: ").context("a statement")?;
+            pair.on_target(&[release.trim_end_matches(')')]).await?;
+        }
+        pair.settle_same(&run, &["app"]).await?;
+    }
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_error_has_its_verdict() -> Result<()> {
     let (pair, tidb) = start().await?;
     let mut run = pair.begin().await?;

@@ -9,7 +9,7 @@ use mysql_async::{
     prelude::{FromRow, Queryable},
 };
 
-use super::session::cluster_prefix;
+use super::{sender::Sender, session::cluster_prefix};
 use crate::{Product, text::literal};
 
 /// See the module.
@@ -26,6 +26,8 @@ pub enum Activity {
         /// While it waits for a metadata lock: connections whose transactions are older than the statement.
         older: Vec<Client>,
     },
+    /// TiDB has no job for it, but one may still appear.
+    Unsubmitted(Sender),
     /// TiDB.
     Job {
         id: u64,

@@ -172,7 +172,7 @@ impl Applier {
     async fn end_ddl(&mut self, sent: &Intent) -> Result<(), ApplierOutcome> {
         self.open().await?;
         let ended = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => running::end(conn, facts, sent).await,
+            Some(Connected { conn, facts, .. }) => running::end(conn, &self.target, facts, sent).await,
             None => Ok(false),
         };
         match ended {
@@ -278,11 +278,12 @@ impl Applier {
             });
         };
         let looked = async {
-            let (connection, activity) = match running::life(conn, facts, sent).await? {
+            let (connection, activity) = match running::life(conn, &self.target, facts, sent).await? {
                 Life::Runs { connection: Some(id) } => {
                     (Some(id), activity::of_connection(conn, facts.product(), id).await)
                 }
                 Life::Runs { connection: None } => (None, Activity::Unknown),
+                Life::Unsubmitted(sender) => (None, Activity::Unsubmitted(sender)),
                 Life::Job(job) => (None, activity::of_job(conn, &job, &sent.target).await),
                 Life::Done => return Ok(Ok(DdlAnswer::Executed)),
                 Life::Undone { error: None } => return Ok(Ok(DdlAnswer::NotExecuted)),

@@ -6,7 +6,7 @@ use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamI
 use dm_model::{BinlogPosition, Epoch, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, row::column, tables};
+use super::{FenceTarget, row::column, sender::THIS_SERVER, tables};
 use crate::{
     Error, Result,
     text::{literal, literal_or_null},
@@ -40,7 +40,7 @@ pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
 /// Marks a piece as sent. The statement itself commits this.
 pub(crate) fn sent_sql(target: &FenceTarget, intent: &Intent) -> String {
     format!(
-        "UPDATE {} SET state = 'sent' WHERE {} AND sequence_number = {} AND piece = {} AND uuid = {}",
+        "UPDATE {} SET state = 'sent', sender = {THIS_SERVER} WHERE {} AND sequence_number = {} AND piece = {} AND uuid = {}",
         target.table(tables::INTENT),
         target.condition(),
         intent.transaction,

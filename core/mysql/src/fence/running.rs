@@ -5,8 +5,8 @@
 //! user can query it without a privilege. The processlist shows only connections of the same user, and its ids are
 //! reused after a restart.
 //!
-//! On TiDB the job with the intent's uuid shows it. The user lock, which holds in the whole cluster, only says whether a
-//! job can still appear.
+//! On TiDB the job with the intent's uuid shows it. The user lock, which holds in the whole cluster, and the
+//! [`sender`] only say whether a job can still appear.
 
 use std::time::Duration;
 
@@ -14,6 +14,10 @@ use dm_fence::{DdlEffect, Intent, Job, JobVerdict, Observed, judge_jobs};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
+use super::{
+    FenceTarget,
+    sender::{self, Sender},
+};
 use crate::{Error, Result, ServerFacts, ddl_jobs, error_number, schema, text::literal};
 
 /// How often a running statement is asked about.
@@ -28,6 +32,8 @@ pub(super) enum Life {
     Runs { connection: Option<u64> },
     /// It is over. Only the table can tell whether it took effect.
     Over,
+    /// TiDB has no job for it, but one may still appear.
+    Unsubmitted(Sender),
     /// TiDB has this job for it, which has not ended.
     Job(Job),
     /// Its job took effect.
@@ -47,9 +53,9 @@ pub(super) async fn take_lock(conn: &mut Conn, intent: &Intent) -> std::result::
     }
 }
 
-pub(super) async fn life(conn: &mut Conn, facts: &ServerFacts, intent: &Intent) -> Result<Life> {
+pub(super) async fn life(conn: &mut Conn, target: &FenceTarget, facts: &ServerFacts, intent: &Intent) -> Result<Life> {
     if facts.is_tidb {
-        return life_on_tidb(conn, intent).await;
+        return life_on_tidb(conn, target, intent).await;
     }
     const DOING: &str = "ask whether a DDL runs";
     let sql = format!("SELECT IS_USED_LOCK({})", literal(&intent.lock_name()));
@@ -66,16 +72,20 @@ pub(super) async fn life(conn: &mut Conn, facts: &ServerFacts, intent: &Intent) 
 }
 
 /// Ends a statement that nobody will continue. Returns false when it still runs.
-pub(super) async fn end(conn: &mut Conn, facts: &ServerFacts, intent: &Intent) -> Result<bool> {
+pub(super) async fn end(conn: &mut Conn, target: &FenceTarget, facts: &ServerFacts, intent: &Intent) -> Result<bool> {
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
     let mut cancelled = None;
     loop {
-        match life(conn, facts, intent).await? {
+        match life(conn, target, facts, intent).await? {
             Life::Over | Life::Done | Life::Undone { .. } => return Ok(true),
             Life::Runs { connection: Some(connection) } => kill(conn, connection).await?,
             Life::Job(job) if cancelled != Some(job.id) => {
                 cancelled = Some(job.id);
                 ddl_jobs::cancel(conn, job.id).await?;
+            }
+            Life::Unsubmitted(Sender { server, release_sql }) => {
+                tracing::warn!(server, release_sql, "a tidb-server may still submit an earlier DDL");
+                tokio::time::sleep(POLL).await;
             }
             Life::Runs { connection: None } | Life::Job(_) => {}
         }
@@ -96,17 +106,22 @@ async fn kill(conn: &mut Conn, connection: u64) -> Result<()> {
 }
 
 /// Which connections are executing these statements.
-pub(super) async fn executors(conn: &mut Conn, facts: &ServerFacts, intents: &[Intent]) -> Result<Vec<u64>> {
+pub(super) async fn executors(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    facts: &ServerFacts,
+    intents: &[Intent],
+) -> Result<Vec<u64>> {
     let mut found = Vec::new();
     for intent in intents {
-        if let Life::Runs { connection: Some(connection) } = life(conn, facts, intent).await? {
+        if let Life::Runs { connection: Some(connection) } = life(conn, target, facts, intent).await? {
             found.push(connection);
         }
     }
     Ok(found)
 }
 
-async fn life_on_tidb(conn: &mut Conn, intent: &Intent) -> Result<Life> {
+async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) -> Result<Life> {
     if let Some(life) = job(conn, intent).await? {
         return Ok(life);
     }
@@ -119,6 +134,9 @@ async fn life_on_tidb(conn: &mut Conn, intent: &Intent) -> Result<Life> {
     }
     let sql = format!("DO RELEASE_LOCK({name})");
     conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
+    if let Some(sender) = sender::pending(conn, target, intent).await? {
+        return Ok(Life::Unsubmitted(sender));
+    }
     // The sender may have submitted the job between our two questions.
     Ok(job(conn, intent).await?.unwrap_or(Life::Over))
 }

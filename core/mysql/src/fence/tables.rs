@@ -50,7 +50,7 @@ const COLUMNS: [(&str, &str); 7] = [
   effect VARCHAR(16) NOT NULL DEFAULT 'structure',
   pre_hash CHAR(64), pre_table_ids CHAR(64),
   pos_file VARCHAR(255), pos_off BIGINT UNSIGNED, started_at TIMESTAMP(6) NULL,
-  job_floor BIGINT UNSIGNED,
+  job_floor BIGINT UNSIGNED, sender VARCHAR(300),
   PRIMARY KEY (task, source, sequence_number, piece)",
     ),
     (
@@ -87,8 +87,8 @@ const COLUMNS: [(&str, &str); 7] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 2] =
-    [(SESSION, "alias", "VARCHAR(64)"), (INTENT, "job_floor", "BIGINT UNSIGNED")];
+const ADDED_COLUMNS: [(&str, &str, &str); 3] =
+    [(SESSION, "alias", "VARCHAR(64)"), (INTENT, "job_floor", "BIGINT UNSIGNED"), (INTENT, "sender", "VARCHAR(300)")];
 
 /// Creates the schema and missing tables.
 ///

@@ -210,12 +210,12 @@ impl Connected {
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
         sent.retain(|intent| intent.state == IntentState::Sent && intent.transaction > low_watermark);
-        let executors = running::executors(&mut self.conn, &self.facts, &sent).await?;
+        let executors = running::executors(&mut self.conn, target, &self.facts, &sent).await?;
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }
 
     async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<Answer> {
-        if !running::end(&mut self.conn, &self.facts, sent).await? {
+        if !running::end(&mut self.conn, target, &self.facts, sent).await? {
             return Ok(Answer::StillThere);
         }
         query(&mut self.conn, &intent::withdraw_sql(target, sent.transaction, sent.piece)).await?;

@@ -75,6 +75,11 @@ fn describe(activity: &Activity) -> Vec<String> {
     let mut parts = Vec::new();
     match activity {
         Activity::Unknown => {}
+        Activity::Unsubmitted(sender) => parts.push(format!(
+            "tidb-server {} has received it and may still submit its job: start that server again, or end its process \
+             and then execute: {}",
+            sender.server, sender.release_sql
+        )),
         Activity::Statement { state, percent, older } => {
             parts.push(format!("state: {state}"));
             parts.extend(percent.map(|percent| format!("{percent} % done")));
