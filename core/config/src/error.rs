@@ -12,7 +12,7 @@ pub struct Warning(pub String);
 
 impl Warning {
     /// For a key of DM's that is accepted but has no effect here.
-    pub(crate) fn no_effect(key: &str, why: &str) -> Self {
+    pub fn no_effect(key: &str, why: &str) -> Self {
         Self(format!("`{key}` has no effect here: {why}"))
     }
 

@@ -98,20 +98,10 @@ impl SourceConfig {
         Ok((source, warnings))
     }
 
-    /// Fails for a setting with which no task could start.
-    pub fn check_supported(&self) -> Result<(), Error> {
-        if self.enable_relay { Err(no_relay()) } else { Ok(()) }
-    }
-
     /// The connection to the source, with the password decrypted.
     pub fn database(&self, key: Option<&SecretKey>) -> Result<DbConfig, Error> {
         self.from.resolve("from", Self::DEFAULT_PORT, None, key)
     }
-}
-
-pub(crate) fn no_relay() -> Error {
-    let way_out = "set `enable-relay: false` in the source file";
-    Error::NotSupportedYet { key: "enable-relay", what: "`enable-relay: true`".to_owned(), way_out }
 }
 
 fn check_relay_start(source: &SourceConfig) -> Result<(), Error> {
@@ -187,6 +177,11 @@ fn no_effect(raw: &raw::Source) -> Vec<Warning> {
     let checks_at = raw.checker.as_ref().is_some_and(|checker| checker.check_interval.is_some());
     let given = [
         ("enable: false", raw.enable == Some(false), "use `stop-task` or `pause-task` for the tasks of the source"),
+        (
+            "enable-relay: true",
+            raw.enable_relay == Some(true),
+            "there is no relay log, so the source must keep its binlogs until they are replicated",
+        ),
         ("purge", raw.purge.is_some(), "there is no relay log that could be purged"),
         ("relay-binlog-name", is_set(&raw.relay_binlog_name), "there is no relay log"),
         ("relay-binlog-gtid", is_set(&raw.relay_binlog_gtid), "there is no relay log"),

@@ -44,7 +44,6 @@ pub struct SubtaskConfig {
     /// 0: to be chosen at random.
     pub server_id: u32,
     pub enable_gtid: bool,
-    pub enable_relay: bool,
     pub relay_dir: String,
     pub meta: Option<Meta>,
     pub block_allow_list: block_allow::Rule,
@@ -98,7 +97,6 @@ impl SubtaskConfig {
             flavor: source.flavor,
             server_id: source.server_id,
             enable_gtid: source.enable_gtid,
-            enable_relay: source.enable_relay,
             relay_dir: source.relay_dir.clone(),
             meta: instance.meta.clone().filter(|_| task.mode == TaskMode::Incremental),
             block_allow_list: instance.block_allow_list.clone(),

@@ -210,7 +210,6 @@ async fn stop(leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Ans
 
 /// Connects and checks what replication cannot do without.
 async fn verify(context: &Context, source: &SourceConfig) -> Result<ServerFacts, Error> {
-    source.check_supported()?;
     let db = source.database(context.secret_key.as_ref())?;
     if secret::is_encrypted(&db.password.0) {
         return Err(Error::PasswordKey { key: "from" });

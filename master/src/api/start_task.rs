@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, Warning, secret, start_time::StartTime};
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
+use dm_mysql::session_setup::foreign_key_checks;
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
@@ -203,6 +204,12 @@ pub(super) fn parse(context: &Context, state: &State, text: String, start_time: 
         }
         if secret::is_encrypted(&subtask.target.password.0) {
             return Err(Error::PasswordKey { key: "target-database" });
+        }
+        if !subtask.sync.safe_mode_duration.is_zero() && foreign_key_checks(&subtask.target.session).is_some() {
+            warnings.push(Warning::no_effect(
+                "safe-mode-duration",
+                "with `foreign_key_checks`, a replaced row would lose its children",
+            ));
         }
         subtasks.push(subtask);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dm_checkpoint::plan::keys_separate;
 use dm_config::{SubtaskConfig, TaskConfig};
-use dm_ddl::table::Table;
+use dm_ddl::table::{Column, DataType, Table};
 use dm_model::TableName;
 use regex::RegexSet;
 
@@ -47,6 +47,8 @@ pub fn of_task(
     };
     let findings = tables().flat_map(extracted_columns).collect();
     add("table_schema", "extracted columns check", "check the columns that routes add", findings);
+    let findings = tables().filter_map(times_in_utc).collect();
+    add("table_schema", "time zone check", "check whether values depend on the time zone", findings);
     let findings = merged().filter_map(|(at, shards)| differences(at, shards)).collect();
     add(
         "schema_of_shard_tables",
@@ -73,6 +75,24 @@ pub fn of_task(
         add("online_ddl", "online ddl checker", "check whether ghost tables exist", findings);
     }
     checks
+}
+
+/// Columns of the target whose values depend on the session's zone. DM writes them in the task's or the target's zone.
+fn times_in_utc(routed: &Routed<'_>) -> Option<Finding> {
+    let is_timestamp = |column: &Column| matches!(column.data_type, DataType::Timestamp { .. });
+    let is_now = |text: &String| ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name));
+    let depends = |column: &&Column| match routed.structure.column(&column.name) {
+        Some((_, source)) => is_timestamp(source) != is_timestamp(column),
+        None => !is_timestamp(column) && column.default.iter().chain(&column.on_update).any(is_now),
+    };
+    let names: Vec<String> = routed.target?.columns.iter().filter(depends).map(|it| format!("`{}`", it.name)).collect();
+    (!names.is_empty()).then(|| {
+        Finding::warn(format!(
+            "the target table of {} gets times in UTC, whatever `timezone` says, in {}",
+            routed.name,
+            names.join(", ")
+        ))
+    })
 }
 
 fn extracted_columns(routed: &Routed<'_>) -> Vec<Finding> {

@@ -31,6 +31,7 @@ async fn from_dm() {
     cases.run("DM runs at the same time", Box::pin(way_back::dm_runs_too(&bench))).await;
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
     cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;
+    cases.run("safe-mode-duration", Box::pin(files::safe_mode_duration(&bench))).await;
     cases.run("binlog-schema", Box::pin(binlog_schema::tells_what_rows_mean(&bench))).await;
     cases.run("precheck items", Box::pin(precheck::items(&bench))).await;
     cases.run("precheck of binlog_db", Box::pin(precheck::binlog_db(&bench))).await;

@@ -87,6 +87,7 @@ impl Engine {
         if self.ending == Ending::Ended {
             return Ok(());
         }
+        self.reader.on_time(now);
         let outcome = self.pass_on(input).and_then(|()| {
             self.reader.complete_postponed()?;
             self.read();

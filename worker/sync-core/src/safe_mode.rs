@@ -18,6 +18,8 @@ pub enum Holder {
     UntilPosition(BinlogPosition),
     /// While transactions are not newer than this by the source's clock.
     UntilSourceTime(UnixMillis),
+    /// `safe-mode-duration`: until this time by the worker's clock.
+    UntilTime(UnixMillis),
 }
 
 /// The reasons that still apply.
@@ -34,12 +36,17 @@ impl SafeMode {
     /// Whether a transaction is written in safe mode. Removes reasons whose end has passed.
     pub fn covers(&mut self, transaction: SequenceNumber, end: &BinlogPosition, src_ts: Option<UnixMillis>) -> bool {
         self.holders.retain(|holder| match holder {
-            Holder::Task => true,
+            Holder::Task | Holder::UntilTime(_) => true,
             Holder::UntilTransaction(last) => transaction <= *last,
             Holder::UntilPosition(last) => end <= last,
             Holder::UntilSourceTime(last) => src_ts.is_none_or(|at| at <= *last),
         });
         self.is_on()
+    }
+
+    /// Removes reasons whose time is over.
+    pub fn on_time(&mut self, now: UnixMillis) {
+        self.holders.retain(|holder| !matches!(holder, Holder::UntilTime(last) if now > *last));
     }
 
     pub fn is_on(&self) -> bool {

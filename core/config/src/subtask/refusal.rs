@@ -33,6 +33,5 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
         let what = format!("`{flag}` in `extra-args` of `mydumpers`");
         refuse("extra-args", what, "remove it, and say in `block-allow-list` which tables are replicated");
     }
-    refusals.extend(subtask.enable_relay.then(crate::source::no_relay));
     refusals
 }

@@ -123,8 +123,7 @@ fn what_cannot_be_done_yet_is_refused_with_a_way_out() {
         "{source-id: mysql-01, enable-relay: true, from: {host: s}}",
         expect![[r#"
             not supported yet: `shard-mode: pessimistic`; remove `shard-mode` and `is-sharding`
-            not supported yet: `mode: full` in `validators`; set `mode: none`, or remove `validator-config-name`
-            not supported yet: `enable-relay: true`; set `enable-relay: false` in the source file"#]],
+            not supported yet: `mode: full` in `validators`; set `mode: none`, or remove `validator-config-name`"#]],
     );
     let physical = TASK.replace("{source-id: a}", "{source-id: a, loader: {import-mode: physical}}");
     refusals(&physical, SOURCE, expect!["not supported yet: `import-mode: physical`; use `import-mode: logical`"]);

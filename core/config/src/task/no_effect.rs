@@ -5,8 +5,8 @@ use super::{extra_args::ExtraArgs, raw, unit};
 use crate::Warning;
 
 const COPY_IN_MEMORY: &str = "the full copy writes no files";
-const IN_UTC: &str =
-    "sessions work in UTC, in which every TIMESTAMP keeps its value; only expression filters use the task's zone";
+const IN_UTC: &str = "rows are read and written in UTC, in which every TIMESTAMP keeps its value, so `where` and the target's own \
+     DATETIME defaults use UTC; only expression filters use the task's zone";
 const ALWAYS_COMMITTED: &str = "the position is committed with every transaction";
 
 /// One warning per key that has no effect.
@@ -27,8 +27,8 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
         ("async-checkpoint-flush", flushes_later, ALWAYS_COMMITTED),
         (
             "safe-mode-duration",
-            syncer(|raw| raw.safe_mode_duration.is_some()),
-            "no change is repeated after a start; if the target has rows already, set `safe-mode: true`",
+            raw.task_mode.as_deref() != Some("incremental") && syncer(|raw| raw.safe_mode_duration.is_some()),
+            "a task with its own full copy repeats no change; the key works with `task-mode: incremental`",
         ),
         ("timezone", has_zone, IN_UTC),
     ]

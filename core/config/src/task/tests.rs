@@ -45,7 +45,7 @@ fn the_minimal_file_gets_its_defaults() {
     assert_eq!((instance.load.pool_size, instance.load.import_mode), (16, ImportMode::Logical));
     assert_eq!((instance.load.checksum_physical, instance.load.analyze), (Necessity::Required, Necessity::Optional));
     assert_eq!((instance.sync.worker_count, instance.sync.batch, instance.sync.queue_size), (16, 100, 1024));
-    assert_eq!(instance.sync.safe_mode_duration, Duration::from_secs(60));
+    assert_eq!(instance.sync.safe_mode_duration, Duration::ZERO);
     assert_eq!(instance.sync.checkpoint_flush_interval, Duration::from_secs(30));
     assert_eq!(instance.validate.mode, ValidationMode::None);
     assert_eq!(instance.validate.max_pending_row_size_bytes, 500 << 20);

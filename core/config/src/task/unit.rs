@@ -60,7 +60,8 @@ pub struct SyncOptions {
     pub compact: bool,
     pub multiple_rows: bool,
     pub safe_mode: bool,
-    /// How long safe mode stays on after a start; zero: not at all.
+    /// How long safe mode stays on after an incremental task starts or resumes. Zero unless the file has the key: DM needs its
+    /// default of 60 s only because it repeats changes.
     pub safe_mode_duration: Duration,
 }
 
@@ -146,9 +147,11 @@ impl SyncOptions {
     /// `threads` is the instance's `syncer-thread`.
     pub(crate) fn check(raw: raw::Sync, threads: Option<u32>) -> Result<Self, Error> {
         let safe_mode = raw.safe_mode.unwrap_or(false);
-        let text = non_empty(raw.safe_mode_duration).unwrap_or_else(|| "60s".to_owned());
-        let safe_mode_duration = GoDuration::parse(&text).ok_or(Error::SafeModeDuration { text })?.0;
-        if safe_mode && safe_mode_duration.is_zero() {
+        let safe_mode_duration = match non_empty(raw.safe_mode_duration) {
+            Some(text) => Some(GoDuration::parse(&text).ok_or(Error::SafeModeDuration { text })?.0),
+            None => None,
+        };
+        if safe_mode && safe_mode_duration == Some(Duration::ZERO) {
             return Err(Error::SafeModeConflict {});
         }
         let interval_s = positive(raw.checkpoint_flush_interval).unwrap_or(30);
@@ -160,7 +163,7 @@ impl SyncOptions {
             compact: raw.compact.unwrap_or(false),
             multiple_rows: raw.multiple_rows.unwrap_or(false),
             safe_mode,
-            safe_mode_duration,
+            safe_mode_duration: safe_mode_duration.unwrap_or_default(),
         })
     }
 }

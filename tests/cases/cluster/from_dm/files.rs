@@ -4,8 +4,9 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dm_config::{SecretKey, secret};
+use dm_tests::{pair::end_of_log, wait};
 
-use crate::bench::{Bench, refused, says};
+use crate::bench::{Bench, SOON, refused, says};
 
 pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();
@@ -51,14 +52,53 @@ pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
 pub(super) async fn keys_without_effect(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();
     let source = |more: &str| bench.file("keys.yaml", &(bench.source_text("keys") + more));
-    refused(&dmctl.json(&["operate-source", "create", &source("enable-relay: true")?]).await?, 60010)?;
     says(
-        &dmctl.ok(&["operate-source", "create", &source("enable: false")?]).await?["msg"],
-        &["`enable: false` has no effect"],
+        &dmctl.ok(&["operate-source", "create", &source("enable: false\nenable-relay: true")?]).await?["msg"],
+        &["`enable: false` has no effect", "`enable-relay: true` has no effect"],
     )?;
     let text = bench.task("keys", "all", &["keys"], "keys") + "ignore-checking-items: [all]\n";
     let task = |args: &str| bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")));
-    says(&dmctl.ok(&["check-task", &task("-F 9")?]).await?, &["`enable: false`", "`timezone`", "`extra-args: -F`"])?;
+    says(
+        &dmctl.ok(&["check-task", &task("-F 9")?]).await?,
+        &["`enable: false`", "`enable-relay: true`", "`timezone`", "`extra-args: -F`"],
+    )?;
     refused(&dmctl.json(&["check-task", &task("--snapshot 9")?]).await?, 60010)?;
+    bench.make_rows("keys_in", 1).await?;
+    let table = "CREATE TABLE keys_in.t (id INT PRIMARY KEY, v VARCHAR(64), fine TIMESTAMP DEFAULT NOW(), arrived DATETIME DEFAULT NOW())";
+    bench.at_target(&["CREATE DATABASE keys_in", table]).await?;
+    says(&bench.start_task("keys", "all", &["keys"], "keys_in").await?, &["whatever `timezone` says, in `arrived`"])?;
+    bench.wait_stage("keys", "Running", "Sync").await?;
+    dmctl.ok(&["stop-task", "keys"]).await?;
     dmctl.ok(&["operate-source", "stop", "keys"]).await.map(drop)
+}
+
+/// An incremental task begins before a row that the target has already.
+pub(super) async fn safe_mode_duration(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    bench.make_rows("early", 1).await?;
+    let at = end_of_log(&bench.source).await?.position;
+    bench.add_rows("early", 2, 2).await?;
+    let table = "CREATE TABLE early.t (id INT PRIMARY KEY, v VARCHAR(64))";
+    bench.at_target(&["CREATE DATABASE early", table, "INSERT INTO early.t VALUES (1, 'row 1'), (2, 'row 2')"]).await?;
+    let meta = format!("meta: {{binlog-name: {}, binlog-pos: {}}}\n    loader-config-name", at.file, at.offset);
+    let text = bench.task("early", "incremental", &["src"], "early").replace("loader-config-name", &meta);
+    let start = async |key: &str| {
+        dmctl.run(&["stop-task", "early"]).await?;
+        dmctl.json(&["start-task", &bench.file("early.yaml", &text.replace("batch: 100", key))?]).await
+    };
+    start("batch: 100").await?;
+    says(&bench.wait_error("early").await?, &["1062", "safe-mode-duration"])?;
+    let answer = start("safe-mode-duration: 1h").await?;
+    ensure!(!answer.to_string().contains("safe-mode-duration"), "{answer}");
+    bench.same_rows("early").await?;
+    start("safe-mode-duration: 1s").await?;
+    wait::until("the end of safe mode", SOON, || async {
+        let status = bench.subtask("early").await?;
+        Ok((status["sync"]["synced"] == true && status["sync"]["safeMode"] == false).then_some(()))
+    })
+    .await?;
+    bench.at_target(&["INSERT INTO early.t VALUES (9, 'other')"]).await?;
+    bench.add_rows("early", 9, 1).await?;
+    says(&bench.wait_error("early").await?, &["1062"])?;
+    dmctl.ok(&["stop-task", "early"]).await.map(drop)
 }

@@ -1,8 +1,9 @@
 //! Makes the engine's configuration from that of the subtask.
 
+use dm_config::SubtaskConfig;
 use dm_ddl::Timestamps;
 use dm_model::{
-    BinlogPosition,
+    BinlogPosition, UnixMillis,
     error::{Class, Code, Level, Scope},
 };
 use dm_sync_core::{
@@ -65,7 +66,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         parent_keys,
         cascades: ownership.applies_cascades(),
         mode,
-        safe_mode: if config.sync.safe_mode { vec![Holder::Task] } else { Vec::new() },
+        safe_mode: safe_mode(config).into_iter().collect(),
         replay: None,
         slicing: ownership.takeover.taken.resume.slicing,
         limits: Limits {
@@ -78,6 +79,17 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         merges,
         operators: operators(&ownership.context.assignment.operators),
     })
+}
+
+/// Why the task file asks for safe mode.
+fn safe_mode(config: &SubtaskConfig) -> Option<Holder> {
+    if config.sync.safe_mode {
+        return Some(Holder::Task);
+    }
+    let duration_ms = i64::try_from(config.sync.safe_mode_duration.as_millis()).unwrap_or(i64::MAX);
+    // In a target that checks foreign keys, a replaced row would lose its children.
+    let is_wanted = duration_ms > 0 && !config.mode.has_load() && !checks_foreign_keys(config);
+    is_wanted.then(|| Holder::UntilTime(UnixMillis(dm_runtime::clock::wall().0.saturating_add(duration_ms))))
 }
 
 /// Which SQL the target understands.

@@ -376,6 +376,10 @@ impl Reader {
         self.last_ts
     }
 
+    pub(super) fn on_time(&mut self, now: UnixMillis) {
+        self.safe_mode.on_time(now);
+    }
+
     pub(super) fn is_in_safe_mode(&self) -> bool {
         self.safe_mode.is_on()
     }
