@@ -229,6 +229,10 @@ pub(crate) enum Config {
     Task(ConfigArgs),
     /// Shows the source configuration
     Source(ConfigArgs),
+    /// Shows the settings that a master runs with
+    Master(ConfigArgs),
+    /// Shows the settings that a worker runs with
+    Worker(ConfigArgs),
     /// Shows a task template of the OpenAPI
     TaskTemplate(ConfigArgs),
     /// Writes the configurations of all sources and tasks into a directory

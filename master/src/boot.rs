@@ -70,11 +70,14 @@ pub struct Options {
     pub authority: Arc<dyn Authority>,
     /// The newest cluster version to announce: this program's own, or an older one in tests of upgrades.
     pub knows_version: u32,
+    /// What `config master` shows.
+    pub config_text: String,
 }
 
 impl Options {
     /// Reads the key file. Fails for settings that this version does not support.
     pub fn of_config(config: Resolved) -> Result<Self, Error> {
+        let config_text = config.to_toml();
         let tls = config.tls.map(|paths| {
             let TlsPaths { ca, cert, key, allowed_cn } = paths;
             Tls::load(tls::Files { ca, cert, key, allowed_cn })
@@ -108,6 +111,7 @@ impl Options {
             tls: tls.transpose()?,
             authority: Arc::new(EveryoneAdmitted),
             knows_version: COMMAND_VERSION,
+            config_text,
         })
     }
 }
@@ -159,6 +163,7 @@ impl Master {
             Tasks::new(),
             Arc::clone(&options.authority),
             options.knows_version,
+            options.config_text.clone(),
         );
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
         duties.spawn("leader", leader::supervise(context.clone(), stop_duties.clone()));

@@ -20,6 +20,7 @@ use tonic::transport::Channel;
 
 use crate::{
     authority::Authority, cluster::Cluster, error::Error, latch::Latches, leading::Leading, metrics::MasterMetrics,
+    precheck::progress::Prechecks,
 };
 
 /// How long a session may be silent. DM's `keepalive-ttl` of workers is 60 s, because nothing fences them. Ours can be
@@ -47,6 +48,9 @@ pub struct Shared {
     pub authority: Arc<dyn Authority>,
     /// The newest cluster version this program says it knows.
     pub knows_version: u32,
+    /// What `config master` shows.
+    pub config_text: String,
+    pub prechecks: Prechecks,
     /// What this process knows as a leader; `None` while it does not lead.
     pub leading: watch::Sender<Option<Arc<Leading>>>,
     dialer: Dialer,
@@ -66,6 +70,7 @@ impl Context {
         tasks: Tasks,
         authority: Arc<dyn Authority>,
         knows_version: u32,
+        config_text: String,
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -80,6 +85,8 @@ impl Context {
                 tasks,
                 authority,
                 knows_version,
+                config_text,
+                prechecks: Prechecks::default(),
                 leading: watch::Sender::new(None),
                 dialer: Dialer::new(Limits::default(), tls),
                 channels: Mutex::new(HashMap::new()),
@@ -87,7 +94,7 @@ impl Context {
         }
     }
 
-    /// A connection to another master. It is opened when it is first used, and kept.
+    /// A connection to another master, or to a worker. It is opened when it is first used, and kept.
     pub fn channel(&self, addr: &str) -> Result<Channel, Error> {
         let mut channels = self.shared.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(addr) {

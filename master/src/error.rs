@@ -100,8 +100,6 @@ pub enum Error {
     RefusedElsewhere { text: String },
     #[error("dm-master has no secret key: `secret-key-path` is not set")]
     NoSecretKey,
-    #[error("not supported yet: {what}")]
-    NotBuilt { what: &'static str },
     #[error("no dm-master of `join` answered: {tried}")]
     NobodyToJoin { tried: String },
     #[error("cannot read {path}")]
@@ -238,7 +236,6 @@ impl Coded for Error {
             Self::Evicted { .. } => master(60314, Level::Low, "Please use `operate-leader cancel-evict` first."),
             Self::RefusedElsewhere { .. } => master(60313, Level::Medium, "Please repeat the request."),
             Self::NoSecretKey => master(11127, Level::High, "Please set `secret-key-path` on all dm-masters."),
-            Self::NotBuilt { .. } => master(60306, Level::Medium, ""),
             Self::NobodyToJoin { .. } => {
                 master(60307, Level::High, "Please check `join`: client addresses of running dm-masters.")
             }
@@ -314,7 +311,6 @@ impl Error {
             | Self::Evicted { .. }
             | Self::RefusedElsewhere { .. }
             | Self::NoSecretKey
-            | Self::NotBuilt { .. }
             | Self::NobodyToJoin { .. }
             | Self::ReadFile { .. }
             | Self::Tls(_)

@@ -2,10 +2,7 @@
 
 use std::process::ExitCode;
 
-use dm_config::{
-    logging::{LogFormat, LogOptions, LogRotate},
-    master::Resolved,
-};
+use dm_config::{logging::LogOptions, master::Resolved};
 use dm_master::{
     Error, Master, Options,
     flags::{self, Asked, Command},
@@ -78,16 +75,7 @@ fn log_options(log: &LogOptions) -> telemetry::LogOptions {
     telemetry::LogOptions {
         level: log.level.as_str().to_owned(),
         file: log.file.clone().unwrap_or_default(),
-        format: match log.format {
-            LogFormat::Text => "text",
-            LogFormat::Json => "json",
-        }
-        .to_owned(),
-        rotate: match log.rotate {
-            LogRotate::Hour => "hour",
-            LogRotate::Day => "day",
-            LogRotate::Never => "never",
-        }
-        .to_owned(),
+        format: log.format.as_str().to_owned(),
+        rotate: log.rotate.as_str().to_owned(),
     }
 }

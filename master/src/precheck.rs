@@ -10,6 +10,7 @@ pub mod items;
 pub mod layout;
 pub mod look;
 pub mod probes;
+pub mod progress;
 pub mod tables;
 mod translation;
 pub mod trial;
@@ -39,6 +40,7 @@ pub async fn run(
     subtasks: &[SubtaskConfig],
     warnings: &[Warning],
     limits: Limits,
+    prechecks: &progress::Prechecks,
 ) -> Result<PrecheckResult, Error> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     if is_ignored("all") {
@@ -49,9 +51,11 @@ pub async fn run(
         });
     }
     let tries_tables = !is_ignored("table_schema");
+    let listed = prechecks.begin(task.name.as_str());
+    let steps = listed.as_ref();
     let looking = join_all(subtasks.iter().map(|subtask| async move {
-        let seen = look::look(subtask).await;
-        let trials = if tries_tables { trial::run(subtask, &seen).await } else { trial::Trials::default() };
+        let seen = look::look(subtask, steps).await;
+        let trials = if tries_tables { trial::run(subtask, &seen, steps).await } else { trial::Trials::default() };
         (seen, trials)
     }));
     let Ok(seen) = timeout(LIMIT, looking).await else {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use dm_config::{
     SecretKey,
-    logging::{LogFormat, LogRotate},
     server_tls::TlsPaths,
     worker::{Config, Resolved},
 };
@@ -73,17 +72,8 @@ fn log_options(config: &Resolved) -> telemetry::LogOptions {
     telemetry::LogOptions {
         level: config.log.level.as_str().to_owned(),
         file: config.log.file.clone().unwrap_or_default(),
-        format: match config.log.format {
-            LogFormat::Text => "text",
-            LogFormat::Json => "json",
-        }
-        .to_owned(),
-        rotate: match config.log.rotate {
-            LogRotate::Hour => "hour",
-            LogRotate::Day => "day",
-            LogRotate::Never => "never",
-        }
-        .to_owned(),
+        format: config.log.format.as_str().to_owned(),
+        rotate: config.log.rotate.as_str().to_owned(),
     }
 }
 
@@ -113,10 +103,8 @@ async fn run(config: Resolved, tls: Option<Tls>, secret_key: Option<SecretKey>) 
     );
     let supervisor =
         supervisor::Service::new(session.desired(), board.clone(), counted, tasks.clone(), session.acted());
-    let http = tasks.spawn(
-        "http",
-        serve::serve_with(listener, serve::status_routes(metrics).fallback(serve::no_such_path), tls, shutdown.clone()),
-    );
+    let routes = crate::api::routes(&config).merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
+    let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
     let drained = CancellationToken::new();
     let supervise = tasks.spawn("supervisor", {
         let (shutdown, drained) = (shutdown.clone(), drained.clone());

@@ -6,6 +6,7 @@
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
+mod api;
 pub mod assignment;
 pub mod boot;
 pub mod counters;

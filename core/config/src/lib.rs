@@ -23,6 +23,7 @@ pub mod timezone;
 pub mod worker;
 
 mod address;
+mod effective;
 mod error;
 mod toml_file;
 mod yaml;

@@ -57,6 +57,25 @@ impl LogLevel {
     }
 }
 
+impl LogFormat {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Text => "text",
+            Self::Json => "json",
+        }
+    }
+}
+
+impl LogRotate {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Hour => "hour",
+            Self::Day => "day",
+            Self::Never => "never",
+        }
+    }
+}
+
 impl RawLog {
     /// Values of `over` win.
     pub(crate) fn merge(&mut self, over: Self) {

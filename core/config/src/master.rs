@@ -183,7 +183,8 @@ const KEYS: Keys = Keys {
 impl Config {
     /// Keys and flags of DM that are given and have no effect here.
     pub fn no_effect(&self) -> Vec<Warning> {
-        const NO_REQUESTS: &str = "masters send no requests to workers: each worker holds one stream to the leader";
+        const NO_REQUESTS: &str =
+            "masters send no orders to workers' ports: each worker holds one stream to the leader";
         Warning::no_effects([
             ("rpc-timeout", self.rpc_timeout.is_some(), NO_REQUESTS),
             ("rpc-rate-limit", self.rpc_rate_limit.is_some(), NO_REQUESTS),

@@ -1,10 +1,17 @@
-//! `check-task`.
+//! `check-task`, and the progress of a precheck.
+
+use std::{io::IsTerminal, pin::pin, time::Duration};
 
 use anyhow::Result;
-use dm_proto::pb::CheckTaskRequest;
+use dm_proto::pb::{CheckProgressRequest, CheckTaskRequest, master_client::MasterClient};
+use indicatif::{ProgressBar, ProgressStyle};
+use tonic::transport::Channel;
 
 use super::{Answer, connect, rpc};
 use crate::{app::Globals, args::CheckTask, files, view};
+
+/// How often the progress is asked for.
+const PERIOD: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<Answer> {
     let request = CheckTaskRequest {
@@ -14,9 +21,41 @@ pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<Answer> {
         start_time: args.start_time,
         accept_replay: args.accept_replay,
     };
-    let response = rpc(connect(globals).await?.check_task(request).await)?;
+    let mut master = connect(globals).await?;
+    let response = rpc(with_progress(master.clone(), &args.config_file, master.check_task(request)).await)?;
     if args.output.is_table() {
         return Ok(Answer { ok: response.result, text: view::precheck::render(&response) });
     }
     Ok(Answer::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(&response.msg))
+}
+
+/// Waits for a request that runs the precheck. On a terminal, a bar shows how far it has come.
+pub(super) async fn with_progress<T>(
+    mut master: MasterClient<Channel>,
+    file: &str,
+    request: impl Future<Output = T>,
+) -> T {
+    let task = std::io::stderr().is_terminal().then(|| files::task_name(file));
+    let Some(Ok(task)) = task else { return request.await };
+    let style = ProgressStyle::with_template("checking tables {wide_bar} step {pos} of {len}");
+    let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let mut request = pin!(request);
+    loop {
+        let ask = async {
+            tokio::time::sleep(PERIOD).await;
+            master.check_progress(CheckProgressRequest { task: task.clone() }).await.map(tonic::Response::into_inner)
+        };
+        tokio::select! {
+            biased;
+            answer = &mut request => {
+                bar.finish_and_clear();
+                return answer;
+            }
+            // the request itself reports a master that does not answer
+            progress = ask => if let Some(progress) = progress.ok().filter(|it| it.known_steps > 0) {
+                bar.set_length(progress.known_steps);
+                bar.set_position(progress.finished_steps);
+            }
+        }
+    }
 }

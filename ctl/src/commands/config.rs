@@ -1,4 +1,4 @@
-//! `config task|source`: the configuration as the user gave it, passwords hidden.
+//! `config task|source|master|worker`: shows a configuration, passwords hidden.
 
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
@@ -20,16 +20,13 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<Answer> {
         Config::Task(args) => show(globals, CfgType::TaskType, args).await,
         Config::TaskTemplate(args) => show(globals, CfgType::TaskTemplateType, args).await,
         Config::Source(args) => show(globals, CfgType::SourceType, args).await,
+        Config::Master(args) => show(globals, CfgType::MasterType, args).await,
+        Config::Worker(args) => show(globals, CfgType::WorkerType, args).await,
         Config::Export(folder) => config_folder::export(globals, &folder.path).await,
         Config::Import(folder) => config_folder::import(globals, &folder.path).await,
         Config::Other(words) => {
             let name = words.first().map_or("", String::as_str);
-            match name {
-                "master" | "worker" => {
-                    bail!("command `config {name}` is not built yet in this version")
-                }
-                _ => bail!("unknown command \"{name}\" for \"dmctl config\""),
-            }
+            bail!("unknown command \"{name}\" for \"dmctl config\"")
         }
     }
 }
@@ -40,6 +37,8 @@ pub(super) async fn get(globals: &Globals, kind: &str, args: GetTaskConfig) -> R
     let command = match kind {
         "task" => Config::Task(args),
         "source" => Config::Source(args),
+        "master" => Config::Master(args),
+        "worker" => Config::Worker(args),
         "task-template" => Config::TaskTemplate(args),
         other => Config::Other(vec![other.to_owned()]),
     };

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_proto::pb::StartTaskRequest;
 
-use super::{Answer, connect, rpc};
+use super::{Answer, check_task::with_progress, connect, rpc};
 use crate::{app::Globals, args::StartTask, files};
 
 pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<Answer> {
@@ -15,6 +15,7 @@ pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<Answer> {
         accept_replay: args.accept_replay,
         take_over: args.take_over,
     };
-    let response = rpc(connect(globals).await?.start_task(request).await)?;
+    let mut master = connect(globals).await?;
+    let response = rpc(with_progress(master.clone(), &args.config_file, master.start_task(request)).await)?;
     Ok(Answer::json(&response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result))
 }

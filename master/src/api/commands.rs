@@ -46,10 +46,10 @@ commands! {
     UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse                = update_task::update;
     OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse             = task::operate;
     CheckTask      Reader   write check_task(CheckTaskRequest) -> CheckTaskResponse                   = start_task::check;
+    CheckProgress  Reader   read  check_progress(CheckProgressRequest) -> CheckProgressResponse       = start_task::progress;
     QueryStatus    Reader   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse     = status::query;
     OfflineMember  Operator write offline_member(OfflineMemberRequest) -> OfflineMemberResponse       = member::offline;
     ListMember     Reader   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
-    GetCfg         Reader   read  get_cfg(GetCfgRequest) -> GetCfgResponse                            = config::get;
     ListConfigs    Operator write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
     HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
     OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse       = binlog_schema::operate;
@@ -61,6 +61,7 @@ commands! {
     // requests that are written by hand below, and those of other services
     @others {
         OperateSource Operator;
+        GetCfg        Reader;
         ShowSource    Reader;
         OperateLeader Operator;
         // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
@@ -82,6 +83,14 @@ commands! {
                 return read!(self, request, Rpc::ShowSource, operate_source, source::show);
             }
             write!(self, request, Rpc::OperateSource, operate_source, source::operate)
+        }
+
+        async fn get_cfg(&self, request: Request<pb::GetCfgRequest>) -> Result<Response<pb::GetCfgResponse>, Status> {
+            if matches!(request.get_ref().r#type(), pb::CfgType::MasterType | pb::CfgType::WorkerType) {
+                self.admit(request.extensions(), Rpc::GetCfg)?;
+                return Ok(Response::new(config::of_member(self, request).await));
+            }
+            read!(self, request, Rpc::GetCfg, get_cfg, config::get)
         }
 
         async fn encrypt(&self, request: Request<pb::EncryptRequest>) -> Result<Response<pb::EncryptResponse>, Status> {

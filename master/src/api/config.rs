@@ -1,17 +1,54 @@
 //! `get config`: the text of a task or a source as the user has written it, without passwords and private keys.
-//! `config export` gets all texts with them.
+//! `config export` gets all texts with them. Masters and workers are asked for their own settings.
+
+use std::time::Duration;
 
 use dm_config::{redact, secret};
 use dm_model::{SourceId, TaskName};
-use dm_proto::pb::{CfgType, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse};
+use dm_proto::pb::{
+    CfgType, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse, worker_client::WorkerClient,
+};
+use tokio::time::timeout;
+use tonic::{Request, Status};
 
-use super::View;
-use crate::{context::Context, error::Error, leading::Leading};
+use super::{Service, View, marked};
+use crate::{context::Context, error::Error, forward::was_forwarded, leading::Leading};
+
+/// How long another member may take to answer.
+const MEMBER_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) fn get(_context: &Context, view: &View, request: GetCfgRequest) -> GetCfgResponse {
     match text(view, &request) {
         Ok(cfg) => GetCfgResponse { result: true, msg: view.note(), cfg: redact::secrets(&cfg) },
         Err(msg) => GetCfgResponse { result: false, msg, cfg: String::new() },
+    }
+}
+
+/// The settings of a master or a worker. This needs no leader.
+pub(super) async fn of_member(service: &Service, request: Request<GetCfgRequest>) -> GetCfgResponse {
+    let refusal = |msg: String| GetCfgResponse { result: false, msg, cfg: String::new() };
+    let (metadata, _, request) = request.into_parts();
+    let (context, name, is_master) = (&service.context, request.name.clone(), request.r#type() == CfgType::MasterType);
+    if is_master && name == context.name.as_str() {
+        return GetCfgResponse { result: true, msg: String::new(), cfg: context.config_text.clone() };
+    }
+    let state = context.cluster.local();
+    let (kind, addr) = if is_master {
+        ("master", state.masters().find(|it| it.name.as_str() == name).map(|it| it.addresses.client.clone()))
+    } else {
+        ("worker", state.workers().find(|it| it.name.as_str() == name).map(|it| it.addr.clone()))
+    };
+    let Some(addr) = addr.filter(|_| !was_forwarded(&metadata)) else { return refusal(format!("{kind} not found")) };
+    let ask = async {
+        if is_master {
+            return service.master_at(&addr)?.get_cfg(marked(request)).await;
+        }
+        let channel = context.channel(&addr).map_err(|error| error.status())?;
+        WorkerClient::new(channel).get_cfg(request).await
+    };
+    match timeout(MEMBER_LIMIT, ask).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
+        Ok(response) => response.into_inner(),
+        Err(status) => refusal(format!("cannot ask {kind} {name} at {addr}: {}", status.message())),
     }
 }
 
@@ -49,9 +86,6 @@ fn text(view: &View, request: &GetCfgRequest) -> Result<String, String> {
         }
         // only the OpenAPI makes templates, and this version does not have it
         CfgType::TaskTemplateType => Err("task template not found".to_owned()),
-        CfgType::MasterType | CfgType::WorkerType => {
-            Err(Error::NotBuilt { what: "showing the configuration of masters and workers" }.text())
-        }
-        CfgType::InvalidType => Err(bad_name("kind of configuration")),
+        CfgType::MasterType | CfgType::WorkerType | CfgType::InvalidType => Err(bad_name("kind of configuration")),
     }
 }

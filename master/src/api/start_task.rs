@@ -14,7 +14,10 @@ use dm_state::{
 };
 use tracing::info;
 
-use super::wait::{self, Goal};
+use super::{
+    View,
+    wait::{self, Goal},
+};
 use crate::{
     context::Context,
     error::Error,
@@ -76,7 +79,8 @@ pub(super) async fn check(
         let state = leading.read().await?;
         let mut parsed = parse(context, &state, request.task, &request.start_time)?;
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-        let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits).await?;
+        let verdict =
+            precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
         if !verdict.is_passed() {
             return Ok(pb::CheckTaskResponse { result: false, msg: verdict.text() });
         }
@@ -90,6 +94,11 @@ pub(super) async fn check(
         Ok(response) => response,
         Err(error) => pb::CheckTaskResponse { result: false, msg: error.text() },
     }
+}
+
+pub(super) fn progress(context: &Context, _: &View, request: pb::CheckProgressRequest) -> pb::CheckProgressResponse {
+    let (finished_steps, known_steps) = context.prechecks.of(&request.task).unwrap_or_default();
+    pb::CheckProgressResponse { finished_steps, known_steps }
 }
 
 async fn try_start(
@@ -114,7 +123,8 @@ async fn try_start(
     if !request.remove_meta {
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
-    let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, Limits::default()).await?;
+    let verdict =
+        precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, Limits::default(), &context.prechecks).await?;
     if !verdict.is_passed() {
         return Err(Refused::Precheck(verdict.text()));
     }

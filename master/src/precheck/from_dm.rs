@@ -18,7 +18,10 @@ use dm_mysql::{
 use futures::future::try_join_all;
 use tokio::time::timeout;
 
-use super::look::{self, Both, LIMIT, Source, Target, Unseen};
+use super::{
+    look::{self, Both, LIMIT, Source, Target, Unseen},
+    progress::Steps,
+};
 use crate::error::Error;
 
 /// What the command says.
@@ -151,7 +154,7 @@ async fn complete(
 }
 
 async fn look_at(subtask: &SubtaskConfig) -> Result<(Source, Target), Error> {
-    let Both { source, target } = look::look(subtask).await;
+    let Both { source, target } = look::look(subtask, &Steps::default()).await;
     let source = source.map_err(|unseen| match unseen {
         Unseen::Failed(error) => Error::of_database(Scope::Upstream, error),
         Unseen::Silent => Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() },

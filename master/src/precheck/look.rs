@@ -21,6 +21,8 @@ use dm_mysql::{
 };
 use tokio::time::timeout;
 
+use super::progress::Steps;
+
 /// The limit for one server.
 pub const LIMIT: Duration = Duration::from_secs(300);
 
@@ -88,13 +90,13 @@ pub struct Target {
 }
 
 /// Reads the source, and then those tables of the target to which its tables go.
-pub async fn look(subtask: &SubtaskConfig) -> Both {
-    let source = limited(look_at_source(subtask)).await;
+pub async fn look(subtask: &SubtaskConfig, steps: &Steps) -> Both {
+    let source = limited(look_at_source(subtask, steps)).await;
     let wanted: Vec<TableName> = source
         .as_ref()
         .map(|source| source.tables.iter().filter_map(|table| table.target.clone().ok()).collect())
         .unwrap_or_default();
-    let target = limited(look_at_target(subtask, wanted)).await;
+    let target = limited(look_at_target(subtask, wanted, steps)).await;
     Both { source, target }
 }
 
@@ -116,7 +118,7 @@ async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
     }
 }
 
-async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
+async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Source, Error> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
@@ -124,10 +126,11 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
     let (mut tables, mut schemas) = (Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
-        for entry in schema::tables(&mut conn, None).await? {
-            if !entry.is_table() || !rules.block_allow.allows_table(&entry.name) {
-                continue;
-            }
+        let mut entries = schema::tables(&mut conn, None).await?;
+        entries.retain(|entry| entry.is_table() && rules.block_allow.allows_table(&entry.name));
+        steps.expect_more(entries.len());
+        for entry in entries {
+            steps.advance();
             let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
             let extracted = target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
             let target = target.map(|target| target.table).map_err(|error| error.to_string());
@@ -157,7 +160,7 @@ async fn look_at_source(subtask: &SubtaskConfig) -> Result<Source, Error> {
     Ok(Source { facts, grants, tables, binlogs, schemas, capabilities })
 }
 
-async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>) -> Result<Target, Error> {
+async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>, steps: &Steps) -> Result<Target, Error> {
     let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
@@ -170,7 +173,9 @@ async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>) -> Resu
     let existing: BTreeSet<TableName> =
         schema::tables(&mut conn, None).await?.into_iter().map(|entry| fold(&entry.name)).collect();
     let mut tables = BTreeMap::new();
+    steps.expect_more(wanted.len());
     for name in wanted {
+        steps.advance();
         if tables.contains_key(&name) || !existing.contains(&fold(&name)) {
             continue;
         }

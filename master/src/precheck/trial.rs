@@ -11,7 +11,7 @@ use dm_mysql::{
     scratch::{Answer, Scratch},
 };
 
-use super::look::Both;
+use super::{look::Both, progress::Steps};
 
 /// What would happen to the schemas and tables of one source.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub struct Trial {
     pub answer: Option<Answer>,
 }
 
-pub async fn run(subtask: &SubtaskConfig, seen: &Both) -> Trials {
+pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials {
     let (Ok(source), Ok(target), false) = (&seen.source, &seen.target, subtask.mode == TaskMode::Incremental) else {
         return Trials::default();
     };
@@ -43,25 +43,27 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both) -> Trials {
     };
     let new = source.tables.iter().filter(|it| it.target.as_ref().is_ok_and(|at| !target.tables.contains_key(at)));
     let mut objects: Vec<Trial> = new.map(|table| translate(table.name.clone(), &table.create_sql)).collect();
-    let failure = if objects.is_empty() { None } else { try_all(subtask, &mut objects).await.err() };
+    let failure = if objects.is_empty() { None } else { try_all(subtask, &mut objects, steps).await.err() };
     let new =
         source.schemas.iter().filter(|it| !target.schemas.iter().any(|name| name.eq_ignore_ascii_case(&it.target)));
     objects.extend(new.map(|schema| translate(TableName::new(schema.name.as_str(), "*"), &schema.create_sql)));
     Trials { objects, failure }
 }
 
-async fn try_all(subtask: &SubtaskConfig, tables: &mut [Trial]) -> Result<(), Error> {
+async fn try_all(subtask: &SubtaskConfig, tables: &mut [Trial], steps: &Steps) -> Result<(), Error> {
     let mut scratch = Scratch::create(&Connector::new(&subtask.target, Purpose::TargetWrite)).await?;
-    let tried = try_each(&mut scratch, tables).await;
+    let tried = try_each(&mut scratch, tables, steps).await;
     tried.and(scratch.remove().await)
 }
 
-async fn try_each(scratch: &mut Scratch, tables: &mut [Trial]) -> Result<(), Error> {
+async fn try_each(scratch: &mut Scratch, tables: &mut [Trial], steps: &Steps) -> Result<(), Error> {
     let place = scratch.table();
     // No foreign key may refer to a real table.
     let parent = TableName::new(place.schema.as_str(), "parent");
     let mut answers: BTreeMap<String, Answer> = BTreeMap::new();
+    steps.expect_more(tables.len());
     for table in tables {
+        steps.advance();
         let Ok((piece, _)) = &table.translation else { continue };
         let own = piece.target();
         let sql = piece.rename(&|name| if Some(name) == own.as_ref() { place.clone() } else { parent.clone() });

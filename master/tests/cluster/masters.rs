@@ -84,6 +84,7 @@ impl Masters {
                 tls: None,
                 authority: Arc::clone(&authority),
                 knows_version: level(at),
+                config_text: String::new(),
             };
             running.insert(name.to_string(), Running::start(options).await);
         }

@@ -122,8 +122,6 @@ async fn unbuilt_commands_say_so(bench: &Bench) -> Result<()> {
         &["purge-relay", "-s", "a", "-f", "mysql-bin.000002"],
         &["shard-ddl-lock"],
         &["validation", "status", "t"],
-        &["config", "master", "master1"],
-        &["get-config", "worker", "worker1"],
     ] {
         let out = bench.dmctl().run(words).await?;
         ensure!(out.code == Some(1), "dmctl {words:?}: {out:?}");
