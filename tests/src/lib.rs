@@ -20,6 +20,7 @@ pub mod certificates;
 pub mod cluster;
 pub mod contents;
 pub mod gate;
+pub mod http;
 pub mod mount;
 pub mod pair;
 pub mod probe;

@@ -9,6 +9,7 @@
 pub mod config;
 pub mod end;
 pub mod ownership;
+pub mod paused;
 mod schema_defaults;
 pub mod snapshot;
 pub mod source;

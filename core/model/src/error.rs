@@ -137,7 +137,7 @@ impl Report {
         let mut report = Self::new(error.code(), retry, error.to_string());
         let mut source = error.source();
         while let Some(cause) = source {
-            report.raw_cause = cause.to_string();
+            report = report.with_cause(cause.to_string());
             source = cause.source();
         }
         report
@@ -145,6 +145,10 @@ impl Report {
 
     pub fn with_cause(mut self, raw_cause: impl Into<String>) -> Self {
         self.raw_cause = raw_cause.into();
+        // Scripts look for DM's spelling of a server's error.
+        if let Some(rest) = self.raw_cause.strip_prefix("ERROR ") {
+            self.raw_cause = format!("Error {rest}");
+        }
         self
     }
 

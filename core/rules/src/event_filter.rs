@@ -39,8 +39,8 @@ pub enum FilterDecision<'a> {
     Keep,
     /// Not executed downstream. A dropped DDL still changes the tracked structure.
     Drop,
-    /// The task stops with error 36015; the text names the rule.
-    Error(&'a str),
+    /// The task stops with error 36015; the text names the rule, and the event is the refused one.
+    Error(&'a str, Option<EventName>),
 }
 
 /// Compiled filters. The default keeps everything.
@@ -179,17 +179,17 @@ impl Compiled {
 
     /// `None` when this rule does not decide and the next one is evaluated.
     fn judge(&self, event: Option<EventName>, sql: Option<&str>) -> Option<FilterDecision<'_>> {
-        let by_event = event.and_then(|event| self.decide(self.lists(event)));
+        let by_event = event.and_then(|event| self.decide(self.lists(event), Some(event)));
         by_event.or_else(|| match (&self.sql, sql) {
-            (Some(regex), Some(sql)) if !sql.is_empty() => self.decide(regex.is_match(sql)),
+            (Some(regex), Some(sql)) if !sql.is_empty() => self.decide(regex.is_match(sql), event),
             (Some(_) | None, Some(_) | None) => None,
         })
     }
 
-    fn decide(&self, matched: bool) -> Option<FilterDecision<'_>> {
+    fn decide(&self, matched: bool, event: Option<EventName>) -> Option<FilterDecision<'_>> {
         match (self.action, matched) {
             (Action::Ignore, true) | (Action::Do, false) => Some(FilterDecision::Drop),
-            (Action::Error, true) => Some(FilterDecision::Error(&self.label)),
+            (Action::Error, true) => Some(FilterDecision::Error(&self.label, event)),
             (Action::Do, true) | (Action::Ignore | Action::Error, false) => None,
         }
     }

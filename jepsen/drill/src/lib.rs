@@ -12,7 +12,6 @@ pub mod clock;
 pub mod data;
 pub mod figures;
 pub mod history;
-pub mod http;
 pub mod nemesis;
 pub mod net;
 pub mod nodes;

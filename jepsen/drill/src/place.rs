@@ -17,6 +17,7 @@ use dm_tests::{
     Server, ServerKind, ServerOptions,
     binlog_text::{self, ProofResult, Tail},
     cluster::Dmctl,
+    http,
     server::LossyProxy,
     wait,
 };
@@ -27,7 +28,6 @@ use tempfile::TempDir;
 use super::{
     clock::Clocks,
     data::{self, N_SOURCES},
-    http,
     net::{Network, sweep},
     nodes::{Nodes, WorkerProgram},
     plan::Plan,

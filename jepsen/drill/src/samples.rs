@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use dm_tests::http;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
@@ -18,7 +19,6 @@ use super::{
         control::{EpochSample, MasterSample},
     },
     data::{META, N_SOURCES, TASK},
-    http,
     place::{self, Place},
     workload::Record,
 };

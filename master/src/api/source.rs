@@ -2,9 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_config::{SourceConfig, secret};
+use dm_config::{SourceConfig, TaskConfig, secret};
 use dm_model::{Flavor, SourceId, WorkerName, error::Scope};
-use dm_mysql::{Connector, Purpose, ServerFacts, facts};
+use dm_mysql::{
+    Connector, Purpose, ServerFacts, facts,
+    privileges::{Need, grants},
+};
 use dm_proto::pb::{self, CommonWorkerResponse, SourceOp};
 use dm_state::{
     Command, Rejection, State,
@@ -82,7 +85,7 @@ async fn create(context: &Context, leading: &Arc<Leading>, request: &pb::Operate
             Some(name)
         }
     };
-    let mut verified = Vec::new();
+    let (mut verified, mut notes) = (Vec::new(), Vec::new());
     for text in &request.config {
         let (source, warnings) = SourceConfig::parse(text)?;
         for warning in warnings {
@@ -91,7 +94,8 @@ async fn create(context: &Context, leading: &Arc<Leading>, request: &pb::Operate
         if state.source(&source.source_id).is_some() {
             return Err(Rejection::SourceExists { source_id: source.source_id }.into());
         }
-        let facts = verify(context, &source).await?;
+        let (facts, missing) = verify(context, &source).await?;
+        notes.push((!missing.is_empty()).then(|| lacking(&missing)));
         verified.push((source.source_id.clone(), fill(text, &source, &facts)));
     }
     let mut created: Vec<SourceId> = Vec::new();
@@ -106,7 +110,17 @@ async fn create(context: &Context, leading: &Arc<Leading>, request: &pb::Operate
         }
     }
     info!(sources = ?created, "sources created");
-    Ok(placed(leading, &created, worker).await)
+    let mut elements = placed(leading, &created, worker).await;
+    for (element, note) in elements.iter_mut().zip(notes) {
+        if let Some(note) = note {
+            element.msg = if element.msg.is_empty() { note } else { format!("{}; {note}", element.msg) };
+        }
+    }
+    Ok(elements)
+}
+
+fn lacking(privileges: &[String]) -> String {
+    format!("the user cannot read the binlog: lack of privileges: {}", privileges.join(", "))
 }
 
 async fn take_back(leading: &Leading, created: Vec<SourceId>) {
@@ -167,7 +181,16 @@ async fn update(context: &Context, leading: &Arc<Leading>, request: &pb::Operate
             let workaround = "stop the tasks of the source first";
             return Err(Error::Unchangeable { key: "case-sensitive", workaround });
         }
-        let facts = verify(context, &source).await?;
+        let (facts, missing) = verify(context, &source).await?;
+        let replicates = |text: &str| {
+            TaskConfig::parse(text).is_ok_and(|(task, _)| {
+                task.mode.has_sync()
+                    && !task.ignore_checking_items.iter().any(|item| item == "all" || item == "replication_privilege")
+            })
+        };
+        if !missing.is_empty() && state.subtasks_of_source(&id).any(|subtask| replicates(subtask.config.as_str())) {
+            return Err(Error::BadArgument { what: "user for the tasks of this source", text: lacking(&missing) });
+        }
         let text = if source.server_id == 0 && old.server_id != 0 {
             with_key(text, "server-id", &old.server_id.to_string())
         } else {
@@ -208,25 +231,25 @@ async fn stop(leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Ans
     Ok(elements)
 }
 
-/// Connects and checks what replication cannot do without.
-async fn verify(context: &Context, source: &SourceConfig) -> Result<ServerFacts, Error> {
+/// Connects and checks what replication cannot do without. Also returns the privileges for the binlog that the user lacks.
+async fn verify(context: &Context, source: &SourceConfig) -> Result<(ServerFacts, Vec<String>), Error> {
     let db = source.database(context.secret_key.as_ref())?;
     if secret::is_encrypted(&db.password.0) {
         return Err(Error::PasswordKey { key: "from" });
     }
     let looked = async {
         let mut conn = Connector::new(&db, Purpose::Check).connect().await?;
-        let found = facts(&mut conn).await;
+        let (found, granted) = (facts(&mut conn).await, grants(&mut conn).await);
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
-        found
+        found.map(|facts| (facts, granted.map(|it| it.missing(Need::Replication, &[])).unwrap_or_default()))
     };
-    let facts = timeout(VERIFY_LIMIT, looked)
+    let (facts, missing) = timeout(VERIFY_LIMIT, looked)
         .await
         .map_err(|_| Error::SourceSilent { source_id: source.source_id.clone(), seconds: VERIFY_LIMIT.as_secs() })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
     judge(source, &facts)?;
-    Ok(facts)
+    Ok((facts, missing))
 }
 
 fn judge(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {

@@ -155,6 +155,10 @@ async fn try_start(
     };
     let done = leading.propose(Command::CreateTask(create)).await?;
     info!(%task, sources = new.len(), remove_meta = request.remove_meta, "task created");
+    if start.is_some() && !parsed.task.mode.has_load() {
+        // A search that fails belongs into the answer; one that only takes long is no failure.
+        wait::until(leading, &new, done.revision, Goal::StartTimeFound).await;
+    }
     let outcomes = wait::until(leading, &new, done.revision, Goal::Running).await;
     let state = leading.cluster.local();
     let mut elements = wait::elements(&state, outcomes);

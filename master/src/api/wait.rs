@@ -26,6 +26,8 @@ const FAILED: Code = Code::new(38045, Class::DmMaster, Scope::Internal, Level::H
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     Running,
+    /// It runs, and has found its `--start-time` in the binlog.
+    StartTimeFound,
     Paused,
     /// Nobody writes for it any more: its owner has released it.
     Ended,
@@ -90,7 +92,7 @@ fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revisio
         return match goal {
             Goal::Ended => rested,
             Goal::Paused if rested == Outcome::TakenAway => rested,
-            Goal::Paused | Goal::Running => Outcome::NotYet,
+            Goal::Paused | Goal::Running | Goal::StartTimeFound => Outcome::NotYet,
         };
     };
     if subtask.finished && goal != Goal::Ended {
@@ -100,7 +102,7 @@ fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revisio
         return Outcome::NotYet;
     };
     // the worker does nothing any more, but what it has sent may still take effect
-    if report.unsettled && goal != Goal::Running {
+    if report.unsettled && matches!(goal, Goal::Paused | Goal::Ended) {
         return Outcome::TakenAway;
     }
     if report.desired_revision < revision {
@@ -109,7 +111,12 @@ fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revisio
     match (goal, report.stage) {
         (Goal::Running, Some(Stage::Running | Stage::Finished)) => Outcome::Reached,
         (Goal::Paused, Some(Stage::Paused | Stage::Finished)) => rested,
-        (Goal::Running, Some(Stage::Paused)) if !report.errors.is_empty() => Outcome::Failed(report.errors.join("; ")),
+        (Goal::StartTimeFound, Some(Stage::Running)) if report.start_time_consumed || subtask.start.is_none() => {
+            Outcome::Reached
+        }
+        (Goal::Running | Goal::StartTimeFound, Some(Stage::Paused)) if !report.errors.is_empty() => {
+            Outcome::Failed(report.errors.join("; "))
+        }
         _ => Outcome::NotYet,
     }
 }

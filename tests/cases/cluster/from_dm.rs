@@ -1,5 +1,7 @@
 //! What a user of DM brings along: tasks that DM has run, and exported files. And the way back.
 
+#[path = "from_dm/answers.rs"]
+mod answers;
 #[path = "from_dm/binlog_schema.rs"]
 mod binlog_schema;
 #[path = "from_dm/files.rs"]
@@ -32,6 +34,10 @@ async fn from_dm() {
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
     cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;
     cases.run("safe-mode-duration", Box::pin(files::safe_mode_duration(&bench))).await;
+    cases.run("answers about members", Box::pin(answers::of_members(&bench))).await;
+    cases.run("answers at the start", Box::pin(answers::of_starts(&bench))).await;
+    cases.run("answers at errors", Box::pin(answers::of_errors(&bench))).await;
+    cases.run("answers while the target is locked", Box::pin(answers::while_waiting(&bench))).await;
     cases.run("binlog-schema", Box::pin(binlog_schema::tells_what_rows_mean(&bench))).await;
     cases.run("precheck items", Box::pin(precheck::items(&bench))).await;
     cases.run("precheck of binlog_db", Box::pin(precheck::binlog_db(&bench))).await;

@@ -55,6 +55,6 @@ pub(crate) async fn shows(run: &Run, text: &str) -> Result<()> {
 /// Waits until the run stops with this error of the target.
 pub(crate) async fn stops_with(run: Run, number: u16) -> Result<Report> {
     let report = run.failure().await?.report;
-    ensure!(report.raw_cause.contains(&format!("ERROR {number} ")), "expected {number}: {report:?}");
+    ensure!(report.raw_cause.contains(&format!("Error {number} ")), "expected {number}: {report:?}");
     Ok(report)
 }

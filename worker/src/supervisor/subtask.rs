@@ -275,6 +275,9 @@ impl Life {
 
     async fn rest(&mut self, wait: Option<Duration>) -> Next {
         let until = wait.map(|wait| Instant::now() + wait);
+        let assignment = self.desired.borrow().clone();
+        let mut following =
+            Box::pin(unit::paused::follow_source(assignment, self.secret_key.clone(), self.cell.clone()));
         loop {
             let waited = async {
                 match until {
@@ -295,6 +298,7 @@ impl Life {
                         return self.on_desired(&desired);
                     }
                 }
+                never = &mut following => match never {},
                 () = waited => {
                     self.reason = Operation::AutoResume;
                     return Next::Run;

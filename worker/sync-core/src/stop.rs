@@ -40,7 +40,7 @@ pub enum Error {
     UnknownEvent { event_type: u8 },
     #[error("the source reports an incident: {message}")]
     Incident { message: String },
-    #[error("rows of {table} come without values for all columns: `binlog_row_image` is not FULL")]
+    #[error("upstream didn't log enough columns in binlog for rows of {table}: `binlog_row_image` is not FULL")]
     PartialImage { table: TableName },
     #[error("a row event comes without its table map")]
     NoTableMap,
@@ -78,8 +78,8 @@ pub enum Error {
         #[source]
         source: crate::overlap_filter::Error,
     },
-    #[error("the event filter refuses this event: {rule}")]
-    Filter { rule: String },
+    #[error("the event filter refuses event {}: {rule}", .event.map_or("query", dm_rules::EventName::as_str))]
+    Filter { rule: String, event: Option<dm_rules::EventName> },
     #[error("DM may have written this change already, and {table} has no key by which it could be repeated safely")]
     KeylessReplay { table: TableName },
     #[error("DM may have executed this statement already, and a second run would undo the first")]

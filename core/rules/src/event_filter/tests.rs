@@ -63,7 +63,10 @@ fn do_needs_events_and_sql_to_match() {
 fn error_stops_and_names_its_rule() {
     let filter = filter(&[rule("shop", "orders", &["delete"], &[], "Error")]);
     let table = TableName::new("shop", "ORDERS");
-    assert_eq!(filter.judge_dml(&table, EventName::Delete), FilterDecision::Error("`shop`.`orders` Error"));
+    assert_eq!(
+        filter.judge_dml(&table, EventName::Delete),
+        FilterDecision::Error("`shop`.`orders` Error", Some(EventName::Delete))
+    );
     assert_eq!(filter.judge_dml(&table, EventName::Insert), FilterDecision::Keep);
 }
 
@@ -105,7 +108,7 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
     for (events, action, want) in [
         (&["drop index"][..], "Ignore", FilterDecision::Drop),
         (&["drop column"], "Ignore", FilterDecision::Keep),
-        (&["modify constraint"], "Error", FilterDecision::Error("`shop`.`*` Error")),
+        (&["modify constraint"], "Error", FilterDecision::Error("`shop`.`*` Error", Some(both[0]))),
         (&["drop index"], "Do", FilterDecision::Drop),
         (&["drop index", "modify constraint"], "Do", FilterDecision::Keep),
     ] {
@@ -116,7 +119,7 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
         rule("shop", "", &["drop index"], &[], "Ignore"),
         rule("shop", "*", &["modify constraint"], &[], "Error"),
     ]);
-    assert_eq!(mixed.judge_together("shop", "t", &both, None), FilterDecision::Error("`shop`.`*` Error"));
+    assert_eq!(mixed.judge_together("shop", "t", &both, None), FilterDecision::Error("`shop`.`*` Error", Some(both[0])));
 }
 
 #[test]

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dm_tests::http;
 use dm_tests::wait;
 use serde_json::Value;
 
 use super::{WHO_LIMIT, resolve};
-use crate::{check::coverage::Effect, http, place::Place, plan::Role};
+use crate::{check::coverage::Effect, place::Place, plan::Role};
 
 /// How long a change of members may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(40);

@@ -155,7 +155,7 @@ fn furthest<'a>(ours: &'a Location, known: &'a Location) -> &'a Location {
             if set.contains_set(known_set) && ours.position >= known.position { ours } else { known }
         }
         (Some(_), _) => ours,
-        (None, _) if known.position > ours.position => known,
+        (None, _) if known.position >= ours.position => known,
         (None, _) => ours,
     }
 }

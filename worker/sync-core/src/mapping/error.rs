@@ -12,7 +12,7 @@ use crate::literal;
 pub enum Error {
     #[error("a row of {table} has {n_values} values, its known structure has {n_columns} columns")]
     ColumnCount { table: TableName, n_values: usize, n_columns: usize },
-    #[error("column `{column}` of {source_table} does not exist in {target}")]
+    #[error("column `{column}` of {source_table} does not exist in {target} (Error 1054: Unknown column)")]
     ColumnMissing { column: String, source_table: TableName, target: TableName },
     #[error("column `{column}`, which the route fills, does not exist in {target} or is generated")]
     ExtractedMissing { column: String, target: TableName },

@@ -35,7 +35,7 @@ fn columns_are_paired_by_name_and_generated_ones_left_out() {
 fn a_missing_target_column_is_refused_with_a_way_out() {
     let error = try_mapping(Dialect::MySql, "CREATE TABLE t (a INT, b INT)", "CREATE TABLE t (a INT)", &[])
         .expect_err("column b is missing");
-    assert_eq!(error.to_string(), "column `b` of `src`.`t` does not exist in `dst`.`t`");
+    assert_eq!(error.to_string(), "column `b` of `src`.`t` does not exist in `dst`.`t` (Error 1054: Unknown column)");
     assert_eq!(error.code().number, 36027);
     assert!(error.code().workaround.contains("binlog-schema update"));
 }

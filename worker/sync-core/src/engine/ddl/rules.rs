@@ -213,7 +213,7 @@ fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
     match verdict {
         FilterDecision::Keep => Ok(false),
         FilterDecision::Drop => Ok(true),
-        FilterDecision::Error(rule) => Err(Error::Filter { rule: rule.to_owned() }),
+        FilterDecision::Error(rule, event) => Err(Error::Filter { rule: rule.to_owned(), event }),
     }
 }
 

@@ -170,7 +170,9 @@ impl Reader {
         match self.config.event_filter.judge("", "", None, Some(&text.sql)) {
             FilterDecision::Keep => Ok(false),
             FilterDecision::Drop => Ok(true),
-            FilterDecision::Error(rule) => Err(self.ddl_error(&Error::Filter { rule: rule.to_owned() }, &text.sql)),
+            FilterDecision::Error(rule, event) => {
+                Err(self.ddl_error(&Error::Filter { rule: rule.to_owned(), event }, &text.sql))
+            }
         }
     }
 

@@ -108,7 +108,9 @@ impl Reader {
         match self.config.event_filter.judge_dml(source, event) {
             FilterDecision::Keep => {}
             FilterDecision::Drop => return Ok(None),
-            FilterDecision::Error(rule) => return Err(self.error(&Error::Filter { rule: rule.to_owned() })),
+            FilterDecision::Error(rule, event) => {
+                return Err(self.error(&Error::Filter { rule: rule.to_owned(), event }));
+            }
         }
         Ok(Some(routed))
     }

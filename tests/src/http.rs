@@ -1,4 +1,4 @@
-//! Sends one HTTP request to a process. It fails if there is no answer within a second.
+//! Sends one HTTP request to a process.
 
 use std::{net::SocketAddrV4, time::Duration};
 
@@ -35,12 +35,19 @@ impl Answer {
 /// # Errors
 /// No answer within a second.
 pub async fn get(address: SocketAddrV4, path: &str) -> Result<Answer> {
-    tokio::time::timeout(LIMIT, ask(address, path)).await.context("wait for an answer")?
+    get_within(LIMIT, &address.to_string(), path).await
 }
 
-async fn ask(address: SocketAddrV4, path: &str) -> Result<Answer> {
+/// # Errors
+/// No answer within the limit.
+pub async fn get_within(limit: Duration, address: &str, path: &str) -> Result<Answer> {
+    tokio::time::timeout(limit, ask(address, path)).await.context("wait for an answer")?
+}
+
+async fn ask(address: &str, path: &str) -> Result<Answer> {
     let mut stream = TcpStream::connect(address).await.context("connect")?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    // With this version, the body does not come in chunks.
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.context("ask")?;
     let mut text = Vec::new();
     stream.read_to_end(&mut text).await.context("read an answer")?;

@@ -1,0 +1,132 @@
+//! Texts, codes and fields that scripts for DM look for. The cases in `commands.rs` and `refusals.rs` have the others.
+
+use anyhow::{Result, ensure};
+use dm_proto::pb::{CheckProgressRequest, master_client::MasterClient};
+use dm_tests::{http, pair::end_of_log, wait};
+use mysql_async::prelude::Queryable;
+
+use crate::bench::{Bench, SOON, says};
+
+pub(super) async fn of_members(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    for (kind, addr) in
+        [("master", bench.cluster.master_addr("master1")?), ("worker", bench.cluster.worker_addr("worker1")?)]
+    {
+        for command in ["config", "get-config"] {
+            says(&dmctl.ok(&[command, kind, &format!("{kind}1")]).await?["cfg"], &[&addr, "secret.key", "log-level"])?;
+        }
+        for path in ["/", "/api/v1/tasks", "/apis/v1alpha1/status/t", "/debug/pprof/"] {
+            let answer = http::get_within(SOON, &addr, path).await?;
+            ensure!(answer.head.contains(" 404 ") && answer.body.contains("there is nothing at"), "{answer:?}");
+        }
+    }
+    for kind in ["task", "source", "master", "worker", "task-template"] {
+        let answer = dmctl.json(&["config", kind, "nobody"]).await?;
+        ensure!(
+            answer["result"] == false && answer["msg"] == format!("{} not found", kind.replace('-', " ")),
+            "{answer}"
+        );
+    }
+    Ok(())
+}
+
+pub(super) async fn of_starts(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let text = bench.task("late", "incremental", &["src"], "nothing");
+    let file = bench.file("late.yaml", &text)?;
+    let late = "--start-time=2037-01-01 00:00:00";
+    says(&dmctl.ok(&["check-task", late, &file]).await?, &["matches no table"])?;
+    says(&dmctl.ok(&["check-task", "-e", "0", "-w", "0", late, &file]).await?, &[r#"results\": []"#, "summary"])?;
+    says(
+        &dmctl.json(&["start-task", "--start-time=x", &file]).await?,
+        &["error while parse start-time, expected in the format like"],
+    )?;
+    says(&dmctl.json(&["start-task", late, &file]).await?["sources"][0], &[r#""result":false"#, "code=20057"])?;
+    says(
+        &dmctl.json(&["start-task", late, &file]).await?,
+        &["subtasks with name late for sources [src] already exist"],
+    )?;
+
+    let as_guest = |text: &str| text.replace("user: \"dm\"", "user: guest");
+    for server in [&bench.source, &bench.target] {
+        server.execute_as_root(&["CREATE USER guest@'127.0.0.1' IDENTIFIED BY 'dm'"]).await?;
+    }
+    let source = |id: &str| bench.file("guest.yaml", &as_guest(&bench.source_text(id)));
+    says(&dmctl.ok(&["operate-source", "create", &source("guest")?]).await?["sources"][0]["msg"], &["REPLICATION"])?;
+    says(&dmctl.json(&["operate-source", "update", &source("src")?]).await?, &[r#""result":false"#, "REPLICATION"])?;
+    dmctl.ok(&["operate-source", "stop", "guest"]).await?;
+    dmctl.ok(&["stop-task", "late"]).await?;
+    let answer = dmctl.json(&["start-task", late, &bench.file("late.yaml", &as_guest(&text))?]).await?;
+    says(&answer, &[r#""result":false"#, "lack of Update global (*.*) privilege", "`dm_meta`"])
+}
+
+/// Of a task that goes by position.
+pub(super) async fn of_errors(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let source = bench.file("plain.yaml", &bench.source_text("plain").replace("gtid: true", "gtid: false"))?;
+    dmctl.ok(&["operate-source", "create", &source]).await?;
+    bench.make_rows("texts", 1).await?;
+    let text = bench
+        .task("texts", "all", &["plain"], "texts")
+        .replace("loader-config-name", "filter-rules: [f]\n    loader-config-name")
+        + "filters: {f: {schema-pattern: texts, events: [incompatible ddl changes], action: Error}}\n";
+    dmctl.ok(&["start-task", &bench.file("texts.yaml", &text)?]).await?;
+    let shows_the_end = async |field: &str| {
+        let end = end_of_log(&bench.source).await?.gtid.map(|set| set.to_string()).unwrap_or_default();
+        ensure!(!end.is_empty());
+        wait::until(field, SOON, || async { Ok((bench.subtask("texts").await?["sync"][field] == end).then_some(())) })
+            .await
+    };
+    shows_the_end("syncerBinlogGtid").await?;
+    says(&dmctl.json(&["binlog", "revert", "texts", "-b", "mysql-bin.000009:4"]).await?, &["code=36065"])?;
+
+    bench.at_source(&["ALTER TABLE texts.t MODIFY v VARCHAR(32)"]).await?;
+    says(&bench.wait_error("texts").await?, &["event value range decrease"])?;
+    bench.add_rows("texts", 2, 1).await?;
+    shows_the_end("masterBinlogGtid").await?;
+
+    bench.at_target(&["INSERT INTO texts.t VALUES (2, 'other')"]).await?;
+    dmctl.json(&["binlog", "replace", "texts", "ALTER", "TABLE", "texts.t", "MODIFY", "v", "VARCHAR(32)"]).await?;
+    says(&bench.wait_error("texts").await?["RawCause"], &["\"Error 1062 (23000): "])?;
+    says(&dmctl.json(&["binlog", "skip", "texts"]).await?, &["only support to handle ddl error currently, "])?;
+
+    bench.at_target(&["DELETE FROM texts.t WHERE id = 2"]).await?;
+    dmctl.ok(&["resume-task", "texts"]).await?;
+    bench.source.execute_as_root(&["SET binlog_row_image = MINIMAL", "UPDATE texts.t SET v = 'new'"]).await?;
+    says(&bench.wait_error("texts").await?, &["11126", "upstream didn't log enough columns in binlog"])?;
+    dmctl.ok(&["stop-task", "texts"]).await?;
+    dmctl.ok(&["operate-source", "stop", "plain"]).await.map(drop)
+}
+
+/// Locks in the target hold first the precheck, then the copy.
+pub(super) async fn while_waiting(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    bench.make_rows("slow", 3).await?;
+    let file = bench.file("slow.yaml", &bench.task("slow", "all", &["src"], "slow"))?;
+    let master = MasterClient::connect(format!("http://{}", bench.cluster.master_addr("master1")?)).await?;
+    let steps = async || {
+        let answer =
+            master.clone().check_progress(CheckProgressRequest { task: "slow".to_owned() }).await?.into_inner();
+        anyhow::Ok((answer.finished_steps, answer.known_steps))
+    };
+    let mut lock = bench.target.root().await?;
+    lock.query_drop("FLUSH TABLES WITH READ LOCK").await?;
+    let watch = async {
+        wait::until("two steps", SOON, || async { Ok((steps().await? == (2, 2)).then_some(())) }).await?;
+        anyhow::Ok(lock.query_drop("UNLOCK TABLES").await?)
+    };
+    let check = ["check-task", file.as_str()];
+    tokio::try_join!(dmctl.ok(&check), watch)?;
+    ensure!(steps().await? == (0, 0));
+
+    bench.at_target(&["CREATE DATABASE slow", "CREATE TABLE slow.t (id INT PRIMARY KEY, v VARCHAR(64))"]).await?;
+    lock.query_drop("BEGIN; INSERT INTO slow.t VALUES (1, '')").await?;
+    dmctl.ok(&["start-task", &file]).await?;
+    wait::until("the copy", SOON, || async { Ok(bench.subtask("slow").await?["load"].is_object().then_some(())) })
+        .await?;
+    says(&dmctl.json(&["binlog", "skip", "slow"]).await?, &["code=40056"])?;
+    dmctl.json(&["pause-task", "slow"]).await?;
+    says(&bench.wait_stage("slow", "Paused", "Load").await?["load"], &["finishedBytes"])?;
+    lock.disconnect().await?;
+    dmctl.ok(&["stop-task", "slow"]).await.map(drop)
+}

@@ -1,0 +1,52 @@
+//! While replication is paused, its status still shows where the source's binlog ends. Nothing else depends on this.
+
+use std::{convert::Infallible, time::Duration};
+
+use dm_model::{Location, Stage};
+use dm_mysql::{Connector, Purpose, facts, schema};
+use tokio::time::{sleep, timeout};
+
+use super::config::Resolved;
+use crate::{
+    assignment::{Assignment, PasswordKey},
+    status::{Cell, UnitView},
+};
+
+const PERIOD: Duration = Duration::from_secs(2);
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// Runs until it is dropped. A source that fails is not asked again: repeated logins with a wrong password may lock the account.
+pub async fn follow_source(assignment: Assignment, key: PasswordKey, cell: Cell) -> Infallible {
+    sleep(PERIOD).await;
+    let view = cell.read();
+    if view.stage == Stage::Paused
+        && view.sync().is_some()
+        && let Ok(resolved) = Resolved::of(&assignment, &key)
+    {
+        let source = Connector::new(&resolved.config.from, Purpose::Check);
+        while let Ok(Ok(end)) = timeout(LIMIT, ask(&source)).await {
+            show(&cell, end);
+            sleep(PERIOD).await;
+        }
+        show(&cell, Location::default());
+    }
+    std::future::pending().await
+}
+
+/// A paused subtask keeps no connection open.
+async fn ask(source: &Connector) -> dm_mysql::Result<Location> {
+    let mut conn = source.connect().await?;
+    let facts = facts(&mut conn).await?;
+    let end = schema::binlog_status(&mut conn, &facts).await;
+    let _closed = conn.disconnect().await;
+    Ok(end?.unwrap_or_default())
+}
+
+fn show(cell: &Cell, end: Location) {
+    cell.update(|view| {
+        if let UnitView::Sync(sync) = &mut view.unit_view {
+            sync.source = end;
+            view.source_error = None;
+        }
+    });
+}
