@@ -153,7 +153,7 @@ impl Drop for Process {
     }
 }
 
-/// Where a program of this build lies: beside the running one, or one folder up from a test.
+/// Where a program of this build lies: beside the running one, or one folder up from a test. An absolute path stays as it is.
 ///
 /// # Errors
 /// It is not there: `make build` makes it.

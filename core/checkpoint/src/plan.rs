@@ -32,6 +32,8 @@ pub struct Situation {
     pub tables: BTreeMap<TableName, Table>,
     /// Target tables in which a repeated change may hit a row of another shard.
     pub merged: BTreeSet<TableName>,
+    /// Target tables of a task with `shard-mode` whose shards have different columns in DM's checkpoint.
+    pub unequal: BTreeSet<TableName>,
     /// Target tables without a key that identifies every row.
     pub keyless: BTreeSet<TableName>,
     /// Target tables that have rows. Only needed when DM has no checkpoint.
@@ -71,6 +73,8 @@ pub enum Refusal {
         "DM may have written changes after its checkpoint, and repeating them may overwrite rows of other shards in {tables}"
     )]
     Merged { tables: String },
+    #[error("DM may hold a shard DDL lock: in its checkpoint, the shards of {tables} have different columns")]
+    ShardLock { tables: String },
     #[error("DM is in the middle of {what} of {tables}")]
     SchemaChange { what: &'static str, tables: String },
     #[error(
@@ -94,6 +98,11 @@ impl Coded for Refusal {
                 60562,
                 "Let DM catch up and finish its shard DDLs, then `stop-task` there. Or start with `--accept-replay`, which repeats \
                  the changes as DM does after a crash.",
+            ),
+            Self::ShardLock { .. } => (
+                60660,
+                "Run the DDL on the other shards until `shard-ddl-lock` in DM shows no lock, then `stop-task` there. If it shows \
+                 none and the shards differ on purpose, start with `--accept-replay`.",
             ),
             Self::SchemaChange { .. } => (60563, "Let DM finish the schema change, then `stop-task` there."),
             Self::Loaded { .. } => (
@@ -204,6 +213,10 @@ fn check(stored: &Stored, location: &Location, situation: &Situation) -> Result<
             return Err(Refusal::SchemaChange { what, tables: list(tables) });
         }
     }
+    // DM keeps its locks in its masters, where we cannot read them.
+    if !situation.unequal.is_empty() && !situation.accepts_replay {
+        return Err(Refusal::ShardLock { tables: list(&situation.unequal) });
+    }
     if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own)) {
         return Err(Refusal::Behind { dm: location.to_string(), own: own.to_string() });
     }
@@ -255,6 +268,20 @@ pub fn keys_separate(target: &Table, shards: &[&[(String, String)]]) -> bool {
         let values = shards.iter().map(|shard| extracted.iter().map(|name| value(shard, name)).collect::<Vec<_>>());
         values.collect::<BTreeSet<_>>().len() == shards.len()
     })
+}
+
+/// The target tables whose shards differ in the names or types of their columns. `shards`: each one's target table and `table_info`.
+pub fn unequal_shards(shards: &[(&TableName, &str)]) -> BTreeSet<TableName> {
+    let (mut first, mut unequal) = (BTreeMap::new(), BTreeSet::new());
+    for &(target, info) in shards {
+        let Some(table) = table_info::parse(info) else { continue };
+        let columns: BTreeMap<_, _> =
+            table.columns.into_iter().map(|it| (it.name.to_lowercase(), it.data_type)).collect();
+        if *first.entry(target).or_insert_with(|| columns.clone()) != columns {
+            unequal.insert(target.clone());
+        }
+    }
+    unequal
 }
 
 fn keyless_note(replay: &Replay, keyless: &BTreeSet<TableName>) -> Option<String> {

@@ -60,11 +60,19 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: Flags) 
             shards.entry(target).or_default().push(&table.extracted);
         }
     }
+    let mut tracked = Vec::new();
+    for (idx, (stored, _)) in found.iter().filter(|(idx, _)| subtasks[*idx].shard_mode.is_some()) {
+        let targets: BTreeMap<_, _> =
+            seen[*idx].0.tables.iter().filter_map(|it| Some((&it.name, it.target.as_ref().ok()?))).collect();
+        tracked.extend(stored.tables.iter().filter_map(|it| Some((*targets.get(&it.table)?, it.table_info.as_str()))));
+    }
+    let unequal = plan::unequal_shards(&tracked);
     let mut plans = Vec::new();
     for (idx, (stored, mut situation)) in found {
         let (subtask, (source, target)) = (&subtasks[idx], &seen[idx]);
         let structures =
             source.tables.iter().filter_map(|table| Some((table.name.clone(), table.structure.clone().ok()?)));
+        situation.unequal.clone_from(&unequal);
         situation.tables = structures.collect();
         for (name, table) in &target.tables {
             let shards = shards.get(name).map_or(&[][..], Vec::as_slice);

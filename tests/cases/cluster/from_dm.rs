@@ -8,6 +8,8 @@ mod binlog_schema;
 mod files;
 #[path = "from_dm/precheck.rs"]
 mod precheck;
+#[path = "from_dm/real_dm.rs"]
+mod real_dm;
 #[path = "from_dm/recorded.rs"]
 mod recorded;
 #[path = "from_dm/way_back.rs"]

@@ -83,7 +83,7 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
 async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     let (task, dmctl) = (harbour.restore("exit").await?, harbour.bench.dmctl());
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["000001, 3503", "000001, 9177"])?;
-    says(&harbour.error("north").await?, &["`free`", "berths"])?;
+    says(&harbour.error("north").await?, &["1054", "`free`", "berths"])?;
     harbour.target.execute(&["ALTER TABLE port_north.berths ADD free BOOL DEFAULT TRUE"]).await?;
     dmctl.ok(&["resume-task", "harbour"]).await?;
     harbour.sources[0].execute(&["INSERT INTO port_north.tides VALUES (NULL, 9)"]).await?;
@@ -103,6 +103,8 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
     says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["unit Load", "copied anew", "000001, 3503"])?;
     harbour.same().await?;
     ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 1002);
+    ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.tides").await? == 2);
+    ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.ships WHERE id = 4").await? == 1);
     ensure!(
         harbour.target.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE source LIKE '%south'").await? == 0
     );
@@ -112,8 +114,6 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
 /// Two of three shards have a DDL for which DM holds a lock.
 async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
     let (task, dmctl) = (harbour.restore("shard").await?, harbour.bench.dmctl());
-    harbour.refusal(&task, 60010).await?;
-    fs::write(&task, fs::read_to_string(&task)?.replace("shard-mode: pessimistic\n", ""))?;
     says(&harbour.refusal(&task, 60562).await?, &["`ports`.`ships`", "--accept-replay"])?;
     // as if DM had been paused
     let set_exit = |to: &str| {
@@ -124,23 +124,42 @@ async fn shard(harbour: &mut Harbour<'_>) -> Result<()> {
     };
     harbour.target.execute(&[&set_exit("binlog_name")]).await?;
     says(&dmctl.ok(&["check-task", &task]).await?["msg"], &["No change is repeated"])?;
-    harbour.target.execute(&[&set_exit("''")]).await?;
+    // as if one shard had passed a DDL under an optimistic lock
+    let rename = |to: &str| {
+        format!(
+            "UPDATE {CHECKPOINT} SET table_info = JSON_SET(table_info, '$.cols[2].name.O', '{to}') WHERE cp_table = 'ships_old'"
+        )
+    };
+    let name = format!(
+        "SELECT JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.cols[2].name.O')) FROM {CHECKPOINT} WHERE cp_table = 'ships_old'"
+    );
+    let name = harbour.target.text(&name).await?;
+    harbour.target.execute(&[&rename("other")]).await?;
+    says(&harbour.refusal(&task, 60660).await?, &["`ports`.`ships`", "shard-ddl-lock"])?;
+    harbour.target.execute(&[&rename(&name), &set_exit("''")]).await?;
     says(&dmctl.json(&["start-task", "--accept-replay", &task]).await?["msg"], &["other shards in `ports`.`ships`"])?;
-    for side in SIDES {
-        says(&harbour.error(side).await?, &["60021", "ADD flag"])?;
-    }
-    harbour.target.execute(&["ALTER TABLE ports.ships ADD flag CHAR(2)"]).await?;
-    dmctl.ok(&["binlog", "skip", "harbour"]).await?;
+    let recorded: Value = serde_json::from_slice(&fs::read(harbour.recordings.join("shard/shard-ddl-lock.json"))?)?;
+    wait::until("DM's lock", SOON, || async {
+        let answer = dmctl.ok(&["shard-ddl-lock", "harbour"]).await?;
+        for key in ["ID", "task", "mode", "synced", "unsynced"] {
+            ensure!(answer["locks"][0][key] == recorded["locks"][0][key], "{key} of {answer}");
+        }
+        says(&answer["locks"][0]["DDLs"], &["`ports`.`ships`", "flag"]).map(Some)
+    })
+    .await?;
+    ensure!(harbour.target.number("SELECT COUNT(*) FROM ports.ships").await? == 10);
+    // DM must not go on behind rows that wait for the lock.
+    dmctl.ok(&["pause-task", "harbour"]).await?;
+    let kept = format!("SELECT binlog_pos, exit_safe_binlog_name FROM {CHECKPOINT} WHERE is_global ORDER BY id");
+    let kept = rows(harbour.target, &kept).await?;
+    ensure!(kept == ["4018", "", "3876", ""], "{kept:?}");
+    dmctl.ok(&["resume-task", "harbour"]).await?;
+    harbour.sources[0].execute(&["ALTER TABLE port_north.ships_old ADD flag CHAR(2)"]).await?;
     wait::until("all rows", SOON, || async {
         Ok((rows(harbour.target, "SELECT COUNT(*), COUNT(flag) FROM ports.ships").await? == ["12", "2"]).then_some(()))
     })
-    .await?;
-    // it has passed the rows that DM had written
-    harbour.sources[0].execute(&["ALTER TABLE port_north.ships_old ADD flag CHAR(2)"]).await?;
-    wait::until("the last shard's DDL", SOON, || async {
-        says(&harbour.error("north").await?, &["60021", "ships_old"]).map(Some)
-    })
     .await
+    .with_context(|| harbour.bench.cluster.log_tails())
 }
 
 impl Harbour<'_> {
