@@ -8,6 +8,7 @@ export CARGO_TARGET_DIR ?= $(CACHE)/target
 export ROCKSDB_LIB_DIR ?= $(CACHE)/rocksdb/lib
 BIN := $(CARGO_TARGET_DIR)/debug
 
+.PHONY: monitoring package package-test
 .PHONY: demo jepsen test verify deny fix bench bench-ha release fuzz setup build sim matrix soak
 
 setup:
@@ -89,3 +90,17 @@ bench-ha: setup
 release: setup
 	env -u ROCKSDB_LIB_DIR CARGO_TARGET_DIR=$(CACHE)/target-package cargo build --locked --release -p dm-master -p dm-worker -p dmctl
 	@ls $(CACHE)/target-package/release/dm-master $(CACHE)/target-package/release/dm-worker $(CACHE)/target-package/release/dmctl
+
+# A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
+monitoring: build
+	@$(BIN)/dm-demo --rows 5000 --tx-rate 50 --prometheus
+
+# Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/operations/install.md.
+PACKAGED = $(or $(PROGRAMS),$(CACHE)/target-package/release)
+package: $(if $(PROGRAMS),,release)
+	@deploy/debian/build.sh $(PACKAGED) $(CACHE)/packages
+
+# Installs and upgrades the packages under a running task, and runs the commands of the Dockerfile and the compose file.
+# Needs root, and changes nothing on this machine.
+package-test: $(if $(PROGRAMS),,release)
+	@tests/deploy/run.sh $(PACKAGED)

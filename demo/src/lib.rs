@@ -7,6 +7,7 @@
 
 pub mod appliers;
 pub mod faults;
+pub mod monitoring;
 pub mod place;
 pub mod progress;
 pub mod report;
@@ -22,6 +23,7 @@ use dm_tests::probe::{self, Prober};
 
 use self::{
     faults::Faults,
+    monitoring::Prometheus,
     place::Place,
     progress::{Console, Phase},
     report::Report,
@@ -37,6 +39,8 @@ pub struct Options {
     pub tx_per_second: u32,
     /// Seed of the writers.
     pub seed: u64,
+    /// Prometheus watches, and runs the queries of the dashboards and alerts at the end.
+    pub is_monitored: bool,
 }
 
 /// How long the snapshot may take.
@@ -62,6 +66,7 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     place.start_cluster().await?;
     let leader = place.cluster()?.wait_leader(Duration::from_secs(30)).await?;
     phase.done(&format!("{leader} leads"));
+    let prometheus = if options.is_monitored { Some(Prometheus::start(place.cluster()?).await?) } else { None };
 
     let begun = Instant::now();
     let writers = start_writers(place, options).await?;
@@ -86,6 +91,10 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     let n_probes = prober.stop().await;
     let duration = begun.elapsed();
 
+    if let Some(prometheus) = prometheus {
+        let phase = console.phase("running the queries of all dashboards and alerts");
+        phase.done(&format!("{} queries have data", prometheus.check().await?));
+    }
     let phase = console.phase("comparing every row of sources and target");
     let compare_begun = Instant::now();
     let found = compare(place).await?;

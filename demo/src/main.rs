@@ -16,6 +16,9 @@ struct Flags {
     /// leave everything running at the end and print commands to play with
     #[arg(long)]
     keep: bool,
+    /// let Prometheus watch, and fail if a query of the dashboards or alerts in deploy/ has no data
+    #[arg(long)]
+    prometheus: bool,
     /// rows of each of the eight shards before the task starts
     #[arg(long, default_value_t = 130_000)]
     rows: u64,
@@ -71,7 +74,12 @@ async fn demo(flags: &Flags) -> Result<bool> {
     };
     let mut place = Place::start(target).await?;
     phase.done(&place.folder().display().to_string());
-    let options = dm_demo::Options { n_shard_rows: flags.rows, tx_per_second: flags.tx_rate, seed: flags.seed };
+    let options = dm_demo::Options {
+        n_shard_rows: flags.rows,
+        tx_per_second: flags.tx_rate,
+        seed: flags.seed,
+        is_monitored: flags.prometheus,
+    };
     let outcome = tokio::select! {
         outcome = dm_demo::run(&mut place, &options, &console) => outcome,
         name = interrupted() => match name {

@@ -4,7 +4,7 @@ use std::process::Command;
 
 #[test]
 fn the_demo_ends_well() {
-    run(&["--rows", "20000", "--tx-rate", "100"]);
+    run(&["--rows", "20000", "--tx-rate", "100", "--prometheus"]);
 }
 
 #[test]

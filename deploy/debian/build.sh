@@ -1,0 +1,71 @@
+#!/usr/bin/env bash
+# build.sh PROGRAMS OUT: makes the packages dm-master, dm-worker and dmctl from the programs in a folder.
+# REVISION (1), MAINTAINER and COMPRESSION (xz) may be set.
+set -euo pipefail
+umask 022
+command -v dpkg-shlibdeps >/dev/null || { echo "dpkg-shlibdeps is missing: apt-get install dpkg-dev" >&2; exit 1; }
+mkdir -p "$2"
+programs=$(realpath "$1") out=$(realpath "$2") deploy=$(realpath "$(dirname "$0")/..")
+version=$("$programs/dmctl" -V | sed -n 's/^Release Version: v//p')-${REVISION:-1}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+# dpkg-shlibdeps needs this file.
+mkdir debian && touch debian/control
+
+add_service() {
+  local name=$1 script
+  install -D -m 644 -t "$name/lib/systemd/system" "$deploy/systemd/$name.service"
+  install -D -m 644 -t "$name/etc/dm" "$deploy/debian/$name.toml"
+  mkdir -p "$name/etc/logrotate.d" "$name/DEBIAN"
+  sed "s/@NAME@/$name/g" "$deploy/debian/logrotate" >"$name/etc/logrotate.d/$name"
+  printf '%s\n' "/etc/dm/$name.toml" "/etc/logrotate.d/$name" >"$name/DEBIAN/conffiles"
+  for script in postinst prerm postrm; do
+    sed "s/@NAME@/$name/g" "$deploy/debian/$script" >"$name/DEBIAN/$script"
+    chmod 755 "$name/DEBIAN/$script"
+  done
+}
+
+pack() { # name, description, further dependencies
+  local name=$1 libraries
+  install -D -t "$name/usr/bin" "$programs/$name"
+  install -D -m 644 "$deploy/../LICENSE" "$name/usr/share/doc/$name/copyright"
+  mkdir -p "$name/DEBIAN"
+  if [[ $(ldd "$programs/$name") == *librocksdb* ]]; then
+    echo "warning: $name needs the RocksDB in this machine's cache, so its package is only good for tests" >&2
+    libraries=libc6
+  else
+    libraries=$(dpkg-shlibdeps -O "$name/usr/bin/$name" | sed 's/^shlibs:Depends=//')
+  fi
+  cat >"$name/DEBIAN/control" <<END
+Package: $name
+Version: $version
+Architecture: $(dpkg --print-architecture)
+Maintainer: ${MAINTAINER:-DM maintainers <root@localhost>}
+Section: database
+Priority: optional
+Installed-Size: $(du -sk "$name" | cut -f1)
+Depends: $libraries${3:+, $3}
+Description: $2
+ DM copies MySQL and MariaDB databases into TiDB, MySQL or MariaDB,
+ and then replicates their changes.
+END
+  dpkg-deb --root-owner-group -Z"${COMPRESSION:-xz}" --build "$name" "$out"
+}
+
+add_service dm-master
+mkdir -p dm-master/usr/share/dm
+cp -r --no-preserve=mode "$deploy/grafana" "$deploy/prometheus" dm-master/usr/share/dm
+pack dm-master "master of a DM cluster" "passwd, logrotate"
+
+add_service dm-worker
+pack dm-worker "worker of a DM cluster" "passwd, logrotate"
+
+share=dmctl/usr/share
+mkdir -p $share/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
+"$programs/dmctl" man $share/man/man1 >/dev/null
+gzip -9n $share/man/man1/*
+"$programs/dmctl" completion bash >$share/bash-completion/completions/dmctl
+"$programs/dmctl" completion zsh >$share/zsh/vendor-completions/_dmctl
+"$programs/dmctl" completion fish >$share/fish/vendor_completions.d/dmctl.fish
+pack dmctl "command line client of a DM cluster"

@@ -1,0 +1,90 @@
+# Alerts that DM has keep its names. Write each `expr` on one line, as `query operator number` or several of these with `or`:
+# `make monitoring` checks that each query has data.
+groups:
+  - name: dm
+    rules:
+      - alert: DM_master_all_down
+        expr: sum(up{job="dm_master"}) == 0
+        for: 1m
+        labels: {level: critical}
+        annotations:
+          summary: "No master answers. Workers go on, but there is no failover."
+      - alert: DM_no_leader
+        expr: sum(dm_raft_is_leader) == 0
+        for: 1m
+        labels: {level: critical}
+        annotations:
+          summary: "No master leads. Start a majority of the masters."
+      - alert: DM_process_down
+        expr: up{job=~"dm_master|dm_worker"} == 0
+        for: 5m
+        labels: {level: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+      - alert: DM_master_disk_low
+        expr: dm_raft_disk_low == 1
+        for: 1m
+        labels: {level: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full."
+      - alert: DM_master_states_differ
+        expr: dm_raft_states_differing > 0
+        labels: {level: emergency}
+        annotations:
+          summary: "The state of a master differs from that of the majority. See the log of {{ $labels.instance }}."
+      - alert: DM_worker_offline
+        expr: max by (worker) (dm_master_worker_state) == 0
+        for: 1h
+        labels: {level: critical}
+        annotations:
+          summary: "Worker {{ $labels.worker }} is offline."
+      - alert: DM_source_without_worker
+        expr: max(dm_master_sources_unplaced) > 0
+        for: 2m
+        labels: {level: critical}
+        annotations:
+          summary: "A source has no worker. See `list-member --why`."
+      - alert: DM_task_state
+        expr: dm_worker_task_state == 3
+        for: 20m
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: paused. See `query-status`."
+      - alert: DM_pending_DDL
+        expr: max by (task, source_id) (dm_syncer_shard_lock_resolving) > 0
+        for: 1h
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: a DDL waits for other shards. See `shard-ddl-lock`."
+      - alert: DM_dump_process_exists_with_error
+        expr: increase(dm_dumpling_exit_with_error_count{resumable_err="false"}[1m]) > 0 or increase(dm_dumpling_exit_with_error_count{resumable_err="true"}[2m]) > 3
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: an error has ended the dump unit. See `query-status`."
+      - alert: DM_load_process_exists_with_error
+        expr: increase(dm_loader_exit_with_error_count{resumable_err="false"}[1m]) > 0 or increase(dm_loader_exit_with_error_count{resumable_err="true"}[2m]) > 3
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: an error has ended the load unit. See `query-status`."
+      - alert: DM_sync_process_exists_with_error
+        expr: increase(dm_syncer_exit_with_error_count{resumable_err="false"}[1m]) > 0 or increase(dm_syncer_exit_with_error_count{resumable_err="true"}[2m]) > 3
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: an error has ended the sync unit. See `query-status`."
+      - alert: DM_binlog_file_gap_between_master_syncer
+        expr: dm_syncer_binlog_file{node="master"} - ignoring (node) dm_syncer_binlog_file{node="syncer"} > 1
+        for: 10m
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value }} binlog files behind. The source must keep them."
+      - alert: DM_replication_lag
+        expr: max by (task, source_id) (dm_syncer_replication_lag_gauge) > 300
+        for: 10m
+        labels: {level: warning}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value | humanizeDuration }} behind."
+      - alert: DM_rows_diverged
+        expr: increase(dm_syncer_diverged_rows_total[10m]) > 0
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: the target had other rows than expected. Compare with `cutover --dry-run`."
