@@ -73,7 +73,7 @@ impl Piece {
     /// Whether the table's rows have the same columns before and after it: at most keys, partitions, defaults and comments change.
     pub fn keeps_columns(&self) -> bool {
         match &self.statement.body {
-            Body::AlterTable(alter) => alter.clauses.iter().all(|clause| keeps_columns(&clause.change)),
+            Body::AlterTable(alter) => alter.clauses.iter().all(|clause| clause.change.keeps_columns()),
             Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::TruncateTable => true,
             Body::Database(_)
             | Body::CreateTable(_)
@@ -139,7 +139,8 @@ impl Piece {
         keys
     }
 
-    fn alter_changes(&self) -> impl Iterator<Item = &Change> {
+    /// What the clauses of an ALTER change; nothing for other statements.
+    pub fn alter_changes(&self) -> impl Iterator<Item = &Change> {
         let clauses = if let Body::AlterTable(alter) = &self.statement.body { alter.clauses.as_slice() } else { &[] };
         clauses.iter().map(|clause| &clause.change)
     }
@@ -207,32 +208,35 @@ impl Piece {
     }
 }
 
-fn keeps_columns(change: &Change) -> bool {
-    match change {
-        Change::AddConstraint(_)
-        | Change::SetDefault { .. }
-        | Change::SetVisibility { .. }
-        | Change::DropIndex { .. }
-        | Change::DropPrimaryKey
-        | Change::DropForeignKey { .. }
-        | Change::DropConstraint { .. }
-        | Change::Check
-        | Change::RenameIndex { .. }
-        | Change::IndexVisibility { .. }
-        // A new default charset only affects new columns.
-        | Change::Options(_)
-        | Change::Ttl { .. }
-        | Change::Hint
-        | Change::Inert => true,
-        Change::Partition(change) => !matches!(change, PartitionChange::Exchange { .. }),
-        Change::AddColumn { .. }
-        | Change::AddList { .. }
-        | Change::DropColumn { .. }
-        | Change::ModifyColumn { .. }
-        | Change::ChangeColumn { .. }
-        | Change::RenameColumn { .. }
-        | Change::RenameTable { .. }
-        | Change::ConvertCharset { .. }
-        | Change::NotModelled => false,
+impl Change {
+    /// See [`Piece::keeps_columns`].
+    pub fn keeps_columns(&self) -> bool {
+        match self {
+            Self::AddConstraint(_)
+            | Self::SetDefault { .. }
+            | Self::SetVisibility { .. }
+            | Self::DropIndex { .. }
+            | Self::DropPrimaryKey
+            | Self::DropForeignKey { .. }
+            | Self::DropConstraint { .. }
+            | Self::Check
+            | Self::RenameIndex { .. }
+            | Self::IndexVisibility { .. }
+            // A new default charset only affects new columns.
+            | Self::Options(_)
+            | Self::Ttl { .. }
+            | Self::Hint
+            | Self::Inert => true,
+            Self::Partition(change) => !matches!(change, PartitionChange::Exchange { .. }),
+            Self::AddColumn { .. }
+            | Self::AddList { .. }
+            | Self::DropColumn { .. }
+            | Self::ModifyColumn { .. }
+            | Self::ChangeColumn { .. }
+            | Self::RenameColumn { .. }
+            | Self::RenameTable { .. }
+            | Self::ConvertCharset { .. }
+            | Self::NotModelled => false,
+        }
     }
 }

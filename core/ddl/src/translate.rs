@@ -35,8 +35,9 @@ pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
 pub use self::refusal::{Refusal, Unsupported};
 pub use self::rewrite::Subject;
 use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
+use crate::alter::{Change, PartitionChange};
 use crate::statement::{Body, parse};
-use crate::table::{IndexOn, Table, parse_create};
+use crate::table::{Column, DataType, IndexOn, Table, parse_create};
 use crate::{ParseContext, Piece, SqlMode, pieces};
 
 /// What the target executes for one piece of DDL.
@@ -105,12 +106,41 @@ impl Translator {
     pub fn may_merge_keys(&self, table: &Table) -> bool {
         let collation = |on: &IndexOn| {
             let IndexOn::Column(name) = on else { return None };
-            let (at, _) = table.column(name)?;
-            let default = self.servers.source.charsets.get(&standard_name(table.column_charset(at)?));
-            table.column_collation(at).map(standard_name).or_else(|| default.cloned())
+            self.servers.source.collation_of(table, name)
         };
         let mut collations = table.unique_keys().flat_map(|key| &key.parts).filter_map(|part| collation(&part.on));
         collations.any(|name| !self.servers.target.collations.contains(&name))
+    }
+
+    /// Whether an ALTER could give other rows than in the source if it were translated without the source's structure.
+    /// `target`: the table that it changes there.
+    pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
+        let converts = |old: &str, new: &Column| {
+            let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
+            let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && column::is_bytes(bytes);
+            is_address || target.column(old).is_some_and(|(_, old)| recodes(old, new) || recodes(new, old))
+        };
+        let needs = |change: &Change| match change {
+            Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
+            Change::ChangeColumn { old, def, .. } => converts(old, &def.column),
+            // It may be JSON in the source.
+            Change::ConvertCharset { .. } => {
+                self.servers.is_to_mariadb() && target.columns.iter().any(|it| it.data_type == DataType::LongText)
+            }
+            Change::Partition(PartitionChange::Truncate | PartitionChange::Exchange { .. }) => {
+                self.servers.is_to_tidb()
+            }
+            _ => false,
+        };
+        let ignores = matches!(&piece.statement.body, Body::AlterTable(alter) if alter.ignore);
+        self.servers.source.product != self.servers.target.product && (ignores || piece.alter_changes().any(needs))
+    }
+
+    /// Whether the column of `target` may tell texts apart that are equal for the same column of `source`.
+    pub fn compares_stricter(&self, source: &Table, target: &Table, column: &str) -> bool {
+        let Servers { source: from, target: to } = &self.servers;
+        let both = from.collation_of(source, column).zip(to.collation_of(target, column));
+        both.is_some_and(|(own, there)| !own.ends_with("_bin") && !collation::is_similar(&own, &there))
     }
 
     fn definition(&self, piece: &Piece) -> Result<Translation, Refusal> {

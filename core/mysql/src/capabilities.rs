@@ -1,7 +1,7 @@
 //! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs no privilege.
 
 use dm_config::task::Collation;
-use dm_ddl::translate::{Capabilities, CollationPolicy, Feature, Servers, Translator, standard_name};
+use dm_ddl::translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator, standard_name};
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
@@ -12,6 +12,7 @@ const CHARSETS: &str = "SELECT character_set_name, default_collate_name FROM inf
 const COLLATIONS: &str =
     "SELECT character_set_name, collation_name FROM information_schema.collation_character_set_applicability";
 const TIDB_CHECKS: &str = "SHOW GLOBAL VARIABLES LIKE 'tidb_enable_check_constraint'";
+const AFTER_2038: &str = "SELECT FROM_UNIXTIME(2147483648) IS NOT NULL";
 /// A syntax error, the same in TiDB, and an unknown type in MariaDB.
 const NOT_UNDERSTOOD: [u16; 3] = [1064, 1149, 4161];
 
@@ -39,6 +40,12 @@ pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
         if parses(conn, clause).await? {
             found.features.insert(feature);
         }
+    }
+    // In MySQL this function has a wider range than the type.
+    if facts.product() == Product::MariaDb
+        && conn.query_first(AFTER_2038).await.map_err(Error::query(DOING))? == Some(true)
+    {
+        found.features.insert(Feature::LateTimestamp);
     }
     if facts.is_tidb {
         let checks: Option<(String, String)> = conn.query_first(TIDB_CHECKS).await.map_err(Error::query(DOING))?;

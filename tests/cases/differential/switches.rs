@@ -10,11 +10,18 @@ pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
 type Between = fn(Servers) -> bool;
 
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
-const REFUSED: &[(&str, Between, &str)] = &[(
-    "the target's TIMESTAMP has no room for it",
-    |servers| servers.source.kind != servers.target.kind,
-    "MariaDB has the first second of 1970, MySQL does not",
-)];
+const REFUSED: &[(&str, Between, &str)] = &[
+    (
+        "the target's TIMESTAMP has no room for it",
+        |servers| servers.source.kind != servers.target.kind || servers.source > servers.target,
+        "MariaDB has the first second of 1970, MySQL does not; only newer MariaDBs go beyond 2038",
+    ),
+    (
+        "the default of its schema was changed later",
+        |_| true,
+        "a task began before a CREATE TABLE, and both the schema and the table have got other charsets since",
+    ),
+];
 
 /// `DM_WITHOUT=truncate,view` leaves kinds out, `DM_ONLY=…` leaves all others out.
 #[derive(Debug, Clone, Default)]

@@ -1,7 +1,8 @@
 //! Rows are read with the structure that their table had at their place in the source's binlog, not with today's
 //! structure.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use dm_worker::assignment::{Operator, OperatorKind};
 
 use crate::{
     bench::{Bench, end_of_log},
@@ -161,4 +162,57 @@ async fn conversions_leave_values_in_their_columns(mut bench: Bench) -> Result<(
 on_pairs!(conversions_leave_values_in_their_columns:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// The schema's default has changed, and so has the first table's: nothing shows what it was. The second table shows it.
+async fn a_new_table_gets_the_default_that_its_schema_had(mut bench: Bench) -> Result<()> {
+    bench.on_source(&["CREATE DATABASE app CHARSET cp1251"]).await?;
+    bench.on_target(&["CREATE DATABASE app CHARSET latin1"]).await?;
+    begin_here(&mut bench).await?;
+    let create = "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(9))";
+    bench
+        .on_source(&[
+            create,
+            "CREATE TABLE app.u (id INT PRIMARY KEY, v TEXT)",
+            "INSERT INTO app.t VALUES (1, 'Київ')",
+            "INSERT INTO app.u VALUES (1, 'Київ')",
+            "ALTER DATABASE app CHARSET utf8mb4",
+            "ALTER TABLE app.t CONVERT TO CHARSET utf8mb4",
+        ])
+        .await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60640, "{failure:#?}");
+    let position = failure.ddl_at.context("the position of the DDL")?;
+    let kind = OperatorKind::Replace(vec![format!("{create} CHARSET cp1251")]);
+    let run = bench.begin_with(vec![Operator { id: 1, position, kind }]).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_new_table_gets_the_default_that_its_schema_had:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// The task has stored the structure after the ALTER. Then the target is restored, and the task goes back before it.
+async fn a_task_that_goes_back_forgets_its_structures(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    bench.on_source(&[TABLES[0], TABLES[1], "SELECT SLEEP(1.1)"]).await?;
+    let run = bench.begin().await?;
+    let start_time = bench.source.text("SELECT CAST(NOW() AS CHAR)").await?;
+    bench.on_source(&["INSERT INTO app.swap VALUES (1, 10, 20)", "ALTER TABLE app.swap MODIFY a INT AFTER b"]).await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    bench.on_target(&["DROP TABLE app.swap", TABLES[1]]).await?;
+    bench.start_time = Some(start_time);
+    bench.on_source(&["INSERT INTO app.swap VALUES (2, 20, 10)"]).await?;
+    for _owner in 0..2 {
+        let run = bench.begin().await?;
+        bench.settle_same(&run, &["app"]).await?;
+        run.drain().await?;
+    }
+    Ok(())
+}
+
+on_pairs!(a_task_that_goes_back_forgets_its_structures:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );

@@ -100,9 +100,18 @@ on_pairs!(a_narrower_column_is_an_error:
 /// MariaDB's TIMESTAMP has a second more than MySQL's, which would make it the zero date where nobody is strict: beside an ENUM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_that_only_mariadb_has_is_an_error_and_fits_a_datetime() -> Result<()> {
-    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MySql, true).await?;
+    needs_a_datetime(Bench::start(ServerKind::MariaDb, ServerKind::MySql, true).await?, "1970-01-01 00:00:00.50").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_after_2038_is_an_error_in_an_older_mariadb_and_fits_a_datetime() -> Result<()> {
+    let bench = Bench::start(dm_tests::Version::MARIADB_11_8, ServerKind::MariaDb, true).await?;
+    needs_a_datetime(bench, "2040-01-01 00:00:00.50").await
+}
+
+async fn needs_a_datetime(mut bench: Bench, time: &str) -> Result<()> {
     bench.mode = "all";
-    let insert = |id: u32| format!("INSERT INTO app.t VALUES ({id}, 'a', '1970-01-01 00:00:00.50')");
+    let insert = |id: u32| format!("INSERT INTO app.t VALUES ({id}, 'a', '{time}')");
     bench
         .on_source(&[
             "SET SESSION time_zone = '+00:00'",
@@ -126,7 +135,7 @@ async fn a_moment_that_only_mariadb_has_is_an_error_and_fits_a_datetime() -> Res
     bench.on_target(&wider).await?;
     let run = bench.begin().await?;
     bench.settle(&run).await?;
-    let found = bench.number_on_target("SELECT COUNT(*) FROM app.t WHERE ts = '1970-01-01 00:00:00.50'").await?;
+    let found = bench.number_on_target(&format!("SELECT COUNT(*) FROM app.t WHERE ts = '{time}'")).await?;
     ensure!(found == 1, "{found} rows, and the first one was made a zero date by hand");
     run.drain().await
 }

@@ -3,6 +3,8 @@
 //! A CREATE TABLE in the binlog may name no charset. The source only tells today's default, which a later ALTER DATABASE
 //! may have changed; rows would then be decoded with the wrong charset.
 
+use std::collections::BTreeMap;
+
 use dm_ddl::{ParseContext, statement::Body, table::Table};
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, name::quote_identifier};
@@ -11,19 +13,31 @@ use dm_mysql::fence::{
     structure::{self, StructureRow},
 };
 
-use super::ownership::Ownership;
+use super::{ownership::Ownership, source::charsets};
 
-/// Stores the defaults that the replicated schemas had when this ownership began.
-pub(super) fn put_all(ownership: &Ownership, from_sequence_number: SequenceNumber) -> Vec<SqlWrite> {
+/// Stores the defaults of the replicated schemas at the snapshot position, which was taken after this ownership began and before
+/// now. A default that has changed in between is stored as unknown; replication looks it up when it needs it.
+pub(super) async fn put_all(
+    ownership: &Ownership,
+    from_sequence_number: SequenceNumber,
+) -> dm_mysql::Result<Vec<SqlWrite>> {
+    let mut conn = ownership.source.check_connection().await?;
+    let now = charsets::read(&mut conn).await;
+    let _closed = conn.disconnect().await;
+    let now: BTreeMap<_, _> = now?.schemas.into_iter().collect();
     let schemas =
         ownership.source.charsets.schemas.iter().filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
     let rows = schemas.map(|(name, defaults)| StructureRow {
         table: TableName::new(name.as_str(), ""),
         from_sequence_number,
-        create_sql: to_create_sql(name, &defaults.to_table()),
+        create_sql: if now.get(name) == Some(defaults) {
+            to_create_sql(name, &defaults.to_table())
+        } else {
+            String::new()
+        },
         copied: None,
     });
-    rows.map(|row| structure::put(&ownership.target, &row)).collect()
+    Ok(rows.map(|row| structure::put(&ownership.target, &row)).collect())
 }
 
 pub(super) fn to_create_sql(schema: &str, defaults: &Table) -> String {

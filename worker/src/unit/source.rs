@@ -3,7 +3,7 @@
 //! Owns the ids under which the subtask connects as a replica. Knows nothing of the target. Errors are returned as
 //! reports; the unit that asked decides what they mean.
 
-mod charsets;
+pub(super) mod charsets;
 pub mod file_identity;
 pub mod gtid_check;
 pub mod log;

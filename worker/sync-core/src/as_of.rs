@@ -16,12 +16,15 @@ use dm_ddl::{
 };
 use dm_model::{BinlogPosition, Flavor, TableName};
 
+use self::lineage::Lineage;
 use crate::{
     changed_tables::changed_tables,
     fits::{fits, misfit},
 };
 
 pub(crate) mod foreign_keys;
+pub(crate) mod lineage;
+mod source_terms;
 #[cfg(test)]
 mod tests;
 mod undone;
@@ -34,6 +37,25 @@ pub struct LaterStatement {
     pub(crate) sql: Arc<str>,
     /// `None`: it cannot be read.
     pub(crate) pieces: Option<Arc<[Piece]>>,
+    /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.
+    pub renamed_table: Option<Arc<Table>>,
+}
+
+/// Where later statements take a table. While it stays the same, the table has not changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Whereabouts {
+    /// Its name after all of them.
+    pub name: TableName,
+    n_changes: usize,
+}
+
+impl Whereabouts {
+    pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
+        let lineage = Lineage::of(table, None, later);
+        let names = BTreeSet::from([table.clone(), lineage.last_name.clone()]);
+        let changes = |piece: &&Piece| piece.kind() != StatementKind::TruncateTable && concerns(piece, &names);
+        Self { name: lineage.last_name, n_changes: foreign_keys::pieces(later).filter(changes).count() }
+    }
 }
 
 /// What happened to a table since some place in the binlog.
@@ -51,12 +73,46 @@ pub(crate) enum Since {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TableFacts<'a> {
     pub(crate) table: &'a TableName,
-    /// The table map of the rows.
-    pub(crate) map: &'a dm_binlog::Table,
-    pub(crate) flavor: Flavor,
+    /// The table map of the rows, and the kind of server that wrote it. `None` at a DDL.
+    pub(crate) rows: Option<(&'a dm_binlog::Table, Flavor)>,
+    pub(crate) lineage: &'a Lineage,
     /// What the source has now.
     pub(crate) now: Option<&'a Table>,
     pub(crate) target: Option<&'a Table>,
+}
+
+impl<'a> TableFacts<'a> {
+    fn map(&self) -> Option<&'a dm_binlog::Table> {
+        self.rows.map(|(map, _)| map)
+    }
+
+    fn logged_columns(&self) -> &'a [dm_binlog::table_map::ColumnType] {
+        self.map().map_or(&[], |map| &map.columns[..])
+    }
+
+    /// Without rows nothing is ruled out.
+    fn fits(&self, structure: &Table) -> bool {
+        self.rows.is_none_or(|(map, flavor)| fits(structure, map, flavor))
+    }
+
+    /// The target's table with the source's types and charsets.
+    fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
+        let Some(mut target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
+        // MariaDB shows a JSON column as LONGTEXT.
+        for (column, logged) in target.columns.iter_mut().zip(self.logged_columns()) {
+            if column.data_type == DataType::LongText && matches!(logged, dm_binlog::table_map::ColumnType::Json { .. })
+            {
+                (column.data_type, column.charset, column.collation) = (DataType::Json, None, None);
+            }
+        }
+        let table = self.lineage.in_source_terms(&target, self.map())?;
+        Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
+    }
+
+    /// Today's structure has another default charset than later columns have got.
+    fn needs_older_default(&self) -> bool {
+        self.lineage.with_same_default().is_none() && self.lineage.uses_default()
+    }
 }
 
 /// Name, members of an ENUM or SET, and charset of a column.
@@ -93,7 +149,9 @@ impl Since {
                 continue;
             };
             for piece in pieces.iter().rev() {
-                if !concerns(piece, &related) || !changes_columns(piece) {
+                // A new default charset matters to the columns that are defined after it.
+                let matters = !changes.is_empty() && piece.alter_changes().any(lineage::sets_default);
+                if !concerns(piece, &related) || !(matters || changes_columns(piece)) {
                     continue;
                 }
                 let names = piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
@@ -111,41 +169,52 @@ impl Since {
 
     /// The structure that the rows had. The error says why nothing tells it.
     pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
-        let fits = |structure: &&Table| fits(structure, known.map, known.flavor);
-        // MariaDB shows a JSON column as LONGTEXT.
-        let mut target = known.target.cloned();
-        for (column, logged) in target.iter_mut().flat_map(|table| &mut table.columns).zip(&known.map.columns) {
-            if column.data_type == dm_ddl::table::DataType::LongText
-                && matches!(logged, dm_binlog::table_map::ColumnType::Json { .. })
-            {
-                (column.data_type, column.charset, column.collation) = (dm_ddl::table::DataType::Json, None, None);
-            }
+        if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
+            return Ok(same.clone());
         }
-        let (now, target) = (known.now.filter(fits), target.as_ref().filter(fits));
+        let now = known.now.filter(|it| known.fits(it));
         // The column names in the binlog tell everything but charsets.
-        let is_named = known.map.metadata.names.is_some() && self.keeps_charsets();
+        let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
         let of_now = now.map_or(Evidence::Unsure, |now| self.judge(now, known));
-        if let Some(now) = now
-            && (is_named || matches!(self, Self::Unchanged) || of_now == Evidence::Same)
+        // Without rows, only the target can show what a column was before it got a new definition.
+        let is_same = of_now == Evidence::Same && known.rows.is_some();
+        if let Some(now) = now.filter(|_| !known.needs_older_default())
+            && (is_named || matches!(self, Self::Unchanged) || is_same)
         {
             return Ok(now.clone());
         }
-        if let Some(target) = target
+        // A merged target may have a column before this table has it.
+        if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
+            return Ok(undone);
+        }
+        let target = known.target_in_source_terms();
+        if let Ok(Some(target)) = &target
             && (is_named || self.judge(target, known) != Evidence::Unsure)
         {
-            return Ok(self.with_charsets_of_source(target, known.now));
+            return Ok(target.clone());
         }
-        if let (Some(now), Evidence::Dropped) = (now, of_now) {
+        if let (Some(now), Evidence::Dropped, Some(_)) = (now, of_now, known.rows) {
             return Ok(now.clone());
         }
-        self.undone(known).ok_or_else(|| self.why(known))
+        self.undone(known).ok_or_else(|| target.err().unwrap_or_else(|| self.why(known)))
+    }
+
+    /// The structure at a DDL, keys included; `None` when there was no such table.
+    pub(crate) fn structure_with_keys(&self, known: TableFacts<'_>) -> Result<Option<Table>, String> {
+        if known.lineage.is_created_later || (matches!(self, Self::Unchanged) && known.now.is_none()) {
+            return Ok(None);
+        }
+        let table = self.structure(known)?;
+        Ok(Some(Table { indexes: known.lineage.keys(&table, known.target), ..table }))
     }
 
     fn why(&self, known: TableFacts<'_>) -> String {
         match (self, known.now) {
             (Self::Changed(_, sql), _) => format!("the source changed the table later ({})", shorten(sql)),
             (Self::Unclear(sql), _) => format!("a later statement cannot be read ({})", shorten(sql)),
-            (Self::Unchanged, Some(now)) => misfit(now, known.map, known.flavor).unwrap_or_default(),
+            (Self::Unchanged, Some(now)) => {
+                known.rows.and_then(|(map, flavor)| misfit(now, map, flavor)).unwrap_or_default()
+            }
             (Self::Unchanged, None) => "the source has no such table now".to_owned(),
         }
     }
@@ -156,22 +225,6 @@ impl Since {
             Self::Changed(pieces, _) => !pieces.iter().any(Piece::may_change_charsets),
             Self::Unclear(_) => false,
         }
-    }
-
-    /// The target's text may have other charsets than the source's.
-    fn with_charsets_of_source(&self, target: &Table, now: Option<&Table>) -> Table {
-        let mut structure = target.clone();
-        if let (Some(now), true) = (now, self.keeps_charsets()) {
-            for column in &mut structure.columns {
-                if let Some((idx, _)) = now.column(&column.name)
-                    && let Some(charset) = now.column_charset(idx)
-                {
-                    column.charset = Some(charset.to_owned());
-                    column.collation = now.column_collation(idx).map(str::to_owned);
-                }
-            }
-        }
-        structure
     }
 
     fn judge(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
@@ -291,14 +344,15 @@ fn is_told(piece: &Piece, table: &Table, known: TableFacts<'_>) -> bool {
             let says_charset = def.column.charset.is_some() || def.column.collation.is_some();
             (*place == Place::Same || has_one_place(table, idx, known))
                 && (!says_charset || is_utf8mb4(column, idx, known))
-                && (!has_members(column) || known.map.metadata.members.is_some())
+                && (!has_members(column) || known.map().is_some_and(|map| map.metadata.members.is_some()))
         }
         Change::ConvertCharset { .. } => {
             let mut texts = table.columns.iter().enumerate().filter(|(_, column)| column.data_type.has_charset());
             texts.all(|(idx, column)| is_utf8mb4(column, idx, known))
         }
         Change::NotModelled => false,
-        // The table map tells how many columns there were.
+        // Only a table map tells how many columns there were.
+        Change::AddColumn { .. } | Change::AddList { .. } | Change::DropColumn { .. } => known.rows.is_some(),
         _ => true,
     })
 }
@@ -309,7 +363,7 @@ fn has_one_place(table: &Table, idx: usize, known: TableFacts<'_>) -> bool {
         let mut moved = table.clone();
         let column = moved.columns.remove(idx);
         moved.columns.insert(other, column);
-        !fits(&moved, known.map, known.flavor)
+        !known.fits(&moved)
     })
 }
 
@@ -320,7 +374,7 @@ fn has_members(column: &Column) -> bool {
 /// Table maps have lengths in bytes: four for each character are utf8mb4's.
 fn is_utf8mb4(column: &Column, idx: usize, known: TableFacts<'_>) -> bool {
     use dm_binlog::table_map::ColumnType::{String, Varchar};
-    let n_bytes = match known.map.columns.get(idx) {
+    let n_bytes = match known.logged_columns().get(idx) {
         Some(Varchar { max_bytes, .. } | String { max_bytes, .. }) => u32::from(*max_bytes),
         _ => return false,
     };

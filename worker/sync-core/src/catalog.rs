@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_ddl::table::Table;
+use dm_ddl::{table::Table, translate::Feature};
 use dm_model::{Flavor, TableName};
 use dm_rules::online_ddl::TableKind;
 
@@ -240,6 +240,7 @@ pub fn build(
         dialect: config.dialect,
         parent_keys: config.parent_keys,
         logs_generated: config.flavor != Flavor::MariaDb,
+        ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
     })
     .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
 }

@@ -70,7 +70,7 @@ pub struct SourceCharsets {
     pub collations: BTreeMap<u16, String>,
     /// What `CHARACTER SET utf8mb4` means; an event may say otherwise.
     pub utf8mb4: Option<String>,
-    /// What schemas give to tables that name no charset, as of the start. Later changes are in the log.
+    /// What schemas give to tables that name no charset, when the run began. The binlog may be older or newer.
     pub schemas: Vec<(String, SchemaDefaults)>,
 }
 

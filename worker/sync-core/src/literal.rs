@@ -144,6 +144,14 @@ impl Plan {
         Self { kind }
     }
 
+    /// For a target whose TIMESTAMP ends in January 2038. The dialect does not tell that of a MariaDB.
+    pub(crate) fn ending_in_2038(mut self) -> Self {
+        if let Kind::Timestamp { range: range @ TimestampRange::MariaDb } = &mut self.kind {
+            *range = TimestampRange::MariaDbToYear2038;
+        }
+        self
+    }
+
     /// Literals of a table's own values, for the server that has them.
     pub fn of_source(table: &Table, column: &Column) -> Self {
         let plan = Self::new(table, column, column, Dialect::MySql);

@@ -89,6 +89,7 @@ impl Mapping {
                 continue;
             }
             let plan = Plan::new(spec.source_structure, source, target, spec.dialect);
+            let plan = if spec.ends_in_2038 { plan.ending_in_2038() } else { plan };
             columns.push(Column {
                 quoted: quote_identifier(&target.name),
                 from: From::Row { column: index, plan },

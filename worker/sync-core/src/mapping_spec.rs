@@ -20,6 +20,8 @@ pub struct Spec<'a> {
     pub parent_keys: bool,
     /// All row images of the source have the values of generated columns. MariaDB 11 omits them from updates and deletes.
     pub logs_generated: bool,
+    /// The target's TIMESTAMP ends in January 2038.
+    pub ends_in_2038: bool,
 }
 
 /// The column names of an index; `None` when a part is an expression.

@@ -64,6 +64,10 @@ pub enum Error {
     XidUnreadable,
     #[error("no known structure of {table} fits its rows: {why}")]
     NoStructure { table: TableName, why: String },
+    #[error("cannot tell what this statement has made of {table}: {why}")]
+    DdlUndecided { table: TableName, why: String },
+    #[error("DM may have written newer rows to {table} already, which the cascade of this change could hit by mistake")]
+    CascadeReplay { table: TableName },
     #[error("table {table} does not exist downstream")]
     TargetMissing { table: TableName },
     #[error("cannot map a row of {table}")]
@@ -199,6 +203,22 @@ impl Coded for Error {
                 Level::High,
                 "make the target table fit the rows as of this location and resume, or filter the table, or copy it again \
                  (`start-task --remove-meta`); `binlog-schema update` sets the structure of these rows",
+            ),
+            Self::DdlUndecided { .. } => Code::new(
+                60640,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "for a CREATE TABLE, `binlog replace` it with one that names the charset; for an ALTER, give the source's structure \
+                 before it with `binlog-schema update` and resume. Use `binlog skip` if the target has the change already",
+            ),
+            Self::CascadeReplay { .. } => Code::new(
+                60641,
+                SyncUnit,
+                Downstream,
+                Level::High,
+                "`stop-task` and `start-task --accept-replay`. That is safe unless the application has used this parent's key again \
+                 before DM stopped; `cutover --dry-run` compares the rows",
             ),
             Self::TargetMissing { .. } => Code::new(
                 36070,

@@ -53,6 +53,11 @@ impl Stored {
         self.sent.insert(applier, structures.to_vec());
     }
 
+    /// What appliers are storing and have not committed yet.
+    pub fn sent(&self) -> impl Iterator<Item = &StoredStructure> {
+        self.sent.values().flatten()
+    }
+
     /// The applier's transaction is committed. Repeating it has no effect.
     pub fn committed(&mut self, applier: u16) {
         for row in self.sent.remove(&applier).unwrap_or_default() {

@@ -18,7 +18,11 @@ use dm_fence::SequenceNumber;
 use dm_model::{Flavor, TableName};
 
 use crate::{
-    as_of::{LaterStatement, Since, TableFacts, foreign_keys::KeysThen},
+    as_of::{
+        LaterStatement, Since, TableFacts,
+        foreign_keys::KeysThen,
+        lineage::{Lineage, change_of_schema},
+    },
     batch::StoredStructure,
     tool_table::ToolTable,
 };
@@ -40,9 +44,47 @@ pub struct Answer {
     pub now: Option<Table>,
     pub(crate) since: Since,
     pub(crate) foreign_keys: KeysThen,
+    pub(crate) lineage: Lineage,
+    /// A later statement that may have changed the default charset of the table's schema.
+    pub(crate) change_of_schema: Option<String>,
+}
+
+/// What is not known about the table of the DDL that is being read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// The DDL can be executed, but does not show the table's structure.
+    Result,
+    /// Its translation would be a guess, for this reason.
+    Translation(String),
 }
 
 impl Answer {
+    /// `now`: the table in the source. `later`: the statements from the asked place to the end of the binlog.
+    pub fn new(table: &TableName, now: Option<Table>, later: &[LaterStatement]) -> Self {
+        Self {
+            since: Since::of(table, later),
+            foreign_keys: KeysThen::of(table, now.as_ref(), later),
+            lineage: Lineage::of(table, now.as_ref(), later),
+            change_of_schema: change_of_schema(&table.schema, later),
+            now,
+        }
+    }
+
+    /// The structure at the asked place when no table map is at hand; `None` when the table did not exist then. The error says why
+    /// nothing tells it.
+    pub fn structure_without_rows(
+        &self,
+        table: &TableName,
+        target: Option<&Table>,
+    ) -> Result<Option<Arc<Table>>, String> {
+        let known = TableFacts { table, rows: None, lineage: &self.lineage, now: self.now.as_ref(), target };
+        let mut structure = self.since.structure_with_keys(known)?;
+        if let (Some(structure), KeysThen::Known(keys)) = (&mut structure, &self.foreign_keys) {
+            structure.foreign_keys.clone_from(keys);
+        }
+        Ok(structure.map(Arc::new))
+    }
+
     /// The structure of the rows with this table map. `target`: what their target table has now. The error says why nothing tells it.
     pub fn structure(
         &self,
@@ -51,7 +93,8 @@ impl Answer {
         target: Option<&Table>,
         flavor: Flavor,
     ) -> Result<Arc<Table>, String> {
-        let known = TableFacts { table, map, flavor, now: self.now.as_ref(), target };
+        let known =
+            TableFacts { table, rows: Some((map, flavor)), lineage: &self.lineage, now: self.now.as_ref(), target };
         self.since.structure(known).map(Arc::new)
     }
 }
@@ -62,6 +105,7 @@ pub struct Structures {
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<Answer>>,
     asked: BTreeSet<TableName>,
+    pub(crate) doubts: BTreeMap<TableName, Doubt>,
     /// Stored structures that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
     /// The last transaction for which stored structures were taken.
@@ -92,7 +136,11 @@ pub struct Trial<'a> {
 
 impl Trial<'_> {
     pub fn schema_defaults(&self, schema: &str) -> Option<&SchemaDefaults> {
-        self.structures.tracker.schema_defaults(schema).filter(|defaults| **defaults != SchemaDefaults::default())
+        self.structures.schema_defaults(schema)
+    }
+
+    pub(crate) fn doubt(&self, table: &TableName) -> Option<&Doubt> {
+        self.structures.doubts.get(table)
     }
 
     pub fn table(&self, table: &TableName) -> Option<&Table> {
@@ -122,6 +170,7 @@ impl Structures {
             tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
+            doubts: BTreeMap::new(),
             later: BTreeMap::new(),
             taken_for: None,
             unsaved: Vec::new(),
@@ -138,13 +187,9 @@ impl Structures {
         structures
     }
 
-    /// What schemas give to tables that name no charset. Stored defaults win, and DDL in the log changes them.
-    pub fn set_schema_defaults(&mut self, schemas: &[(String, SchemaDefaults)]) {
-        for (schema, defaults) in schemas {
-            if self.tracker.schema_defaults(schema).is_none() {
-                self.tracker.set_schema_defaults(schema, defaults.clone());
-            }
-        }
+    /// What the schema gives to tables that name no charset, if it is known.
+    pub fn schema_defaults(&self, schema: &str) -> Option<&SchemaDefaults> {
+        self.tracker.schema_defaults(schema).filter(|defaults| **defaults != SchemaDefaults::default())
     }
 
     /// A transaction begins: structures that were stored for it are valid from here on. Returns the tables concerned.
@@ -170,6 +215,9 @@ impl Structures {
         let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
         let old_defaults = defaults(&self.tracker);
         let changed = self.tracker.apply(piece);
+        for table in changed.iter().filter(|table| self.doubts.contains_key(table)) {
+            self.tracker.remove(table);
+        }
         let new_defaults = defaults(&self.tracker);
         let of_schema = piece.database().filter(|_| new_defaults != old_defaults).map(|schema| StoredStructure {
             table: TableName::new(schema, ""),
@@ -245,8 +293,7 @@ impl Structures {
     /// The source's answer. Ignored when nothing was requested (late, twice).
     pub(crate) fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
-            let (since, foreign_keys) = (Since::of(&table, later), KeysThen::of(&table, now.as_ref(), later));
-            self.answers.insert(table, Arc::new(Answer { now, since, foreign_keys }));
+            self.answers.insert(table.clone(), Arc::new(Answer::new(&table, now, later)));
         }
     }
 
@@ -261,6 +308,20 @@ impl Structures {
             structure: Some(structure),
             tool_table: None,
         });
+    }
+
+    /// The structure of a table, or the defaults of a schema, before the DDL that is being read. It is stored under the number of an
+    /// earlier transaction, if one is given: under the DDL's own number it would count as the DDL's result.
+    pub(crate) fn learn_before_ddl(
+        &mut self,
+        table: TableName,
+        structure: Arc<Table>,
+        earlier: Option<SequenceNumber>,
+    ) {
+        let from_sequence_number = earlier.unwrap_or_default();
+        let entry = StoredStructure { table, from_sequence_number, structure: Some(structure), tool_table: None };
+        self.unsaved.extend(earlier.map(|_| entry.clone()));
+        self.set(entry);
     }
 
     /// The known structure is not that of the rows: the source has to say.
@@ -285,8 +346,8 @@ impl Structures {
     }
 
     /// The source's answer, also for a table whose structure is known.
-    pub(crate) fn answer_of(&self, table: &TableName) -> Option<&Answer> {
-        self.answers.get(table).map(Arc::as_ref)
+    pub(crate) fn answer_of(&self, table: &TableName) -> Option<&Arc<Answer>> {
+        self.answers.get(table)
     }
 
     pub(crate) fn forget_answer(&mut self, table: &TableName) {

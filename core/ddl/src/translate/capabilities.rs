@@ -33,6 +33,8 @@ pub enum Feature {
     RenameColumn,
     /// The server stores CHECK constraints. The others accept and forget them.
     Check,
+    /// A TIMESTAMP may be after January 2038: MariaDB from 11.5 on, on 64-bit machines.
+    LateTimestamp,
 }
 
 /// The answers of one server. Charsets and collations have their [standard names](super::standard_name).
@@ -91,7 +93,7 @@ impl Servers {
         self.source.product == Product::MariaDb && !self.is_to_mariadb()
     }
 
-    pub(super) fn target_lacks(&self, feature: Feature) -> bool {
+    pub fn target_lacks(&self, feature: Feature) -> bool {
         !self.target.features.contains(&feature)
     }
 }

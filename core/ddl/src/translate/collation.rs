@@ -5,7 +5,7 @@
 //! `utf8mb4_general_ci`, which takes `a` and `ä` for equal. `tests/cases/servers/substitutes.rs` checks the choices.
 
 use super::capabilities::{Capabilities, Product};
-use crate::table::of_collation;
+use crate::table::{Table, of_collation};
 
 /// The task's `collation_compatible`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,13 @@ pub(super) fn charset_of(collation: &str) -> &str {
 }
 
 impl Capabilities {
+    /// The collation of a text column in a table of this server.
+    pub(super) fn collation_of(&self, table: &Table, column: &str) -> Option<String> {
+        let (at, _) = table.column(column)?;
+        let default = self.charsets.get(&standard_name(table.column_charset(at)?));
+        table.column_collation(at).map(standard_name).or_else(|| default.cloned())
+    }
+
     /// The collation itself if this server has it, otherwise its nearest substitute.
     pub fn nearest_collation(&self, collation: &str) -> Option<String> {
         // TiDB's latin1 columns hold UTF-8, but its functions and key prefixes count their bytes.
@@ -80,6 +87,12 @@ pub(super) fn describe(from: &str, to: &str) -> String {
         text.push_str("; keys that differ only in trailing spaces stop the task");
     }
     text
+}
+
+/// Whether both have the same rules, perhaps for other versions of Unicode.
+pub(super) fn is_similar(from: &str, to: &str) -> bool {
+    let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else { return from == to };
+    from == to || (UNICODE.contains(&own) && similar(rules).iter().any(|it| it == other))
 }
 
 fn is_no_pad(name: &str) -> bool {

@@ -76,11 +76,6 @@ impl Rewrite<'_> {
     /// Whether a change of the column's type depends on bytes or rules that its substitute does not have. latin1 text that
     /// becomes a BLOB is an example: the target would keep the bytes of UTF-8.
     pub(super) fn converts_otherwise(&self, old: &Column, new: &Column) -> bool {
-        let is_bytes = |column: &Column| {
-            column.data_type.is_blob()
-                || matches!(column.data_type, DataType::Binary { .. } | DataType::VarBinary { .. })
-                || column.charset.as_deref() == Some("binary")
-        };
         let is_address = |table, column: &Column| {
             matches!(column.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6)
                 && self.type_in_target(table, column) != column.data_type
@@ -178,4 +173,10 @@ impl Rewrite<'_> {
     pub(super) fn column_text(&self, def: &ColumnDef) -> String {
         self.editor.text(def.type_run.start..def.attribute_runs.last().unwrap_or(&def.type_run).end)
     }
+}
+
+pub(super) fn is_bytes(column: &Column) -> bool {
+    column.data_type.is_blob()
+        || matches!(column.data_type, DataType::Binary { .. } | DataType::VarBinary { .. })
+        || column.charset.as_deref() == Some("binary")
 }

@@ -68,6 +68,11 @@ pub fn prune(target: &FenceTarget, table: &TableName, before: SequenceNumber) ->
     ))
 }
 
+/// Removes all structures of the subtask.
+pub fn clear(target: &FenceTarget) -> SqlWrite {
+    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::STRUCTURE), target.condition()))
+}
+
 /// Whether other sources of the task have a table of this name, or any in this schema.
 ///
 /// A source's tables are known from the plan of its full copy, or from the first row or DDL that was replicated.

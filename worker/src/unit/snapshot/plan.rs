@@ -158,7 +158,7 @@ impl Snapshot<'_> {
         // A plan that replaces all others says from where replication reads the binlog.
         if !plans.is_empty() && old.len() == locked(&self.ledger).tables().count() {
             let from = self.ownership.takeover.taken.resume.low_watermark;
-            statements.extend(crate::unit::schema_defaults::put_all(self.ownership, from));
+            statements.extend(crate::unit::schema_defaults::put_all(self.ownership, from).await?);
         }
         for plan in &plans {
             statements.push(self.structure_row(plan));
@@ -268,8 +268,7 @@ impl Snapshot<'_> {
         });
         let mut is_any_marked = false;
         for (name, routed) in again.iter().filter_map(|name| tables.get_key_value(name)) {
-            let may_be_ours = routed.is_alone && self.known.get(name).is_some_and(|known| known.found_empty);
-            if !may_be_ours || target::has_more_than(to, &routed.target.table, ledger.n_written(name)).await? {
+            if self.own_rows(name, routed, to).await? != OwnRows::Yes {
                 continue;
             }
             let Some(row) = ledger.row_to_begin_again(name) else { continue };
@@ -279,6 +278,15 @@ impl Snapshot<'_> {
             is_any_marked = true;
         }
         Ok(is_any_marked)
+    }
+
+    /// All rows of the target table are this copy's if it was empty when the copy was planned, and has no more rows than the copy
+    /// has written.
+    async fn own_rows(&self, name: &TableName, routed: &Routed, to: &mut Conn) -> Result<OwnRows, Error> {
+        let may_be_ours = routed.is_alone && self.known.get(name).is_some_and(|known| known.found_empty);
+        let n_written = locked(&self.ledger).n_written(name);
+        let are_ours = may_be_ours && !target::has_more_than(to, &routed.target.table, n_written).await?;
+        Ok(if are_ours { OwnRows::Yes } else { OwnRows::No })
     }
 
     /// Decides whether a table that is partially copied continues or begins again.
@@ -295,7 +303,6 @@ impl Snapshot<'_> {
     ) -> Result<CopyDecision, Error> {
         let then = self.known.get(name);
         let target = target::structure(to, &routed.target.table).await?;
-        let may_be_ours = routed.is_alone && then.is_some_and(|then| then.found_empty);
         let mut unfinished = Unfinished {
             then: then.map(|then| &then.structure),
             now,
@@ -303,16 +310,12 @@ impl Snapshot<'_> {
             is_spoilt: self.changed.contains(name) || locked(&self.ledger).must_begin_again(name),
             target: target.as_ref(),
             begun: self.begun(name, routed, tables),
-            own_rows: if may_be_ours { OwnRows::NotCounted } else { OwnRows::No },
+            own_rows: OwnRows::NotCounted,
             checks_parents: checks_foreign_keys(&self.ownership.config),
         };
         let mut verdict = revision::judge(&unfinished);
         if verdict == CopyDecision::Count {
-            // The target table was empty when the copy was planned. If it has more rows than this copy has written,
-            // others write to it, too.
-            let n_written = locked(&self.ledger).n_written(name);
-            let has_others = target::has_more_than(to, &routed.target.table, n_written).await?;
-            unfinished.own_rows = if has_others { OwnRows::No } else { OwnRows::Yes };
+            unfinished.own_rows = self.own_rows(name, routed, to).await?;
             verdict = revision::judge(&unfinished);
         }
         if unfinished.begun.own && unfinished.same_table == SameTable::Likely {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_config::task::OnDuplicate;
-use dm_ddl::table::Table;
+use dm_ddl::{table::Table, translate::Feature};
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -217,6 +217,7 @@ impl Snapshot<'_> {
             dialect,
             parent_keys: false,
             logs_generated: true,
+            ends_in_2038: self.ownership.translator.servers.target_lacks(Feature::LateTimestamp),
         });
         let copy =
             copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;

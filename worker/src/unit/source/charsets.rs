@@ -1,4 +1,4 @@
-//! The charsets that the source gives to what names none: read once, at the start.
+//! The charsets that the source gives to what names none.
 
 use dm_ddl::tracker::SchemaDefaults;
 use dm_sync_core::engine::SourceCharsets;
@@ -13,7 +13,7 @@ const OF_UTF8MB4: &str =
 const SCHEMAS: &str =
     "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata";
 
-pub(super) async fn read(conn: &mut Conn) -> dm_mysql::Result<SourceCharsets> {
+pub(in crate::unit) async fn read(conn: &mut Conn) -> dm_mysql::Result<SourceCharsets> {
     let failed = |sql: &str| {
         let sql = sql.to_owned();
         move |source| dm_mysql::Error::Execute { sql, source }

@@ -17,7 +17,7 @@ use dm_mysql::{
         SqlWrite,
         fact::{self, Fact},
         outcome::OWNERSHIP_ENDED,
-        prepared,
+        prepared, structure,
     },
     foreign_keys,
     schema::{self, TableEntry},
@@ -38,7 +38,6 @@ use crate::{
     unit::{
         end::{Failure, Leave},
         ownership::{FullCopy, Ownership},
-        schema_defaults,
         source::{file_identity, start_time},
         target::{no_appliers, triggers, writer::Refusal},
     },
@@ -77,8 +76,9 @@ enum First {
     AsStored,
     /// The first location of a new subtask.
     Fresh(Location),
-    /// Begin again at another place: the committed-above sets belong to the old one and are emptied.
-    Reset { location: Location, leaves_copy: bool },
+    /// Begin again at another place: the committed-above sets belong to the old one and are emptied. So do the stored
+    /// structures, unless a copy has just been made with them.
+    Reset { location: Location, leaves_copy: bool, forgets_structures: bool },
 }
 
 /// Finds the start location and stores it.
@@ -105,7 +105,9 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
     // From another place on they may be prepared once more.
     let is_reset = matches!(first, First::Reset { .. });
-    structures.retain(|stored| !is_reset || !stored.table.table.is_empty());
+    if matches!(first, First::Reset { forgets_structures: true, .. }) {
+        structures.clear();
+    }
     let stored = if is_reset { Vec::new() } else { stored };
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
@@ -163,7 +165,7 @@ async fn choose(ownership: &Ownership, copy: Option<&FullCopy>, used_start_time:
             // After the copy something was replicated, so somebody has made source and target equal by hand. If the
             // copy has just been made, nobody has.
             let leaves_copy = copy.is_some_and(|copy| !copy.is_fresh);
-            return Ok(First::Reset { location, leaves_copy });
+            return Ok(First::Reset { location, leaves_copy, forgets_structures: leaves_copy || copy.is_none() });
         }
     }
     if !ownership.takeover.taken.resume.location.is_empty() {
@@ -239,12 +241,11 @@ async fn persist(
         First::Fresh(location) => {
             if let Some(row) = rows.first_mut() {
                 let progress = Progress { low_watermark_location: location, ..unchanged(row) };
-                let defaults = schema_defaults::put_all(ownership, row.low_watermark);
-                write(ownership, row, progress, &defaults).await?;
+                write(ownership, row, progress, &[]).await?;
             }
             Ok(())
         }
-        First::Reset { location, leaves_copy } => {
+        First::Reset { location, leaves_copy, forgets_structures } => {
             let highest = rows
                 .iter()
                 .map(|row| row.committed_above.last().unwrap_or(row.low_watermark).max(row.low_watermark))
@@ -258,7 +259,7 @@ async fn persist(
                     statements.extend(used.map(|fact| fact::put(&ownership.target, &fact)));
                     statements.extend(leaves_copy.then(|| fact::put(&ownership.target, &Fact::CopyLeft)));
                     statements.push(prepared::clear(&ownership.target));
-                    statements.extend(schema_defaults::put_all(ownership, highest));
+                    statements.extend(forgets_structures.then(|| structure::clear(&ownership.target)));
                 }
                 let progress = Progress {
                     low_watermark: highest,

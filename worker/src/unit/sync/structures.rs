@@ -17,7 +17,7 @@ use dm_mysql::{
     schema,
 };
 use dm_sync_core::{
-    as_of::LaterStatement,
+    as_of::{LaterStatement, Whereabouts},
     batch::{ObsoleteVersions, StoredStructure},
 };
 use mysql_async::Conn;
@@ -30,6 +30,17 @@ use crate::unit::{end::Failure, schema_defaults, target::refuse_engine};
 /// How often a question is repeated after a lost connection.
 const TRIES: u32 = 5;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
+
+/// A burst of DDL on one table is usually over by then.
+const READS_OF_CHANGING_TABLE: u32 = 50;
+
+const CHANGING: Code = Code::new(
+    60642,
+    Class::SchemaTracker,
+    Scope::Upstream,
+    Level::Medium,
+    "The task tries again by itself. If the DDL on this table never pauses, filter the table.",
+);
 
 const UNREADABLE: Code = Code::new(
     44006,
@@ -103,17 +114,37 @@ async fn unless_gone(answers: &mpsc::Sender<Answer>, answer: impl Future<Output 
     }
 }
 
-/// The structure first: what changes it afterwards is in the log then.
 async fn of_source(reader: &mut Reader, log: &mut LogAhead, table: TableName, from: (&Location, &str)) -> Answer {
-    let mut structure = reader.read(&table).await;
-    let mut later = Vec::new();
-    if structure.is_ok() {
-        match log.statements(from.0, from.1).await {
-            Ok(found) => later = found,
-            Err(report) => structure = Err(report),
-        }
-    }
+    let (structure, later) = match with_later_statements(reader, log, &table, from).await {
+        Ok((structure, later)) => (Ok(structure), later),
+        Err(report) => (Err(report), Vec::new()),
+    };
     Answer { side: Side::Source, table, structure, later }
+}
+
+/// The structure first: what changes it afterwards is in the log then. If the log has news about the table, the structure may be
+/// older than they are, or have another name. So both are read again.
+async fn with_later_statements(
+    reader: &mut Reader,
+    log: &mut LogAhead,
+    table: &TableName,
+    from: (&Location, &str),
+) -> Result<(Option<Table>, Vec<LaterStatement>), Report> {
+    let mut expected = Whereabouts::of(table, &[]);
+    for _ in 0..READS_OF_CHANGING_TABLE {
+        let structure = reader.read(table).await?;
+        let renamed = if expected.name == *table { None } else { reader.read(&expected.name).await? };
+        let mut later = log.statements(from.0, from.1).await?;
+        let found = Whereabouts::of(table, &later);
+        if found == expected {
+            if let Some(last) = later.last_mut() {
+                last.renamed_table = renamed.map(Arc::new);
+            }
+            return Ok((structure, later));
+        }
+        expected = found;
+    }
+    Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its structure is read")))
 }
 
 async fn of_target(reader: &mut Reader, table: TableName) -> Answer {
@@ -159,6 +190,7 @@ impl Reader {
             self.conn = Some(self.connector.connect().await?);
         }
         match &mut self.conn {
+            Some(conn) if table.table.is_empty() => schema::create_schema(conn, &table.schema).await,
             Some(conn) => schema::create_table(conn, table).await,
             None => Ok(None),
         }

@@ -116,6 +116,7 @@ mod tests {
             let statement = |sql: &str| LaterStatement {
                 end: BinlogPosition::default(),
                 sql: sql.into(),
+                renamed_table: None,
                 pieces: Some(dm_ddl::pieces(sql, &ParseContext::default(), "d").unwrap().into()),
             };
             let statements: Vec<_> = later.split("; ").map(statement).collect();

@@ -34,13 +34,18 @@ fn structure(columns: &str) -> Table {
     parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap().2
 }
 
-fn since(changes: &[&str]) -> Since {
+fn later(changes: &[&str]) -> Vec<LaterStatement> {
     let statement = |sql: &&str| LaterStatement {
         end: BinlogPosition::new("b.000001", 4),
         sql: (*sql).into(),
+        renamed_table: None,
         pieces: pieces(sql, &ParseContext::default(), "d").ok().map(Into::into),
     };
-    Since::of(&TableName::new("d", "t"), &changes.iter().map(statement).collect::<Vec<_>>())
+    changes.iter().map(statement).collect()
+}
+
+fn since(changes: &[&str]) -> Since {
+    Since::of(&TableName::new("d", "t"), &later(changes))
 }
 
 /// The columns that rows are read with, by name; or why there are none.
@@ -48,8 +53,8 @@ fn read(changes: &[&str], map: &dm_binlog::Table, now: &str, target: Option<&str
     let (now, target) = (structure(now), target.map(structure));
     let known = TableFacts {
         table: &TableName::new("d", "t"),
-        map,
-        flavor: Flavor::MariaDb,
+        rows: Some((map, Flavor::MariaDb)),
+        lineage: &Lineage::of(&TableName::new("d", "t"), Some(&now), &later(changes)),
         now: Some(&now),
         target: target.as_ref(),
     };
@@ -169,4 +174,60 @@ fn a_copy_that_takes_the_tables_place_is_followed() {
     ];
     assert_eq!(read(&changes, &ints, "b INT, a INT", Some("a INT, b INT")).as_deref(), Ok("a b"));
     assert!(read(&changes, &ints, "b INT, a INT", Some("b INT, a INT")).is_err());
+}
+
+/// The columns with their charsets, the keys, and the default charset. `last` is today's table under its last name.
+fn then(changes: &str, map: Option<&dm_binlog::Table>, last: &str, target: &str) -> Result<String, String> {
+    let table = |text: &str| parse_create(&format!("CREATE TABLE t {text}"), SqlMode::default()).unwrap().2;
+    let (name, last, target) = (TableName::new("d", "t"), table(last), table(target));
+    let mut later = later(&changes.split("; ").collect::<Vec<_>>());
+    let now = Some(&last).filter(|_| Whereabouts::of(&name, &later).name == name);
+    later.last_mut().unwrap().renamed_table = Some(Arc::new(last.clone()));
+    let (lineage, rows) = (&Lineage::of(&name, now, &later), map.map(|map| (map, Flavor::MariaDb)));
+    let known = TableFacts { table: &name, rows, lineage, now, target: Some(&target) };
+    let Some(found) = Since::of(&name, &later).structure_with_keys(known)? else { return Ok("none".to_owned()) };
+    let column = |idx: usize| format!("{}:{}", found.columns[idx].name, found.column_charset(idx).unwrap_or("-"));
+    let keys = found.indexes.iter().map(|key| format!("key:{}", key.name));
+    let default = found.default_charset().map(str::to_owned);
+    Ok((0..found.columns.len()).map(column).chain(keys).chain(default).collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn charsets_are_the_sources_although_the_target_has_substitutes() {
+    let (map, target) = (map(&[VARCHAR_80_BYTES]), "(v VARCHAR(80)) CHARSET utf8mb4 COLLATE utf8mb4_bin");
+    for (changes, last) in [
+        ("RENAME TABLE t TO u", "(v VARCHAR(80)) CHARSET latin1"),
+        (
+            "RENAME TABLE t TO u; ALTER TABLE u RENAME COLUMN v TO w, ADD x TEXT",
+            "(w VARCHAR(80), x TEXT) CHARSET latin1",
+        ),
+        ("ALTER TABLE t MODIFY v TEXT", "(v TEXT) CHARSET latin1"),
+    ] {
+        assert_eq!(then(changes, Some(&map), last, target).as_deref(), Ok("v:latin1 latin1"), "{changes}");
+    }
+    for (changes, last) in [
+        ("RENAME TABLE t TO u; ALTER TABLE u CONVERT TO CHARSET utf8mb4", "(v VARCHAR(80)) CHARSET utf8mb4"),
+        (
+            "ALTER TABLE t ADD x TEXT; ALTER TABLE t CHARSET utf8mb4",
+            "(v VARCHAR(80) CHARSET latin1, x TEXT CHARSET latin1) CHARSET utf8mb4",
+        ),
+    ] {
+        assert!(then(changes, Some(&map), last, target).unwrap_err().contains("which charset"), "{changes}");
+    }
+}
+
+#[test]
+fn a_structure_is_found_without_rows() {
+    for (changes, last, target, expected) in [
+        ("ALTER TABLE t ADD b INT", "(a INT, b INT)", "(a INT, b INT, shard INT)", Some("a:-")),
+        ("ALTER TABLE t ADD KEY (a); DROP INDEX k ON t", "(a INT, KEY a (a))", "(a INT, KEY k (a))", Some("a:- key:k")),
+        ("ALTER TABLE t DROP b", "(a INT)", "(b INT, a INT, shard INT, KEY k (b))", Some("b:- a:- key:k")),
+        ("ALTER TABLE t MODIFY a BLOB", "(a BLOB) CHARSET gbk", "(a CHAR(3)) CHARSET utf8mb4", Some("a:gbk gbk")),
+        ("CREATE TABLE t (a INT)", "(a INT)", "(a INT)", Some("none")),
+        ("RENAME TABLE u TO t", "(a INT)", "(a INT)", Some("none")),
+        ("ALTER TABLE t DROP b", "(a INT)", "(a INT)", None),
+        ("ALTER TABLE t MODIFY a INT AFTER b", "(b INT, a INT)", "(b INT, a INT)", None),
+    ] {
+        assert_eq!(then(changes, None, last, target).ok().as_deref(), expected, "{changes}");
+    }
 }

@@ -14,22 +14,21 @@ use dm_ddl::{
 };
 
 use super::{Evidence, Since, TableFacts, has_members};
-use crate::fits::fits;
 
 impl Since {
     /// `None` where the changes cannot be undone, or do not lead back to what the source has now.
     pub(super) fn undone(&self, known: TableFacts<'_>) -> Option<Table> {
         let Self::Changed(pieces, _) = self else { return None };
-        let mut table = known.now?.clone();
+        let mut table = known.now.filter(|_| !known.needs_older_default())?.clone();
         for piece in pieces.iter().rev() {
             undo(&mut table, piece, known)?;
         }
-        for (column, logged) in table.columns.iter_mut().zip(&known.map.columns) {
+        for (column, logged) in table.columns.iter_mut().zip(known.logged_columns()) {
             if let (Some(_), ColumnType::Int { width }) = (width(&column.data_type), logged) {
                 column.data_type = of_width(*width)?;
             }
         }
-        let is_right = fits(&table, known.map, known.flavor) && self.judge(&table, known) == Evidence::Older;
+        let is_right = known.fits(&table) && self.judge(&table, known) == Evidence::Older;
         is_right.then_some(table)
     }
 }
@@ -96,7 +95,7 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
 
 /// Whether the table map tells what the column was before it was defined so.
 fn is_told(column: &Column, known: TableFacts<'_>) -> bool {
-    let metadata = &known.map.metadata;
+    let Some(metadata) = known.map().map(|map| &map.metadata) else { return false };
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),
         DataType::Other { .. } => false,

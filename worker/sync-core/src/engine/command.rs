@@ -30,7 +30,7 @@ pub enum Command {
     /// One transaction with `done` and the structures; answer `DdlDone` (piece 0) or `ApplierFailed`.
     SkipDdl(Box<SkipDdl>),
     /// Read a source table's structure, then the log of the server `server_uuid` from `from` to its end; answer `SourceTable`. Asked
-    /// once until answered.
+    /// once until answered. An empty table name stands for the defaults of the schema.
     ReadSource { table: TableName, from: Location, server_uuid: String },
     /// Read a target table's structure; answer `TargetTable`. Asked once until answered.
     ReadTarget { table: TableName },

@@ -49,6 +49,9 @@ impl Reader {
         if let Some(object) = self.unknown_sharing(event) {
             return Ok(Flow::Wait(Blocked::OtherSources(object)));
         }
+        if let Some(blocked) = self.learn_before_ddl(event) {
+            return Ok(Flow::Wait(blocked));
+        }
         let decision = self.decide(event)?;
         self.sharing.forget();
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };

@@ -21,7 +21,7 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
     };
     let rule = text.session.timestamps;
     let pieces = pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
-    Some(LaterStatement { end, sql: text.sql.as_str().into(), pieces: pieces.ok() })
+    Some(LaterStatement { end, sql: text.sql.as_str().into(), pieces: pieces.ok(), renamed_table: None })
 }
 
 /// Reads a part of the source's binlog.

@@ -6,6 +6,7 @@
 //! no effect.
 
 mod backlog;
+mod before_ddl;
 mod children;
 mod dml_target;
 mod events;
@@ -195,8 +196,7 @@ impl Reader {
             // A table without a route stops the run at its first row.
             config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
         });
-        let mut structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
-        structures.set_schema_defaults(&config.charsets.schemas);
+        let structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
         let slice = Slice { n_rows: config.slicing.slice_rows, n_bytes: config.limits.slice_bytes };
         Self {
             views: config.views.clone(),

@@ -11,7 +11,11 @@ use super::{Dialect, Error};
 pub(super) enum TimestampRange {
     /// 1970-01-01 00:00:01 to 2038-01-19 03:14:07.999999 UTC.
     ToYear2038,
-    /// The target has a wider type, or is a MariaDB server, which says itself what it cannot hold.
+    /// The same with the first second of 1970.
+    MariaDbToYear2038,
+    /// All that a binlog can have.
+    MariaDb,
+    /// The target has a wider type.
     Any,
 }
 
@@ -19,21 +23,26 @@ impl TimestampRange {
     pub(super) fn of(target: &Column, dialect: Dialect) -> Self {
         match (dialect, &target.data_type) {
             (Dialect::MySql | Dialect::TiDb, DataType::Timestamp { .. }) => Self::ToYear2038,
+            (Dialect::MariaDb, DataType::Timestamp { .. }) => Self::MariaDb,
             (Dialect::MariaDb | Dialect::MySql | Dialect::TiDb, _) => Self::Any,
         }
     }
 
     pub(super) fn check(self, seconds: u32, micros: u32) -> Result<(), Error> {
-        let is_zero_date = seconds == 0 && micros == 0;
-        let is_in = is_zero_date || (1..=i32::MAX.unsigned_abs()).contains(&seconds);
-        if self == Self::Any || is_in { Ok(()) } else { Err(Error::Timestamp) }
+        self.judge(seconds == 0 && micros > 0, seconds > i32::MAX.unsigned_abs())
     }
 
     /// The same for `2024-05-06 07:08:09.123` in UTC.
     pub(super) fn check_text(self, text: &str) -> Result<(), Error> {
-        let is_zero_date = text.starts_with("0000-00-00");
-        let is_in = is_zero_date || ("1970-01-01 00:00:01".."2038-01-19 03:14:08").contains(&text);
-        if self == Self::Any || is_in { Ok(()) } else { Err(Error::Timestamp) }
+        self.judge(!text.starts_with("0000-00-00") && text < "1970-01-01 00:00:01", text >= "2038-01-19 03:14:08")
+    }
+
+    fn judge(self, is_in_first_second: bool, is_late: bool) -> Result<(), Error> {
+        match self {
+            Self::ToYear2038 if is_in_first_second || is_late => Err(Error::Timestamp),
+            Self::MariaDbToYear2038 if is_late => Err(Error::Timestamp),
+            Self::ToYear2038 | Self::MariaDbToYear2038 | Self::MariaDb | Self::Any => Ok(()),
+        }
     }
 }
 
@@ -54,6 +63,8 @@ mod tests {
         ] {
             assert_eq!(range.check(seconds, micros).is_ok(), fits, "{text}");
             assert_eq!(range.check_text(text).is_ok(), fits, "{text}");
+            let (older, is_in) = (TimestampRange::MariaDbToYear2038, fits || seconds == 0);
+            assert_eq!([older.check(seconds, micros).is_ok(), older.check_text(text).is_ok()], [is_in; 2], "{text}");
             assert!(TimestampRange::Any.check(seconds, micros).is_ok() && TimestampRange::Any.check_text(text).is_ok());
         }
     }

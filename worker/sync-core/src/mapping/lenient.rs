@@ -132,6 +132,7 @@ mod tests {
             dialect: Dialect::MariaDb,
             parent_keys: false,
             logs_generated: true,
+            ends_in_2038: true,
         })
     }
 

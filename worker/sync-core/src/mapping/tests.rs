@@ -92,6 +92,7 @@ fn a_child_shares_its_parents_key() {
         dialect: Dialect::MySql,
         parent_keys: true,
         logs_generated: true,
+        ends_in_2038: true,
     })
     .expect("mapping");
     let child = mapping(

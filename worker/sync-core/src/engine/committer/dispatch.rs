@@ -36,7 +36,17 @@ impl Committer {
         self.report(now);
     }
 
+    /// A successor must compute the same steps for a DDL, so the structure that they come from is stored before the first one.
+    fn steps_wait_for_structures(&self) -> bool {
+        self.graph.has_ready_solo()
+            && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
+            && self.unsaved.iter().chain(self.stored.sent()).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
+    }
+
     fn start_ddl(&mut self, now: UnixMillis) -> bool {
+        if self.steps_wait_for_structures() {
+            return false;
+        }
         let Some(applier) = self.appliers.free().filter(|_| self.appliers.has_room_for_ddl()) else { return false };
         let Some(transaction) = self.graph.take_solo() else { return false };
         self.clock.progress_at = Some(now);
@@ -188,7 +198,8 @@ impl Committer {
     fn keep_rows_up_to_date(&mut self, now: UnixMillis, idle: IdleProgress) {
         let last = *self.clock.progress_at.get_or_insert(now);
         let is_wanted = idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
-        let is_due = ms_since(last, now) >= self.config.limits.idle_progress_ms;
+        let is_due = ms_since(last, now) >= self.config.limits.idle_progress_ms
+            || (!self.unsaved.is_empty() && self.steps_wait_for_structures());
         if !is_wanted && !is_due && self.appliers.has_row() {
             return;
         }

@@ -111,7 +111,10 @@ impl Judge<'_> {
             }
             // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
             let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
-            let is_known = piece.database().is_some_and(|schema| self.structures.schema_defaults(schema).is_some());
+            let is_known = piece.database().is_some_and(|schema| {
+                self.structures.schema_defaults(schema).is_some()
+                    || self.config.charsets.schemas.iter().any(|(name, _)| name.eq_ignore_ascii_case(schema))
+            });
             if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
                 continue;
             }

@@ -3,7 +3,7 @@
 use dm_ddl::{Piece, statement::Body, translate::Subject};
 
 use super::{DdlEvent, Part, decision::Judge};
-use crate::{batch::DdlSession, engine::Error};
+use crate::{batch::DdlSession, engine::Error, structures::Doubt};
 
 /// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
 const STRICT_MODES: u64 = 0b11 << 21;
@@ -12,6 +12,11 @@ impl Judge<'_> {
     /// The routed steps of the piece. The warnings of its translation are added to `warnings`.
     pub(super) fn translated(&self, piece: &Piece, warnings: &mut Vec<String>) -> Result<Vec<Part>, Error> {
         let table = piece.target();
+        if let Some(table) = &table
+            && let Some(Doubt::Translation(why)) = self.structures.doubt(table)
+        {
+            return Err(Error::DdlUndecided { table: table.clone(), why: why.clone() });
+        }
         let target = table.as_ref().map(|table| self.target_of(table)).transpose()?.flatten();
         let subject = Subject {
             before: table.as_ref().and_then(|table| self.structures.table(table)),

@@ -17,6 +17,12 @@ impl RunningDdls {
         self.changes.insert(transaction, changed.collect());
     }
 
+    /// The last transaction before this one that is no running DDL. `None` if only running DDLs come before it.
+    pub(super) fn last_other_before(&self, transaction: SequenceNumber) -> Option<SequenceNumber> {
+        let found = (0..transaction.0).rev().map(SequenceNumber).find(|number| !self.changes.contains_key(number));
+        found.filter(|number| number.0 > 0 || transaction.0 == 1)
+    }
+
     /// Repeating it has no effect.
     pub(super) fn end(&mut self, transaction: SequenceNumber) {
         self.changes.remove(&transaction);

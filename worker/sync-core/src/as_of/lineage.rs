@@ -1,0 +1,168 @@
+//! Follows one table from a place in the binlog to its end, through all its names.
+//!
+//! What no statement on the way has touched is in the source today as it was then: a column's type and charset, a key, the
+//! default charset. Only the rest has to come from the target, whose types and charsets may be substitutes.
+
+use std::sync::Arc;
+
+use dm_ddl::{
+    Piece, StatementKind,
+    alter::Change,
+    create_table::{Element, TableOption},
+    statement::Body,
+    table::{Column, Table},
+    tracker::Tracker,
+};
+use dm_model::TableName;
+
+use super::{LaterStatement, drops, has_word};
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Lineage {
+    first_name: TableName,
+    pub(super) last_name: TableName,
+    /// The pieces that alter or rename the table, in order.
+    pub(super) pieces: Vec<Piece>,
+    /// What the source has today under the last name.
+    pub(super) last: Option<Arc<Table>>,
+    /// It is dropped under its first name. The old table of an online schema change is not: its rows live on.
+    pub(crate) is_dropped: bool,
+    /// No table had the name at the place.
+    pub(super) is_created_later: bool,
+}
+
+/// What happens to a column on the way.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ColumnFate {
+    /// It has this name today, and the same type and charset.
+    Kept(String),
+    Redefined,
+    Dropped,
+}
+
+impl Lineage {
+    pub(crate) fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
+        let (first_name, last_name) = (table.clone(), table.clone());
+        let mut lineage =
+            Self { first_name, last_name, pieces: Vec::new(), last: None, is_dropped: false, is_created_later: false };
+        for statement in later {
+            if statement.pieces.is_none() && has_word(&statement.sql, &lineage.last_name.table) {
+                return lineage;
+            }
+            for piece in statement.pieces.as_deref().unwrap_or_default() {
+                let name = &lineage.last_name;
+                let is_own = piece.target().as_ref() == Some(name);
+                if drops(piece) && (is_own || piece.database() == Some(&name.schema)) {
+                    return Self { is_dropped: name == table, ..lineage };
+                }
+                // Each piece says IF NOT EXISTS, so the statement's own text decides.
+                let creates = piece.kind() == StatementKind::CreateTable && !has_word(&statement.sql, "EXISTS");
+                if (is_own && creates) || (!is_own && piece.renamed_to().as_ref() == Some(name)) {
+                    return Self { is_created_later: true, ..lineage };
+                }
+                if is_own && !matches!(piece.kind(), StatementKind::CreateTable | StatementKind::TruncateTable) {
+                    lineage.last_name = piece.renamed_to().unwrap_or(lineage.last_name);
+                    lineage.pieces.push(piece.clone());
+                }
+            }
+        }
+        lineage.last = if lineage.last_name == *table {
+            now.cloned().map(Arc::new)
+        } else {
+            later.last().and_then(|statement| statement.renamed_table.clone())
+        };
+        lineage
+    }
+
+    /// Today's structure, if the table has kept its columns.
+    pub(super) fn with_same_columns(&self) -> Option<&Table> {
+        let keeps = |change: &Change| change.keeps_columns() || matches!(change, Change::RenameTable { .. });
+        self.last.as_deref().filter(|_| self.changes().all(keeps))
+    }
+
+    /// Today's structure, if the table has kept its default charset.
+    pub(crate) fn with_same_default(&self) -> Option<&Table> {
+        self.last.as_deref().filter(|_| !self.changes().any(sets_default))
+    }
+
+    /// Whether a later column gets the default charset that the table had at the place.
+    pub(crate) fn uses_default(&self) -> bool {
+        let before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default));
+        before.flat_map(Piece::alter_changes).any(|change| match change {
+            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                inherits_charset(&def.column)
+            }
+            Change::AddList { elements, .. } => {
+                elements.iter().any(|it| matches!(&it.element, Element::Column(def) if inherits_charset(&def.column)))
+            }
+            _ => false,
+        })
+    }
+
+    pub(super) fn fate(&self, column: &Column) -> ColumnFate {
+        let (mut name, mut is_redefined) = (column.name.as_str(), false);
+        for piece in &self.pieces {
+            let is_it = move |other: &str| other.eq_ignore_ascii_case(name);
+            for change in piece.alter_changes() {
+                is_redefined |= match change {
+                    Change::DropColumn { name, .. } if is_it(name) => return ColumnFate::Dropped,
+                    Change::ModifyColumn { def, .. } => is_it(&def.column.name),
+                    Change::ChangeColumn { old, .. } => is_it(old),
+                    Change::ConvertCharset { .. } => column.data_type.has_charset(),
+                    Change::NotModelled => true,
+                    _ => false,
+                };
+            }
+            name = piece.renamed_columns().find(|(old, _)| is_it(old)).map_or(name, |(_, new)| new);
+        }
+        if is_redefined { ColumnFate::Redefined } else { ColumnFate::Kept(name.to_owned()) }
+    }
+
+    /// True when the later statements would make other columns of `then` than the source has today.
+    pub(super) fn leads_elsewhere(&self, then: &Table) -> bool {
+        let mut tracker = Tracker::new(true);
+        tracker.put(self.first_name.clone(), then.clone());
+        for piece in self.pieces.iter().filter(|piece| !piece.keeps_columns()) {
+            tracker.apply(piece);
+        }
+        let names = |table: &Table| table.columns.iter().map(|it| it.name.to_lowercase()).collect::<Vec<_>>();
+        let both = tracker.table(&self.last_name).zip(self.last.as_deref());
+        both.is_some_and(|(after, last)| names(after) != names(last))
+    }
+
+    fn changes(&self) -> impl Iterator<Item = &Change> {
+        self.pieces.iter().flat_map(Piece::alter_changes)
+    }
+}
+
+pub(crate) fn inherits_charset(column: &Column) -> bool {
+    column.data_type.has_charset() && column.charset.is_none() && column.collation.is_none()
+}
+
+pub(crate) fn names_charset(options: &[TableOption]) -> bool {
+    options.iter().any(|option| matches!(option, TableOption::Charset(_) | TableOption::Collation(_)))
+}
+
+pub(super) fn sets_default(change: &Change) -> bool {
+    match change {
+        Change::Options(options) => names_charset(options),
+        Change::ConvertCharset { .. } | Change::NotModelled => true,
+        _ => false,
+    }
+}
+
+/// The first later statement that may have given the schema another default charset.
+pub(crate) fn change_of_schema(schema: &str, later: &[LaterStatement]) -> Option<String> {
+    let changes = |piece: &Piece| match &piece.statement().body {
+        Body::Database(it) if piece.kind() == StatementKind::AlterDatabase => {
+            it.charset.is_some() || it.collation.is_some()
+        }
+        _ => drops(piece),
+    };
+    let first = later.iter().find(|statement| match &statement.pieces {
+        Some(pieces) => pieces.iter().any(|piece| piece.database() == Some(schema) && changes(piece)),
+        None => has_word(&statement.sql, "DATABASE") || has_word(&statement.sql, "SCHEMA"),
+    });
+    first.map(|statement| super::shorten(&statement.sql))
+}

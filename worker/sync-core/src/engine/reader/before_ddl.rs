@@ -1,0 +1,161 @@
+//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters or copies with LIKE, and
+//! the default charset of a new table's schema. Both are those of the DDL's place in the binlog, not today's.
+//!
+//! Where nothing tells them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
+
+use std::sync::Arc;
+
+use dm_ddl::{
+    Piece, Treatment,
+    create_table::{CreateTable, Element},
+    statement::{Body, TableRole},
+    table::Table,
+    tracker::Tracker,
+};
+use dm_model::{Location, TableName};
+
+use super::{Blocked, Command, DdlEvent, Need, Reader};
+use crate::{
+    as_of::lineage::{inherits_charset, names_charset},
+    catalog::Route,
+    structures::{Answer, Doubt},
+};
+
+impl Reader {
+    /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
+    pub(in crate::engine) fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
+        self.structures.doubts.clear();
+        let transaction = self.intake.current();
+        if self.structures.is_stored(transaction) || event.rewritten.is_some() {
+            return None;
+        }
+        let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
+        // Only OR REPLACE puts a piece before those that need something.
+        let piece = event.pieces(statement).ok()?.pop()?;
+        let table = piece.target().filter(|table| self.is_replicated_from_here(table))?;
+        let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
+        let learned = match (&statement.body, &like) {
+            // The target's table shows the result already.
+            _ if self.numbering.was_committed(transaction) => Ok(()),
+            (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => {
+                self.learn_table(&table, &piece)
+            }
+            (Body::CreateTable(_), Some(like)) => self.learn_table(like, &piece),
+            (Body::CreateTable(create), None) => {
+                self.learn_schema(&table, create).and_then(|()| self.check_is_new(&table, create, &piece))
+            }
+            _ => Ok(()),
+        };
+        if learned.is_ok() {
+            // The answers are about this place, and must not be used for later ones.
+            for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
+                self.structures.forget_answer(asked);
+            }
+        }
+        learned.err()
+    }
+
+    /// False also where the full copy has read the table after this DDL.
+    fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return false };
+        self.overlap.enter(&self.stream.place()).is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
+    }
+
+    fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        if self.structures.table(table).is_some() {
+            return Ok(());
+        }
+        let Ok(Route::To(routed)) = self.catalog.route(&self.config, table) else { return Ok(()) };
+        if self.is_postponed(&routed) {
+            return Err(Blocked::Ddl(routed.target.clone()));
+        }
+        let mut target = match self.target_structure(&routed.target) {
+            Need::Here(target) => target.as_deref().cloned(),
+            Need::Wait(blocked) => return Err(blocked),
+        };
+        if let Some(target) = &mut target {
+            target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
+        }
+        let answer = self.answer_from(table, self.stream.transaction_location())?;
+        let found = answer.structure_without_rows(table, target.as_ref()).and_then(|structure| {
+            let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
+            with_keys.transpose().map_err(|_| "the source changed its foreign keys later".to_owned())
+        });
+        match found {
+            Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
+            Err(why) if target.is_some_and(|target| self.config.translator.needs_structure(piece, &target)) => {
+                self.structures.doubts.insert(table.clone(), Doubt::Translation(why));
+            }
+            Ok(None) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The schema shows its default unless it was changed later. Then the new table may still show it.
+    fn learn_schema(&mut self, table: &TableName, create: &CreateTable) -> Result<(), Blocked> {
+        let tells_charsets = !self.config.charsets.collations.is_empty();
+        let is_known = self.structures.schema_defaults(&table.schema).is_some();
+        let finds_table = create.if_not_exists && self.structures.table(table).is_some();
+        if !tells_charsets || is_known || finds_table || names_charset(&create.options) {
+            return Ok(());
+        }
+        let schema = TableName::new(table.schema.as_str(), "");
+        let of_schema = self.answer_from(&schema, self.after_event())?;
+        if let (Some(defaults), None) = (&of_schema.now, &of_schema.change_of_schema) {
+            self.keep_for_ddl(schema, Arc::new(defaults.clone()));
+            return Ok(());
+        }
+        let lineage = &self.answer_from(table, self.after_event())?.lineage;
+        // With IF NOT EXISTS the table may be older than this default.
+        if let Some(last) = lineage.with_same_default().filter(|_| !create.if_not_exists) {
+            let (charset, collation) = (last.charset.clone(), last.collation.clone());
+            self.keep_for_ddl(schema, Arc::new(Table { charset, collation, ..Table::default() }));
+            return Ok(());
+        }
+        let inherits = |element: &Element| matches!(element, Element::Column(def) if inherits_charset(&def.column));
+        if create.elements.iter().any(inherits) || lineage.uses_default() {
+            let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
+            let why = format!("it names no charset, and the default of its schema was changed later ({change})");
+            let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
+            self.structures.doubts.insert(table.clone(), doubt);
+        }
+        Ok(())
+    }
+
+    /// Servers also log a CREATE TABLE IF NOT EXISTS that has found a table, whose columns may be others.
+    fn check_is_new(&mut self, table: &TableName, create: &CreateTable, piece: &Piece) -> Result<(), Blocked> {
+        if !create.if_not_exists || self.structures.table(table).is_some() {
+            return Ok(());
+        }
+        let answer = self.answer_from(table, self.after_event())?;
+        let mut tracker = Tracker::new(true);
+        let defaults = self.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
+        tracker.set_schema_defaults(&table.schema, defaults);
+        tracker.apply(piece);
+        if tracker.table(table).is_some_and(|created| answer.lineage.contradicts(created)) {
+            self.structures.doubts.entry(table.clone()).or_insert(Doubt::Result);
+        }
+        Ok(())
+    }
+
+    fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<Answer>, Blocked> {
+        if let Some(answer) = self.structures.answer_of(table) {
+            return Ok(Arc::clone(answer));
+        }
+        if self.structures.ask(table) {
+            let server_uuid = self.stream.server_uuid().to_owned();
+            self.ask(Command::ReadSource { table: table.clone(), from, server_uuid });
+        }
+        Err(Blocked::SourceStructure(table.clone()))
+    }
+
+    /// By position, because the rows of a CREATE TABLE … SELECT follow under the same GTID.
+    fn after_event(&self) -> Location {
+        Location::new(self.stream.span().end.position, None)
+    }
+
+    fn keep_for_ddl(&mut self, name: TableName, structure: Arc<Table>) {
+        let earlier = self.running_ddls.last_other_before(self.intake.current());
+        self.structures.learn_before_ddl(name, structure, earlier);
+    }
+}
