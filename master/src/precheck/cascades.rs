@@ -2,12 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_config::{SubtaskConfig, TaskConfig};
-use dm_ddl::table::{ForeignKey, IndexOn, Table};
+use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
+use dm_ddl::{
+    table::{ForeignKey, IndexOn, ReferentialAction, Table},
+    translate::Translator,
+};
 use dm_model::TableName;
+use dm_mysql::capabilities;
 use dm_rules::{
     OtherSources,
     route::{Router, Way},
+    shard_marks::{OtherWriters, ShardMarks},
 };
 
 use super::look::{Both, SourceTable};
@@ -19,6 +24,11 @@ const NO_PARENT: &str = "it has a foreign key with CASCADE or SET NULL to a tabl
     this key changes, so such changes are LOST. Add the parent table to `block-allow-list`";
 const NO_INDEX: &str = "its target table has no index on the columns of a foreign key with CASCADE or SET NULL, so each change of a parent \
     reads the whole table. Add the index in the target";
+const STRICTER: &str = "a column of its foreign key with CASCADE or SET NULL has another collation in the target. Changes of rows that \
+    spell their parent's key otherwise ('a' for 'A') are LOST. If there are such rows, give them their parent's spelling, or create the \
+    target table with a collation that compares as the source's does";
+const REPLAY: &str = "its foreign keys with CASCADE or SET NULL cannot be applied twice. If the target has newer rows than the position at \
+    which the task begins, and a parent's key was used again in between, WRONG rows change. Begin exactly where the target's rows are from";
 
 /// One source of a task.
 struct View<'a> {
@@ -29,6 +39,9 @@ struct View<'a> {
     targets_of_others: BTreeSet<&'a TableName>,
     tables: &'a [SourceTable],
     existing: &'a BTreeMap<TableName, Result<Table, String>>,
+    translator: &'a Translator,
+    /// The task may begin before the position that the target's rows are from.
+    may_replay: bool,
 }
 
 /// The tables of one source that have a problem, each with its text. `own` is one of `seen`.
@@ -47,15 +60,22 @@ pub(super) fn problems(
     let other_sources = seen.iter().filter(|both| !std::ptr::eq(*both, own)).flat_map(|both| &both.source);
     let targets_of_others = other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
     let (id, router, existing) = (subtask.id.source.as_str(), &rules.router, &target.tables);
-    View { id, router, others: &others, targets_of_others, tables: &source.tables, existing }.problems()
+    let translator =
+        &capabilities::translator(source.capabilities.clone(), target.capabilities.clone(), subtask.collation);
+    let may_replay = subtask.mode == TaskMode::Incremental || subtask.sync.safe_mode;
+    View { id, router, others: &others, targets_of_others, tables: &source.tables, existing, translator, may_replay }
+        .problems()
 }
 
 impl View<'_> {
     fn problems(&self) -> Vec<(TableName, &'static str)> {
         let route =
             |table: &SourceTable| self.router.route_table(&table.name, self.id).ok().map(|to| (to.table, to.extracted));
-        let mut n_alike: BTreeMap<_, usize> = BTreeMap::new();
-        self.tables.iter().filter_map(route).for_each(|route| *n_alike.entry(route).or_default() += 1);
+        let mut marks = ShardMarks::default();
+        for (table, (target, extracted)) in self.tables.iter().filter_map(|table| Some((table, route(table)?))) {
+            marks.add(&table.name, &target, &extracted);
+        }
+        let parents = self.parents();
         let replicated: BTreeSet<String> = self.tables.iter().map(|it| it.name.to_string().to_lowercase()).collect();
         let mut problems = Vec::new();
         for table in self.tables {
@@ -65,9 +85,8 @@ impl View<'_> {
             }
             let keys = || structure.foreign_keys.iter().filter(|key| key.changes_rows());
             let (target, extracted) = &route;
-            let has_others = self.targets_of_others.contains(target) || self.others.way_to(target) == Way::Route;
-            let is_beside_marked = extracted.is_empty() && n_alike.keys().any(|it| it.0 == *target && *it != route);
-            if n_alike.get(&route) != Some(&1) || is_beside_marked || has_others && !self.router.extracts_source(name) {
+            let in_other_sources = self.targets_of_others.contains(target) || self.others.way_to(target) == Way::Route;
+            if !marks.tell_apart(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
                 problems.push((name.clone(), MERGED));
             }
             if keys().any(|key| !replicated.contains(&key.parent(name).to_string().to_lowercase())) {
@@ -78,8 +97,30 @@ impl View<'_> {
             {
                 problems.push((name.clone(), NO_INDEX));
             }
+            let there =
+                self.existing.get(target).map_or_else(|| self.translator.structure(structure), |it| it.clone().ok());
+            let mut columns = keys().flat_map(|key| &key.columns);
+            if there.is_some_and(|there| columns.any(|it| self.translator.compares_stricter(structure, &there, it))) {
+                problems.push((name.clone(), STRICTER));
+            }
+            // A row that is deleted by mistake is written again by the replay, but its children are not.
+            let only_deletes = |key: &ForeignKey| {
+                (key.on_delete, key.on_update) == (ReferentialAction::Cascade, ReferentialAction::Restrict)
+            };
+            if self.may_replay && (parents.contains(name) || !keys().all(only_deletes)) {
+                problems.push((name.clone(), REPLAY));
+            }
         }
         problems
+    }
+
+    /// The tables whose changes change other rows.
+    fn parents(&self) -> BTreeSet<TableName> {
+        let of_table = |table: &SourceTable| {
+            let keys = table.structure.iter().flat_map(|it| &it.foreign_keys).filter(|key| key.changes_rows());
+            keys.map(|key| key.parent(&table.name)).collect::<Vec<_>>()
+        };
+        self.tables.iter().flat_map(of_table).collect()
     }
 }
 
@@ -94,7 +135,11 @@ fn has_index(table: &Table, key: &ForeignKey, extracted: &[(String, String)]) ->
 
 #[cfg(test)]
 mod tests {
-    use dm_ddl::{SqlMode, table::parse_create};
+    use dm_ddl::{
+        SqlMode,
+        table::parse_create,
+        translate::{Capabilities, Product},
+    };
     use dm_rules::{
         CaseSensitivity,
         route::{ExtractSchema, Rule},
@@ -120,7 +165,9 @@ mod tests {
                 extracted: Vec::new(),
                 target: Ok(TableName::new("all", &name[2..])),
                 structure: structure(if name.ends_with('c') {
-                    "p INT REFERENCES p (id) ON DELETE CASCADE"
+                    "p CHAR(3) COLLATE latin1_swedish_ci REFERENCES p (id) ON DELETE CASCADE"
+                } else if name.ends_with('g') {
+                    "c INT REFERENCES c (id) ON DELETE CASCADE"
                 } else {
                     "id INT"
                 }),
@@ -132,6 +179,12 @@ mod tests {
                 targets_of_others: has_other_source.then_some(&merged).into_iter().collect(),
                 tables: &tables.split(' ').map(table).collect::<Vec<_>>(),
                 existing: &BTreeMap::from([(merged.clone(), structure(target_columns))]),
+                translator: &capabilities::translator(
+                    Capabilities::new(Product::MySql),
+                    Capabilities::new(Product::TiDb),
+                    dm_config::task::Collation::Loose,
+                ),
+                may_replay: true,
             };
             view.problems().into_iter().map(|(_, text)| text).collect::<Vec<_>>()
         };
@@ -140,5 +193,8 @@ mod tests {
         assert_eq!(check("a.p a.c b.p b.c", false, false, "p INT, KEY (p)"), [MERGED, MERGED]);
         assert_eq!(check("a.p a.c", true, true, "p INT, KEY (p)"), [MERGED]);
         assert_eq!(check("a.c", false, false, "p INT"), [NO_PARENT, NO_INDEX]);
+        assert!(check("a.p a.c", false, false, "p CHAR(3) COLLATE latin1_swedish_ci, KEY (p)").is_empty());
+        assert_eq!(check("a.p a.c", false, false, "p CHAR(3) COLLATE utf8mb4_bin, KEY (p)"), [STRICTER]);
+        assert_eq!(check("a.p a.c a.g", false, false, "p INT, KEY (p)"), [REPLAY]);
     }
 }

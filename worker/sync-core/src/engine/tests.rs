@@ -24,6 +24,7 @@ use crate::{
 mod ddl;
 mod merged;
 mod online_ddl;
+mod replayed_cascades;
 mod tidb;
 mod xa;
 

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, Value};
+use dm_checkpoint::replay::Written;
 use dm_model::TableName;
 
 use super::{Error, Need, Reader, RunError};
 use crate::{
-    cascade::{Action, CopyTime, Link, Literal, Undecidable, Walk},
+    cascade::{Action, CopyTime, Link, Literal, Step, Undecidable, Walk},
     catalog::Routed,
     chunk::timeline::Rank,
     literal::Plan,
@@ -99,7 +100,21 @@ impl Reader {
             self.intake.use_whole([self.catalog.schema_resource(&target.schema), self.catalog.table_resource(target)]);
         }
         let row = self.literals(parent, old, |_| true)?;
-        Ok(Some(Walk::new(cascades, reach.copied_after, &parent.table, &action, row)))
+        let walk = Walk::new(cascades, reach.copied_after, &parent.table, &action, row);
+        if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step)) {
+            return Err(self.error(&Error::CascadeReplay { table: step.link.target.clone() }));
+        }
+        Ok(Some(walk))
+    }
+
+    /// Whether the step may change rows that DM has written later, and that the replay does not write again.
+    fn may_hit_newer_rows(&self, step: &Step) -> bool {
+        match self.written_by_dm(&step.link.child) {
+            _ if self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted) => false,
+            Written::No => false,
+            Written::Maybe => !step.reads.is_empty() || !step.link.can_replay(&step.action),
+            Written::Yes => true,
+        }
     }
 
     fn copied(&self, link: &Link, place: Rank) -> CopyTime {

@@ -13,7 +13,11 @@ use dm_ddl::{
     table::{ForeignKey, IndexOn, Table},
 };
 use dm_model::TableName;
-use dm_rules::{EventName, event_filter::FilterDecision};
+use dm_rules::{
+    EventName,
+    event_filter::FilterDecision,
+    shard_marks::{OtherWriters, ShardMarks},
+};
 
 use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling};
 use crate::{
@@ -214,13 +218,13 @@ impl Reader {
         key.parts.iter().map(|part| name(&part.on)).collect()
     }
 
-    /// In a merged table a value may refer to another shard's parent. Only extracted columns show whose rows they are.
+    /// See [`ShardMarks`].
     fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Need<Vec<Link>> {
         let merges = &self.config.merges;
-        let mut alike: BTreeMap<_, BTreeSet<TableName>> = BTreeMap::new();
+        let mut marks = ShardMarks::default();
         let mut waits_for = None;
         for link in &links {
-            alike.entry((link.target.clone(), link.shard.clone())).or_default().insert(link.child.clone());
+            marks.add(&link.child, &link.target, &link.shard);
             let object = TargetObject::Table(link.target.clone());
             if self.sharing.is_unknown(&merges.others, &object) {
                 if self.sharing.ask(&object) {
@@ -233,10 +237,11 @@ impl Reader {
             return Need::Wait(blocked);
         }
         links.retain(|link| {
-            let is_marked_here = alike.get(&(link.target.clone(), link.shard.clone())).is_some_and(|it| it.len() == 1)
-                && !(link.shard.is_empty() && merges.targets.contains(&link.target));
-            let has_others = self.sharing.with_others(&merges.others, &TargetObject::Table(link.target.clone()));
-            is_marked_here && (!has_others || self.config.router.extracts_source(&link.child))
+            let others = OtherWriters {
+                in_this_source: merges.targets.contains(&link.target),
+                in_other_sources: self.sharing.with_others(&merges.others, &TargetObject::Table(link.target.clone())),
+            };
+            marks.tell_apart(&self.config.router, &link.child, &link.target, others)
         });
         // The next DDL has to ask again.
         self.sharing.forget();

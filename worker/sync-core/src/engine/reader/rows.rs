@@ -258,7 +258,7 @@ impl Reader {
         Ok(Some(filter))
     }
 
-    fn written_by_dm(&self, table: &TableName) -> Written {
+    pub(super) fn written_by_dm(&self, table: &TableName) -> Written {
         let place = self.stream.place();
         self.config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, place.end, place.gtid))
     }
