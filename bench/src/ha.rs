@@ -8,13 +8,13 @@
 //! worthless, so the run fails.
 
 pub mod cold_start;
+pub mod deployment;
 pub mod disk;
 pub mod etcd;
 pub mod flow;
 pub mod leader;
 pub mod masters_down;
 pub mod netns;
-pub mod place;
 pub mod rolling;
 pub mod samples;
 pub mod scale;
@@ -26,7 +26,7 @@ use std::{io::Write, time::Instant};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
-use self::{disk::Disk, place::Place, samples::Table};
+use self::{deployment::Deployment, disk::Disk, samples::Table};
 use crate::ratios::{machine::Machine, process};
 
 /// What can be measured.
@@ -111,7 +111,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     let mut table = Table::default();
     writeln!(out, "machine\n{}", Machine::measure()?)?;
     if options.parts.iter().any(|part| part.needs_cluster()) {
-        let mut place = Place::start(folder.path()).await?;
+        let mut place = Deployment::start(folder.path()).await?;
         writeln!(out, "three masters, three workers, two sources and a target run; writers write\n")?;
         for part in options.parts.iter().filter(|part| part.needs_cluster()) {
             let begun = Instant::now();
@@ -142,7 +142,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
 async fn one(
     part: Part,
     options: &Options,
-    place: &mut Place,
+    place: &mut Deployment,
     disk: &Disk,
     table: &mut Table,
     out: &mut dyn Write,

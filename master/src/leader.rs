@@ -31,7 +31,7 @@ use crate::{
     context::Context,
     error::Error,
     leading::{
-        Leading, now, placements::Placements, progress, progress::Progress, sessions::Sessions, statuses::Statuses,
+        Leading, now, placements::Placements, progress, progress::ProgressQueue, sessions::Sessions, statuses::Statuses,
     },
 };
 
@@ -105,7 +105,7 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
         sessions: Sessions::new(now(), grace),
         statuses: Statuses::default(),
         placements: Placements::new(now()),
-        progress: Progress::default(),
+        progress: ProgressQueue::default(),
         cancel: CancellationToken::new(),
     }))
 }

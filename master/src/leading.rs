@@ -14,7 +14,7 @@ use dm_runtime::clock;
 use dm_state::{Command, State, scheduler::Millis};
 use tokio_util::sync::CancellationToken;
 
-use self::{placements::Placements, progress::Progress, sessions::Sessions, statuses::Statuses};
+use self::{placements::Placements, progress::ProgressQueue, sessions::Sessions, statuses::Statuses};
 use crate::{
     cluster::{Cluster, Done},
     error::Error,
@@ -27,7 +27,7 @@ pub struct Leading {
     pub sessions: Sessions,
     pub statuses: Statuses,
     pub placements: Placements,
-    pub progress: Progress,
+    pub progress: ProgressQueue,
     pub cancel: CancellationToken,
 }
 

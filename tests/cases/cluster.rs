@@ -22,12 +22,12 @@ mod durability;
 mod from_dm;
 #[path = "cluster/gauges.rs"]
 mod gauges;
-#[path = "cluster/histories.rs"]
-mod histories;
 #[path = "cluster/load.rs"]
 mod load;
 #[path = "cluster/long_ddl.rs"]
 mod long_ddl;
+#[path = "cluster/lost_binlogs.rs"]
+mod lost_binlogs;
 #[path = "cluster/membership.rs"]
 mod membership;
 #[path = "cluster/operators.rs"]

@@ -10,7 +10,7 @@ use dm_proto::meta::GetRequest;
 use dm_tests::wait;
 
 use super::{
-    place::{Place, RECOVERY_LIMIT},
+    deployment::{Deployment, RECOVERY_LIMIT},
     samples::{Limit, Samples, Table},
 };
 use dm_tests::probe;
@@ -23,7 +23,7 @@ const N_WRITES: usize = 10_000;
 
 /// # Errors
 /// A master does not come back.
-pub async fn run(place: &mut Place, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
     place.wait_whole().await?;
     let leader = place.cluster.wait_leader(RECOVERY_LIMIT).await?;
     let master = probe::masters(&[place.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;

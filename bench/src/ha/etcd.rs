@@ -17,8 +17,8 @@ use tonic::{client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use tonic_prost::ProstCodec;
 
 use super::{
+    deployment::{N_CALM_ACKS, RECOVERY_LIMIT},
     disk::Disk,
-    place::{N_CALM_ACKS, RECOVERY_LIMIT},
     samples::{ETCD_DEFAULT_KILL, ETCD_EQUAL_KILL, Limit, Samples, Table},
 };
 use dm_tests::probe::{self, Member, Prober};

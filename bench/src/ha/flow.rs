@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 use tokio::task::JoinHandle;
 
-use super::place::{Place, SOURCES, TASK};
+use super::deployment::{Deployment, SOURCES, TASK};
 use dm_tests::{probe::longest_gap, progress_rows};
 
 const LOOK: Duration = Duration::from_millis(5);
@@ -30,7 +30,7 @@ pub struct Flow {
 impl Flow {
     /// # Errors
     /// The target does not answer.
-    pub async fn watch(place: &Place) -> Result<Self> {
+    pub async fn watch(place: &Deployment) -> Result<Self> {
         let is_over = Arc::new(AtomicBool::new(false));
         let mut sources = Vec::new();
         for source in SOURCES {

@@ -10,9 +10,9 @@ use dm_tests::wait;
 use nix::sys::signal::Signal;
 
 use super::{
+    deployment::{Deployment, N_CALM_ACKS, RECOVERY_LIMIT},
     disk::Disk,
     flow::Flow,
-    place::{N_CALM_ACKS, Place, RECOVERY_LIMIT},
     samples::{Limit, OWN_LEADER_KILL, Samples, Table},
 };
 use dm_tests::probe::Prober;
@@ -68,7 +68,7 @@ const NO_STALL: Limit = Limit::max(100.0);
 pub async fn run(
     fault: Fault,
     n: usize,
-    place: &mut Place,
+    place: &mut Deployment,
     disk: &Disk,
     table: &mut Table,
     out: &mut dyn Write,
@@ -125,7 +125,7 @@ async fn settle(prober: &Prober) -> Result<()> {
 
 /// If a master is slightly behind, it is refused as the next leader. Then another one is tried, as an operator would
 /// do.
-async fn transfer(place: &Place, leader: &str) -> Result<()> {
+async fn transfer(place: &Deployment, leader: &str) -> Result<()> {
     let others: Vec<String> = place.cluster.master_names().into_iter().filter(|name| name != leader).collect();
     let dmctl = place.cluster.dmctl();
     let mut last = None;
@@ -139,7 +139,7 @@ async fn transfer(place: &Place, leader: &str) -> Result<()> {
     bail!("no master takes the leadership over: {last:?}")
 }
 
-async fn wait_another(place: &Place, than: &str) -> Result<()> {
+async fn wait_another(place: &Deployment, than: &str) -> Result<()> {
     // the frozen master would delay this command
     let others: Vec<String> = place
         .cluster

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::wait;
 
 use super::{
-    place::{Place, RECOVERY_LIMIT, SOURCES, TASK},
+    deployment::{Deployment, RECOVERY_LIMIT, SOURCES, TASK},
     samples::{Limit, Samples, Table},
 };
 
@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// A subtask was restarted, or the masters do not come back.
-pub async fn run(seconds: u64, place: &mut Place, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+pub async fn run(seconds: u64, place: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
     place.wait_whole().await?;
     place.wait_flow().await?;
     let epochs = place.epochs().await?;
@@ -66,7 +66,7 @@ pub async fn run(seconds: u64, place: &mut Place, table: &mut Table, out: &mut d
 
 /// How long it takes until the masters report, for each source, at least what the target had committed when this
 /// begins.
-async fn catch_up(place: &Place, conn: &mut mysql_async::Conn) -> Result<Duration> {
+async fn catch_up(place: &Deployment, conn: &mut mysql_async::Conn) -> Result<Duration> {
     let begun = Instant::now();
     let mut committed = BTreeMap::new();
     for source in SOURCES {
@@ -93,7 +93,7 @@ fn position(text: &str) -> Option<(String, u64)> {
     Some((file.to_owned(), offset.parse().ok()?))
 }
 
-async fn look(place: &Place, conn: &mut mysql_async::Conn, time: Duration, samples: &mut Samples) -> Result<()> {
+async fn look(place: &Deployment, conn: &mut mysql_async::Conn, time: Duration, samples: &mut Samples) -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < time {
         for lag in place.lags(conn).await? {

@@ -12,8 +12,8 @@ use std::{
 use anyhow::{Context, Result, ensure};
 
 use super::{
+    deployment::{Deployment, RECOVERY_LIMIT},
     flow::Flow,
-    place::{Place, RECOVERY_LIMIT},
     samples::{Limit, Samples, Table},
 };
 
@@ -21,7 +21,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// # Errors
 /// A process does not end in order, or the cluster does not become whole again.
-pub async fn run(place: &mut Place, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
     place.wait_whole().await?;
     place.wait_flow().await?;
     let is_over = Arc::new(AtomicBool::new(false));

@@ -23,8 +23,8 @@ use mysql_async::prelude::Queryable;
 
 use self::idle_worker::IdleWorker;
 use super::{
+    deployment::RECOVERY_LIMIT,
     disk::Disk,
-    place::RECOVERY_LIMIT,
     samples::{Limit, Samples, Table},
 };
 use crate::ratios::process::cpu_seconds;

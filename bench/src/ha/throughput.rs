@@ -13,9 +13,9 @@ use anyhow::{Context, Result};
 use dm_proto::meta::GetRequest;
 
 use super::{
+    deployment::{Deployment, RECOVERY_LIMIT},
     disk::Disk,
     etcd::{Etcd, Timings},
-    place::{Place, RECOVERY_LIMIT},
     samples::{Limit, Samples, Table, quantile},
 };
 use dm_tests::probe::{self, Member};
@@ -97,7 +97,7 @@ fn goals(n_clients: usize) -> Goals {
 
 /// # Errors
 /// etcd does not start, or a write fails.
-pub async fn run(place: &mut Place, disk: &Disk, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+pub async fn run(place: &mut Deployment, disk: &Disk, table: &mut Table, out: &mut dyn Write) -> Result<()> {
     place.wait_whole().await?;
     let leader = place.cluster.wait_leader(RECOVERY_LIMIT).await?;
     let own = probe::masters(&[place.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;

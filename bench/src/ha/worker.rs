@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail};
 use nix::sys::signal::Signal;
 
 use super::{
+    deployment::{Deployment, RECOVERY_LIMIT, SOURCES, port},
     disk::Disk,
     netns,
-    place::{Place, RECOVERY_LIMIT, SOURCES, port},
     samples::{Limit, Samples, Table},
 };
 
@@ -51,7 +51,7 @@ impl Fault {
 pub async fn run(
     fault: Fault,
     n: usize,
-    place: &mut Place,
+    place: &mut Deployment,
     disk: &Disk,
     table: &mut Table,
     out: &mut dyn Write,
@@ -115,7 +115,7 @@ impl Fault {
     }
 }
 
-fn strike(fault: Fault, place: &mut Place, worker: &str) -> Result<()> {
+fn strike(fault: Fault, place: &mut Deployment, worker: &str) -> Result<()> {
     match fault {
         Fault::Kill => place.cluster.process(worker)?.kill(),
         Fault::Stop => place.cluster.process(worker)?.signal(Signal::SIGSTOP),
@@ -126,7 +126,7 @@ fn strike(fault: Fault, place: &mut Place, worker: &str) -> Result<()> {
     }
 }
 
-fn undo(fault: Fault, place: &mut Place, worker: &str) -> Result<()> {
+fn undo(fault: Fault, place: &mut Deployment, worker: &str) -> Result<()> {
     match fault {
         Fault::Kill => place.cluster.start_worker(worker),
         Fault::Stop => place.cluster.process(worker)?.signal(Signal::SIGCONT),

@@ -5,7 +5,7 @@ use dm_model::{SessionId, SourceId, SubtaskId, TaskName};
 use dm_proto::{pb, session as wire};
 use dm_state::{
     State,
-    record::{DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, Progress, Subtask},
+    record::{DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Subtask},
 };
 
 use crate::leading::statuses::Statuses;
@@ -56,7 +56,7 @@ pub fn tell_lag(assignments: &mut wire::Assignments, statuses: &Statuses) {
     }
 }
 
-fn former(progress: &Progress) -> wire::Former {
+fn former(progress: &ReportedProgress) -> wire::Former {
     let location = progress.low_watermark.as_ref().map(|low| low.location.clone()).unwrap_or_default();
     wire::Former {
         unit: pb::UnitType::from(progress.unit).into(),

@@ -23,7 +23,7 @@ use crate::error::Error;
 const PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct ProgressQueue {
     waiting: Mutex<Waiting>,
     urgent: Notify,
 }
@@ -35,7 +35,7 @@ struct Waiting {
     sent: BTreeMap<SubtaskId, ProgressReport>,
 }
 
-impl Progress {
+impl ProgressQueue {
     /// Takes a report. Only the newest one of a subtask counts.
     pub fn put(&self, report: ProgressReport) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn what_was_said_is_not_said_again_and_what_was_lost_is() {
-        let progress = Progress::default();
+        let progress = ProgressQueue::default();
         progress.put(report(1, Stage::Running));
         let sent = progress.drain();
         assert_eq!(sent.len(), 1);

@@ -11,7 +11,7 @@ pub mod worker;
 pub use member::{Cluster, Master, MasterAddresses};
 pub use source::{ConfigText, Placement, Source};
 pub use task::{
-    Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, Ownership, Progress, StartArguments,
-    Subtask, Task, Watermark,
+    Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, Ownership, ReportedProgress,
+    StartArguments, Subtask, Task, Watermark,
 };
 pub use worker::{Session, Worker};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Change, Transition};
 use crate::{
     Reply,
-    record::{Chunks, Progress, Watermark},
+    record::{Chunks, ReportedProgress, Watermark},
 };
 
 /// Progress that the leader has collected from workers. Reports of old epochs are ignored. A lower watermark never
@@ -65,7 +65,7 @@ impl Change<'_> {
             (Some(bound), Some(low)) if low.sequence_number < bound.sequence_number => Some(bound),
             (bound, low) => low.or(bound),
         };
-        subtask.progress = Some(Progress {
+        subtask.progress = Some(ReportedProgress {
             epoch: report.epoch,
             stage: report.stage,
             unit: report.unit,

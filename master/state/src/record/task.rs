@@ -82,7 +82,7 @@ pub struct Subtask {
     /// to be in the target. That owner may still be writing, so a stop or a pause needs a fence first.
     pub unfenced: Option<Epoch>,
     /// `None` until the first report.
-    pub progress: Option<Progress>,
+    pub progress: Option<ReportedProgress>,
     /// Set when the full copy of a task in mode `full` is complete. Then nothing runs any more.
     pub finished: bool,
     pub start: Option<StartArguments>,
@@ -114,7 +114,7 @@ pub struct StartArguments {
 
 /// What the owner has last reported. It is a copy: the progress rows in the target are decisive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct ReportedProgress {
     /// The epoch under which it was reported.
     pub epoch: Epoch,
     pub stage: Stage,

@@ -24,7 +24,7 @@ use dm_rules::{CaseSensitivity, route};
 use proptest::prelude::ProptestConfig;
 
 use self::{
-    copied::Copied,
+    copied::SimulatedCopy,
     dice::Dice,
     history::{History, Plan},
     mutants::Broken,
@@ -105,7 +105,7 @@ struct World<'a> {
     target: Target,
     now: UnixMillis,
     n_ownerships: u32,
-    copied: Option<Copied>,
+    copied: Option<SimulatedCopy>,
     /// S7: what was reported.
     reported: SequenceNumber,
 }
@@ -145,7 +145,7 @@ impl<'a> World<'a> {
         }
         let target = Target::new(plan);
         let mut dice = Dice(schedule ^ 0x5bd1_e995);
-        let copied = plan.copied.then(|| Copied::of(plan, &history, &mut dice, broken));
+        let copied = plan.copied.then(|| SimulatedCopy::of(plan, &history, &mut dice, broken));
         Self {
             plan,
             broken,

@@ -6,8 +6,8 @@ use dm_model::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId, Stage
 use dm_state::{
     ClientId, Rejection, Reply,
     record::{
-        Chunks, Cluster, ConfigText, DesiredStage, Master, Operator, OperatorId, Ownership, Placement, Progress,
-        Session, Source, Subtask, Task, Watermark, Worker,
+        Chunks, Cluster, ConfigText, DesiredStage, Master, Operator, OperatorId, Ownership, Placement,
+        ReportedProgress, Session, Source, Subtask, Task, Watermark, Worker,
     },
     reply::{Expired, Grant, Opened, TaskCreated},
     state::{Client, MetaValue, Parts},
@@ -95,7 +95,7 @@ fn full_subtask(fill: &Fill, wanted: DesiredStage) -> Subtask {
         owner: Some(Ownership { epoch, session: SessionId(fill.number) }),
         last_epoch: epoch,
         unfenced: Some(epoch),
-        progress: Some(Progress {
+        progress: Some(ReportedProgress {
             epoch,
             stage: Stage::Paused,
             unit: UnitKind::Load,

@@ -38,7 +38,7 @@ struct Chunk {
 }
 
 /// The copies of all tables.
-pub(super) struct Copied {
+pub(super) struct SimulatedCopy {
     /// By source table.
     chunks: Vec<Vec<Chunk>>,
 }
@@ -69,7 +69,7 @@ impl Plan {
     }
 }
 
-impl Copied {
+impl SimulatedCopy {
     /// Reads each table at one position or at several.
     pub(super) fn of(plan: &Plan, history: &History, dice: &mut Dice, broken: Option<Broken>) -> Self {
         let at = |dice: &mut Dice| dice.roll(history.ends.len());

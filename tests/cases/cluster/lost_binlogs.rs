@@ -13,8 +13,8 @@ use super::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn histories() {
-    let mut cases = Cases::begin("histories");
+async fn lost_binlogs() {
+    let mut cases = Cases::begin("lost_binlogs");
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
     let bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
     bench.create_source("src").await.expect("create a source");

@@ -36,7 +36,7 @@ pub const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 pub const N_CALM_ACKS: usize = 60;
 
 #[derive(Debug)]
-pub struct Place {
+pub struct Deployment {
     pub cluster: Cluster,
     sources: Vec<Server>,
     target: Server,
@@ -45,7 +45,7 @@ pub struct Place {
     stop: watch::Sender<bool>,
 }
 
-impl Place {
+impl Deployment {
     /// Starts everything and waits until changes flow.
     ///
     /// # Errors
