@@ -14,7 +14,7 @@ use super::{
     select,
 };
 use crate::{
-    literal::write_to,
+    literal::{text::push_binary, write_to},
     mapping::{From, Mapping, Spec},
 };
 
@@ -116,7 +116,11 @@ impl Copy {
         for column in &self.columns {
             sql.push(std::mem::replace(&mut separator, b','));
             match column {
-                TextColumn::Selected { kind, plan } => write_text(*kind, plan, values.next().copied().flatten(), sql)?,
+                TextColumn::Selected { kind, plan } => match (*kind, values.next().copied().flatten()) {
+                    // Only the bounds of chunks have to be hexadecimal, which takes twice the space.
+                    (TextKind::Binary { pad_to }, Some(bytes)) => push_binary(sql, bytes, pad_to),
+                    (kind, value) => write_text(kind, plan, value, sql)?,
+                },
                 TextColumn::Constant(literal) => sql.extend_from_slice(literal),
             }
         }
