@@ -69,6 +69,12 @@ soak: setup
 	cargo test --locked -p dm-tests --test differential --no-run
 	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential random -- --nocapture
 
+# Puts known faults back, one at a time, and demands that a test on real servers finds each. FAULTS='NoOrder' tries some. docs/proofs.md.
+.PHONY: mutants
+mutants: setup
+	cargo build --locked --workspace --bins --tests
+	@sh tests/mutants.sh $(FAULTS)
+
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
 fuzz: setup
 	@sh worker/binlog/fuzz/run.sh

@@ -40,6 +40,12 @@ impl Gate {
         Self::close_while(holder(target).await?, task, "NEW.state = 'planned'").await
     }
 
+    /// Lets the task copy all tables but one.
+    pub async fn close_to_table(target: &Server, task: &str, table: &str) -> Result<Self> {
+        let condition = format!("NEW.state <> 'planned' AND NEW.src_table = '{table}'");
+        Self::close_while(holder(target).await?, task, &condition).await
+    }
+
     async fn close_while(mut holder: Conn, task: &str, condition: &str) -> Result<Self> {
         let name = format!("gate_{task}");
         let is_ours: Option<u64> = holder.query_first(format!("SELECT GET_LOCK('{name}', 0)")).await?;

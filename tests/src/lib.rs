@@ -21,6 +21,8 @@ pub mod cluster;
 pub mod contents;
 pub mod gate;
 pub mod http;
+#[cfg(debug_assertions)]
+mod known_fault;
 pub mod mount;
 pub mod pair;
 pub mod probe;

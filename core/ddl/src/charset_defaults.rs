@@ -31,7 +31,7 @@ impl Piece {
             edits.extend(bare_utf8mb4(source).map(|token| added(source, token, &format!(" COLLATE {collation}"))));
         }
         edits.extend(self.missing_default(defaults, schema));
-        if edits.is_empty() {
+        if edits.is_empty() || dm_model::KnownFault::TargetDefaults.is_back() {
             return Ok(self.clone());
         }
         edits.sort_by_key(|(span, _)| span.start);

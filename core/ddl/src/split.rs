@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use dm_model::TableName;
 use dm_model::name::quote_identifier;
+use dm_model::{KnownFault, TableName};
 
 use crate::alter::{AlterClause, AlterTable, Change};
 use crate::create_table::CreateTable;
@@ -34,6 +34,9 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
     let texts = match &statement.body {
         Body::Database(database) => split.database(database, default_schema)?,
         Body::CreateTable(create) => split.create_table(create),
+        Body::AlterTable(alter) if KnownFault::SplitAlter.is_back() => {
+            alter.clauses.iter().filter_map(|clause| split.alter_table_with(alter, &[clause])).collect()
+        }
         Body::AlterTable(alter) => split.alter_table(alter).into_iter().collect(),
         Body::DropTable { .. } => split.names.iter().map(|name| format!("DROP TABLE IF EXISTS {name}")).collect(),
         Body::RenameTable { if_exists } => split

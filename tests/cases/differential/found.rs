@@ -1,5 +1,5 @@
 //! Histories that once had a wrong result, as scripts in `found/`. A script has the format in which [`History`] is
-//! printed.
+//! printed. `DM_FOUND=NAME` plays only one.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -18,6 +18,9 @@ async fn histories_that_were_found_end_equal() -> Result<()> {
     for file in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
         let path = file?.path();
         let name = path.file_stem().context("a name")?.to_string_lossy().into_owned();
+        if std::env::var("DM_FOUND").is_ok_and(|only| only != name) {
+            continue;
+        }
         let history = History::parse(&fs::read_to_string(&path)?).with_context(|| name.clone())?;
         let pair = format!("{} to {}", history.servers.source, history.servers.target);
         by_servers.entry(pair).or_default().push((name, history));

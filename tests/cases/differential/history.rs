@@ -19,6 +19,10 @@ use super::{
 pub(crate) enum Step {
     /// Executed on the source, always in the same session. If the source refuses it, it is ignored.
     Sql(String),
+    /// Executed on the target, which must accept it.
+    OnTarget(String),
+    /// A worker copies all tables but the one called `late`, and dies. A later [`Copy`](Self::Copy) goes on.
+    CopyPartly,
     /// The task begins with a full copy and then replicates.
     Copy,
     /// Another tool copies the present rows. A later [`Follow`](Self::Follow) begins at this place.
@@ -39,6 +43,8 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Sql(sql) => sql,
+            Self::OnTarget(sql) => return write!(f, "{ON_TARGET}{sql}"),
+            Self::CopyPartly => "-- copy all tables but `late`, and die",
             Self::Copy => "-- copy and follow",
             Self::Dump => "-- dump",
             Self::Follow => "-- follow from the dump or the beginning",
@@ -61,6 +67,8 @@ impl fmt::Display for History {
         self.steps.iter().try_for_each(|step| writeln!(f, "{step}"))
     }
 }
+
+const ON_TARGET: &str = "-- on the target: ";
 
 const SESSIONS: &[&str] = &[
     "SET sql_mode = ''",
@@ -139,9 +147,10 @@ impl History {
             found.with_context(|| format!("find a server called {name}"))
         };
         let servers = Servers { source: version(source)?, target: version(target)? };
-        let special = [Step::Copy, Step::Dump, Step::Follow, Step::Kill, Step::Move, Step::Compare];
+        let special = [Step::Copy, Step::CopyPartly, Step::Dump, Step::Follow, Step::Kill, Step::Move, Step::Compare];
         let steps = lines.map(|line| match special.iter().find(|step| step.to_string() == line) {
             Some(step) => Ok(step.clone()),
+            None if line.starts_with(ON_TARGET) => Ok(Step::OnTarget(line[ON_TARGET.len()..].to_owned())),
             None if line.starts_with("-- ") => bail!("no step is called `{line}`"),
             None => Ok(Step::Sql(line.to_owned())),
         });

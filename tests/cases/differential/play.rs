@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use dm_model::{BinlogPosition, error::Retry};
-use dm_tests::{Pair, Version, contents, pair::end_of_log, subtask::Run, wait};
+use dm_tests::{Pair, Version, contents, gate::Gate, pair::end_of_log, subtask::Run, wait};
 use dm_worker::{
     status::UnitView,
     unit::{Failure, UnitEnd},
@@ -121,6 +121,8 @@ impl Play<'_> {
             match step {
                 Step::Sql(sql) => self.execute(sql).await?,
                 Step::Copy | Step::Follow => self.run = Some(self.pair.spawn().await?),
+                Step::OnTarget(sql) => self.pair.on_target(&[sql.as_str()]).await?,
+                Step::CopyPartly => self.copy_partly().await?,
                 Step::Dump => {
                     if let Some(outcome) = self.dump().await? {
                         return Ok(outcome);
@@ -150,6 +152,18 @@ impl Play<'_> {
             }
         }
         Ok(Outcome::Same)
+    }
+
+    async fn copy_partly(&self) -> Result<()> {
+        const ONLY_LATE: &str = "SELECT COUNT(*) = 1 FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
+        let gate = Gate::close_to_table(&self.pair.target, "t", "late").await?;
+        let run = self.pair.spawn().await?;
+        wait::until("the other tables", LIMIT, || async {
+            Ok((self.pair.number_on_target(ONLY_LATE).await? == 1).then_some(()))
+        })
+        .await?;
+        run.abort().await;
+        gate.open().await
     }
 
     /// Gives how the history ends when the dump fails.

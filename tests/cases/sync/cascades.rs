@@ -248,3 +248,41 @@ async fn a_key_that_was_dropped_later_is_asked_for(bench: Bench) -> Result<()> {
 on_pairs!(a_key_that_was_dropped_later_is_asked_for:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
+
+/// Deletes a parent with one child, and returns the children in the target. `there` runs in the target before.
+async fn children_after_a_delete(bench: Bench, there: &[&str]) -> Result<u64> {
+    let run = bench.begin().await?;
+    bench
+        .on_source(&[
+            SCHEMA,
+            "CREATE TABLE app.parent (id INT PRIMARY KEY)",
+            "CREATE TABLE app.child (id INT PRIMARY KEY, p INT REFERENCES app.parent (id) ON DELETE CASCADE)",
+            "INSERT INTO app.parent VALUES (1)",
+            "INSERT INTO app.child VALUES (1, 1)",
+        ])
+        .await?;
+    bench.settle(&run).await?;
+    bench.on_target(there).await?;
+    bench.on_source(&["DELETE FROM app.parent"]).await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    bench.number_on_target("SELECT COUNT(*) FROM app.child").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_filter_keeps_children_from_being_deleted() -> Result<()> {
+    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    bench.sections =
+        "filters: {f: {schema-pattern: app, table-pattern: child, events: [delete], action: Ignore}}".to_owned();
+    bench.instance = "filter-rules: [f]".to_owned();
+    ensure!(children_after_a_delete(bench, &[]).await? == 1);
+    Ok(())
+}
+
+/// A child that only the target has shows whether the worker has added a cascade of its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logged_cascades_are_not_made_again() -> Result<()> {
+    let bench = Bench::start(ServerKind::MySql, ServerKind::MariaDb, true).await?;
+    ensure!(children_after_a_delete(bench, &["INSERT INTO app.child VALUES (2, 1)"]).await? == 1);
+    Ok(())
+}

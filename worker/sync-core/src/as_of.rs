@@ -14,7 +14,7 @@ use dm_ddl::{
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
 };
-use dm_model::{BinlogPosition, Flavor, TableName};
+use dm_model::{BinlogPosition, Flavor, KnownFault, TableName};
 
 use self::lineage::Lineage;
 use crate::{
@@ -105,7 +105,11 @@ impl<'a> TableFacts<'a> {
                 (column.data_type, column.charset, column.collation) = (DataType::Json, None, None);
             }
         }
-        let table = self.lineage.in_source_terms(&target, self.map())?;
+        let table = if KnownFault::TargetCharsets.is_back() {
+            target
+        } else {
+            self.lineage.in_source_terms(&target, self.map())?
+        };
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
 
@@ -179,7 +183,7 @@ impl Since {
         // Without rows, only the target can show what a column was before it got a new definition.
         let is_same = of_now == Evidence::Same && known.rows.is_some();
         if let Some(now) = now.filter(|_| !known.needs_older_default())
-            && (is_named || matches!(self, Self::Unchanged) || is_same)
+            && (is_named || matches!(self, Self::Unchanged) || is_same || KnownFault::NewestStructure.is_back())
         {
             return Ok(now.clone());
         }

@@ -4,7 +4,7 @@
 //! Returns [`Unknown`] when a clause does not match the table, or when its effect depends on something that is not
 //! known here.
 
-use dm_model::{Flavor, TableName};
+use dm_model::{Flavor, KnownFault, TableName};
 
 use crate::alter::Change;
 use crate::table::{Table, Unknown};
@@ -35,6 +35,9 @@ impl Table {
     pub(crate) fn altered(&self, changes: &[&Change], setting: Setting<'_>) -> Result<Self, Unknown> {
         if changes.iter().any(|change| matches!(change, Change::NotModelled)) {
             return Err(Unknown);
+        }
+        if changes.len() > 1 && KnownFault::ClauseByClause.is_back() {
+            return changes.iter().try_fold(self.clone(), |table, change| table.altered(&[*change], setting));
         }
         let mut next = self.clone();
         let conversion = next.apply_charsets(changes, setting)?;

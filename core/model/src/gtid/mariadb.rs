@@ -63,6 +63,9 @@ impl Set {
     /// The transaction comes next in a server's log, so it is the domain's position from now on, whatever its sequence
     /// number.
     pub fn follow(&mut self, gtid: &Gtid) {
+        if crate::KnownFault::HighestGtid.is_back() {
+            return self.insert(gtid);
+        }
         self.domains.insert(gtid.domain, *gtid);
     }
 

@@ -161,7 +161,9 @@ async fn compare(conn: &mut Conn, target: &FenceTarget, known: &Acknowledged) ->
     };
     match known.lost(&rows) {
         None => Ok(()),
-        Some(lost) if fail_point::is_mutant(Mutant::NoFenceCheck) => {
+        Some(lost)
+            if fail_point::is_mutant(Mutant::NoFenceCheck) || dm_model::KnownFault::LostCommitsIgnored.is_back() =>
+        {
             tracing::warn!(%lost, "the mutant goes on");
             Ok(())
         }

@@ -1,7 +1,7 @@
 //! The statements of a [`Step`]. They compare columns with constants, so every server can use the foreign key's index.
 
 use dm_ddl::table::DataType;
-use dm_model::name::quote_identifier;
+use dm_model::{KnownFault, name::quote_identifier};
 
 use super::{Action, Step};
 use crate::literal::text::push_quoted;
@@ -54,7 +54,7 @@ impl Step {
             }
         };
         let mut sql = [head.as_bytes(), &parents, b")"].concat();
-        for (column, value) in &self.link.shard {
+        for (column, value) in self.link.shard.iter().filter(|_| !KnownFault::IgnoresShard.is_back()) {
             sql.extend_from_slice(format!(" AND {} = ", quote_identifier(column)).as_bytes());
             push_quoted(&mut sql, value);
         }

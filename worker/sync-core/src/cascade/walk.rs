@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_model::TableName;
+use dm_model::{KnownFault, TableName};
 
 use super::{Action, Cascades, Link, Literal};
 
@@ -63,7 +63,7 @@ impl Walk {
     /// The rows that a step changes had these values of its [`reads`](Step::reads).
     pub fn found(&mut self, step: &Step, rows: &[Vec<Literal>]) {
         let n_update_levels = step.n_update_levels + usize::from(step.action != Action::Delete);
-        if n_update_levels < MAX_UPDATE_LEVELS {
+        if n_update_levels < MAX_UPDATE_LEVELS && !KnownFault::OneLevel.is_back() {
             self.follow(&step.link.child, &step.action, &step.reads, rows, n_update_levels);
         }
     }

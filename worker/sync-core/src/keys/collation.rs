@@ -138,6 +138,7 @@ pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
     #[cfg(test)]
     let fold = if crate::mutants::is(crate::mutants::Mutant::KeysAsBytes) { Fold::Bytes } else { fold };
     match fold {
+        _ if dm_model::KnownFault::KeysAsBytes.is_back() => out.extend_from_slice(text.as_bytes()),
         Fold::Bytes => out.extend_from_slice(text.as_bytes()),
         Fold::Bin { narrow } => {
             let text = text.trim_end_matches(' ');

@@ -36,7 +36,11 @@ impl Strictness {
         let holds =
             |(source, target): &(&Column, &Column)| target.generated.is_some() || holds_all(spec, source, target);
         let extracted_fit = || spec.extracted.iter().all(|(name, text)| fits(spec, name, text));
-        match may_be_judged && written.iter().all(holds) && extracted_fit() {
+        match may_be_judged
+            && written.iter().all(holds)
+            && extracted_fit()
+            && !dm_model::KnownFault::AlwaysStrict.is_back()
+        {
             true => Self::Lenient(spec.dialect),
             false => Self::Strict,
         }

@@ -9,7 +9,7 @@ use dm_ddl::{
     translate::is_rebuild_table,
 };
 use dm_fence::DdlEffect;
-use dm_model::TableName;
+use dm_model::{KnownFault, TableName};
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
@@ -158,6 +158,7 @@ impl Judge<'_> {
             || merges.targets.contains(target)
             || self.overlap.is_merged(target)
             || self.catalog.is_shared(table, target)
+            || KnownFault::AllTargetsShared.is_back()
         {
             return Ok(true);
         }

@@ -26,7 +26,9 @@ impl Reader {
             return Err(self.error(&Error::RolledBack { table }));
         }
         drop(changed);
-        self.intake.roll_back(savepoint);
+        if !dm_model::KnownFault::RollbackIgnored.is_back() {
+            self.intake.roll_back(savepoint);
+        }
         Ok(())
     }
 

@@ -1,0 +1,72 @@
+#!/bin/sh
+# Puts each fault of core/model/src/known_fault.rs back, and demands that a test on real servers finds it: the test has to pass
+# without the fault and to fail with it. `mutants.sh NoOrder OneLevel` tries only these.
+set -u
+
+# Gets the name of a test program, `--`, and a filter.
+RUN=${DM_RUN_TEST:-cargo test --locked --workspace --test}
+LOG=$(mktemp)
+trap 'rm -f "$LOG"' EXIT
+wanted=" $* "
+passed=
+status=0
+
+# run FAULT KIND NAME. `found` plays a script of the differential run, and `random` its random histories.
+run() {
+    case $2 in
+    found) DM_FAULT=$1 DM_FOUND=$3 $RUN differential -- found:: ;;
+    random)
+        DM_FAULT=$1 DM_ONLY=$3 DM_SHRINK=0 DM_PAIR='mariadb-10.11 to mariadb-10.11' $RUN differential -- random::
+        ;;
+    *) DM_FAULT=$1 $RUN "$2" -- "$3" ;;
+    esac >"$LOG" 2>&1
+}
+
+finds() {
+    case $wanted in "  " | *" $1 "*) ;; *) return ;; esac
+    if [ "$passed" != "$2 $3" ] && ! run '' "$2" "$3"; then
+        tail -n 30 "$LOG"
+        echo "$1: $2 $3 FAILS WITHOUT THE FAULT"
+        status=1
+        return
+    fi
+    passed="$2 $3"
+    run "$@"
+    if grep -q '^test result: FAILED' "$LOG"; then
+        echo "$1: found by $2 $3: $(grep -m1 -A2 -E '^Error|^seed [0-9]+:|panicked' "$LOG" | tr -s ' \n' ' ' | cut -c1-200)"
+    else
+        echo "$1: NOT FOUND by $2 $3"
+        status=1
+    fi
+}
+
+finds NewestStructure found dumped_before_an_alter
+finds ClauseByClause found options_first
+finds TargetCharsets found renamed_later
+finds TrustsCreate found created_before
+finds SplitAlter found automatic_key
+finds AlterWithoutStructure found alter_first
+finds TargetDefaults found server_charset
+finds NewestSchemaDefaults found schema_altered_later
+finds AlwaysStrict found lenient
+finds KeysAsBytes found equal_keys
+finds UnfencedDdl fence mariadb::a_truncate_that_arrives_late
+finds LostCommitsIgnored fence mariadb::a_target_that_lost_commits
+finds HighestGtid found gtid_goes_back
+finds RollbackIgnored found rolled_back
+finds AllTargetsShared found truncated
+finds BinaryAsHex found large_binary
+finds EngineKept found myisam
+finds OutdatedTableKept found altered_during_copy
+finds StartsAtNewestFile sync start::without_meta_all_binlogs_are_replicated::mariadb
+finds NoCascade random foreign_keys
+finds OneLevel random foreign_keys
+finds IgnoresSession random foreign_keys
+finds NoOrder found cascade_order
+finds DroppedWithParent found parent_copied_later
+finds ChangesNewerChildren found child_copied_later
+finds NeverBeginsAgain found child_copied_later
+finds ChangesFilteredChildren sync cascades::a_filter_keeps
+finds CascadesTwice sync cascades::logged_cascades
+finds IgnoresShard sync cascades::only_the_own_shard
+exit $status
