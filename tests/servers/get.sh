@@ -1,13 +1,13 @@
 #!/bin/sh
 # Gets a database server of a given version into CACHE/servers/VERSION and prints that folder:
 #
-#   get.sh mariadb-10.11 | mariadb-11.8 | mysql-5.7 | mysql-8.0 | mysql-8.4 | mysql-9.7
+#   get.sh mariadb-10.5 | mariadb-10.11 | mariadb-11.8 | mysql-5.7 | mysql-8.0 | mysql-8.4 | mysql-9.7
 #
 # The folder has `server` and `binlog`, which run the server and the tool that prints binlogs, and `data`, an initialised data
 # folder to copy. Safe to run again and from several processes at once. Exits with 3 and a reason where this machine cannot have
 # that version.
 #
-# Three ways: MariaDB 10.11 is Debian 12's own package, installed with a policy that starts no service. MariaDB 11.8 and MySQL 9.7
+# Three ways: MariaDB 10.11 is Debian 12's own package, installed with a policy that starts no service. The other MariaDBs and MySQL 9.7
 # come from other releases of Debian: a private apt (own lists, own empty status file) downloads them with all libraries, and they are
 # unpacked, not installed; they run through the loader that came along. The older MySQL servers come from conda-forge.
 set -eu
@@ -96,7 +96,7 @@ unpacked() {
     for path in usr/lib/x86_64-linux-gnu lib/x86_64-linux-gnu usr/lib/aarch64-linux-gnu usr/lib/mysql/private usr/lib; do
         libraries="$libraries\$HERE/root/$path:"
     done
-    RUN="\"\$HERE/root/$loader\" --library-path \"${libraries%:}\" --argv0"
+    RUN="\"\$HERE/root/$loader\" --library-path \"${libraries%:}\""
 }
 
 private_apt() {
@@ -117,21 +117,23 @@ private_apt() {
         "$@" >&2
 }
 
+# unpacked_mariadb SUITE NAME: older packages have `mysql` in the names of their files, newer ones `mariadb`.
 unpacked_mariadb() {
     # Only the whole server package has the plugins for logins.
     unpacked "$1" mariadb-server
-    wrapper server "$RUN mariadbd \"\$HERE/root/usr/sbin/mariadbd\" --no-defaults --basedir=\"\$HERE/root/usr\"" \
-        "--lc-messages-dir=\"\$HERE/root/usr/share/mariadb\" --plugin-dir=\"\$HERE/root/usr/lib/mysql/plugin\"" \
-        "--character-sets-dir=\"\$HERE/root/usr/share/mariadb/charsets\""
-    wrapper binlog "$RUN mariadb-binlog \"\$HERE/root/usr/bin/mariadb-binlog\" --no-defaults"
+    wrapper server "$RUN \"\$HERE/root/usr/sbin/mariadbd\" --no-defaults --basedir=\"\$HERE/root/usr\"" \
+        "--lc-messages-dir=\"\$HERE/root/usr/share/$2\" --plugin-dir=\"\$HERE/root/usr/lib/mysql/plugin\"" \
+        "--character-sets-dir=\"\$HERE/root/usr/share/$2/charsets\""
+    wrapper binlog "$RUN \"\$HERE/root/usr/bin/mariadb-binlog\" --no-defaults"
     # What mariadb-install-db does, which would call the server without its loader.
     mkdir -p "$FOLDER/data/mysql"
     {
         echo "USE mysql;"
         echo "SET @auth_root_socket=NULL;"
-        for part in mariadb_system_tables mariadb_performance_tables mariadb_system_tables_data fill_help_tables \
-            maria_add_gis_sp_bootstrap mariadb_sys_schema; do
-            cat "$FOLDER/root/usr/share/mariadb/$part.sql"
+        for part in "$2_system_tables" "$2_performance_tables" "$2_system_tables_data" fill_help_tables \
+            maria_add_gis_sp_bootstrap "$2_sys_schema"; do
+            # 10.5 has no schema `sys`.
+            [ "$part" = mysql_sys_schema ] || cat "$FOLDER/root/usr/share/$2/$part.sql"
         done
     } >"$FOLDER/install.sql"
     "$FOLDER/server" --bootstrap --datadir="$FOLDER/data" --user="$(id -un)" --innodb-log-file-size=8M \
@@ -141,10 +143,10 @@ unpacked_mariadb() {
 
 unpacked_mysql() {
     unpacked "$1" mysql-server-core mysql-client-core
-    wrapper server "$RUN mysqld \"\$HERE/root/usr/sbin/mysqld\" --no-defaults --basedir=\"\$HERE/root/usr\"" \
+    wrapper server "$RUN --argv0 mysqld \"\$HERE/root/usr/sbin/mysqld\" --no-defaults --basedir=\"\$HERE/root/usr\"" \
         "--lc-messages-dir=\"\$HERE/root/usr/share/mysql\" --plugin-dir=\"\$HERE/root/usr/lib/mysql/plugin\"" \
         "--character-sets-dir=\"\$HERE/root/usr/share/mysql/charsets\""
-    wrapper binlog "$RUN mysqlbinlog \"\$HERE/root/usr/bin/mysqlbinlog\" --no-defaults"
+    wrapper binlog "$RUN --argv0 mysqlbinlog \"\$HERE/root/usr/bin/mysqlbinlog\" --no-defaults"
     initialised_mysql
 }
 
@@ -168,8 +170,9 @@ initialised_mysql() {
 }
 
 case $VERSION in
+mariadb-10.5) unpacked_mariadb bullseye mysql ;;
 mariadb-10.11) installed_mariadb ;;
-mariadb-11.8) unpacked_mariadb trixie ;;
+mariadb-11.8) unpacked_mariadb trixie mariadb ;;
 mysql-5.7) conda_mysql mysql=5.7.20 ;;
 mysql-8.0) conda_mysql mysql-server=8.0.33 mysql-client=8.0.33 ;;
 mysql-8.4) conda_mysql 'mysql-server=8.4' 'mysql-client=8.4' ;;

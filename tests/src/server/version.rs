@@ -34,6 +34,8 @@ pub struct Version {
 }
 
 impl Version {
+    /// Stands in for 10.6, which neither Debian nor conda-forge has.
+    pub const MARIADB_10_5: Self = Self { kind: ServerKind::MariaDb, number: "10.5" };
     pub const MARIADB_10_11: Self = Self { kind: ServerKind::MariaDb, number: "10.11" };
     pub const MARIADB_11_8: Self = Self { kind: ServerKind::MariaDb, number: "11.8" };
     pub const MYSQL_5_7: Self = Self { kind: ServerKind::MySql, number: "5.7" };
