@@ -17,6 +17,7 @@ mod editor;
 mod expression;
 mod guards;
 mod key;
+mod key_collation;
 mod options;
 mod rebuild;
 mod refusal;
@@ -141,6 +142,14 @@ impl Translator {
         let Servers { source: from, target: to } = &self.servers;
         let both = from.collation_of(source, column).zip(to.collation_of(target, column));
         both.is_some_and(|(own, there)| !own.ends_with("_bin") && !collation::is_similar(&own, &there))
+    }
+
+    /// The target's collation that compares a key column as the source does, if the column itself gets a binary one there.
+    pub fn comparison_of_key(&self, table: &Table, column: &str) -> Option<String> {
+        let (own, target) = (self.servers.source.collation_of(table, column)?, &self.servers.target);
+        target
+            .nearest_collation(&own)
+            .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
     }
 
     fn definition(&self, piece: &Piece) -> Result<Translation, Refusal> {

@@ -27,6 +27,9 @@ const NO_INDEX: &str = "its target table has no index on the columns of a foreig
 const STRICTER: &str = "a column of its foreign key with CASCADE or SET NULL has another collation in the target. Changes of rows that \
     spell their parent's key otherwise ('a' for 'A') are LOST. If there are such rows, give them their parent's spelling, or create the \
     target table with a collation that compares as the source's does";
+const NO_COLLATED_INDEX: &str = "a column of its foreign key with CASCADE or SET NULL has a binary collation in the target. Children are \
+    found with the collation that is nearest to the source's, so each change of a parent reads the whole table. If it is large, create it \
+    and its parent in the target yourself, with that collation";
 const REPLAY: &str = "its foreign keys with CASCADE or SET NULL cannot be applied twice. If the target has newer rows than the position at \
     which the task begins, and a parent's key was used again in between, WRONG rows change. Begin exactly where the target's rows are from";
 
@@ -99,10 +102,18 @@ impl View<'_> {
             }
             let there =
                 self.existing.get(target).map_or_else(|| self.translator.structure(structure), |it| it.clone().ok());
-            let mut columns = keys().flat_map(|key| &key.columns);
-            if there.is_some_and(|there| columns.any(|it| self.translator.compares_stricter(structure, &there, it))) {
-                problems.push((name.clone(), STRICTER));
-            }
+            let is_stricter = |column: &&String| {
+                there.as_ref().is_some_and(|it| self.translator.compares_stricter(structure, it, column))
+            };
+            let text = |column: &String| {
+                if self.translator.comparison_of_key(structure, column).is_some() {
+                    NO_COLLATED_INDEX
+                } else {
+                    STRICTER
+                }
+            };
+            let texts: BTreeSet<_> = keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
+            problems.extend(texts.into_iter().map(|text| (name.clone(), text)));
             // A row that is deleted by mistake is written again by the replay, but its children are not.
             let only_deletes = |key: &ForeignKey| {
                 (key.on_delete, key.on_update) == (ReferentialAction::Cascade, ReferentialAction::Restrict)

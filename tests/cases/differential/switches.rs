@@ -1,6 +1,7 @@
 //! Which kinds of statements histories contain, and which errors of a task are known.
 
 use anyhow::{Result, ensure};
+use dm_tests::Version;
 
 use super::{ddl, world::Servers};
 
@@ -13,7 +14,10 @@ type Between = fn(Servers) -> bool;
 const REFUSED: &[(&str, Between, &str)] = &[
     (
         "the target's TIMESTAMP has no room for it",
-        |servers| servers.source.kind != servers.target.kind || servers.source > servers.target,
+        |servers| {
+            servers.source.kind != servers.target.kind
+                || (servers.source == Version::MARIADB_11_8 && servers.target != servers.source)
+        },
         "MariaDB has the first second of 1970, MySQL does not; only newer MariaDBs go beyond 2038",
     ),
     (

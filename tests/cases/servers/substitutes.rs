@@ -17,6 +17,13 @@ fn texts() -> Vec<String> {
     letters.map(String::from).chain(pairs.map(String::from)).collect()
 }
 
+/// Scripts about whose letters and sequences the versions of Unicode disagree.
+fn disputed_texts() -> Vec<String> {
+    let letters = ('ა'..='ჺ').chain('Ა'..='Ჺ').chain('Ꞁ'..='ꟊ').chain('\u{1FBF0}'..='\u{1FBF9}');
+    let sequences = ["เก", "กเ", "\u{bca}", "\u{bc6}\u{bbe}", "и\u{306}", "㋿", "令和"];
+    letters.map(String::from).chain(sequences.map(String::from)).collect()
+}
+
 /// The groups of texts that are equal for the collation, among those that `charset` has.
 async fn equal_texts(conn: &mut Conn, collation: &str, charset: &str) -> Result<Vec<BTreeSet<String>>> {
     let (own, _) = collation.split_once('_').context("a charset")?;
@@ -32,7 +39,7 @@ async fn no_substitute_makes_two_keys_equal() -> Result<()> {
     let (mut servers, mut conns, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for kind in [ServerKind::MariaDb, ServerKind::MySql] {
         let server = Server::start(kind, ServerOptions::default()).await?;
-        let insert = format!("INSERT z.t VALUES ('{}')", texts().join("'), ('"));
+        let insert = format!("INSERT z.t VALUES ('{}')", [texts(), disputed_texts()].concat().join("'), ('"));
         server.execute(&["CREATE DATABASE z", "CREATE TABLE z.t (s VARCHAR(2) COLLATE utf8mb4_bin)", &insert]).await?;
         let mut conn = server.session().await?;
         let facts = facts(&mut conn).await?;
@@ -43,22 +50,33 @@ async fn no_substitute_makes_two_keys_equal() -> Result<()> {
     // TiDB's collations compare as MySQL's of the same name, so MySQL answers for it.
     all.push(recorded_servers(Version::MYSQL_9_7)?.target);
     let (mut merged, mut n_compared) = (BTreeMap::new(), 0);
+    let (disputed, mut n_unfit_for_keys) = (BTreeSet::from_iter(disputed_texts()), 0);
     for (from, to) in [(0, 1), (1, 0), (0, 2), (1, 2)] {
         for name in &all[from].collations {
             let nearest = all[to].nearest_collation(name).with_context(|| format!("a substitute for {name}"))?;
             let is_no_pad = |name: &str| name.contains("nopad") || name.contains("0900");
             ensure!(is_no_pad(&nearest) || !is_no_pad(name), "{nearest} ignores trailing spaces, {name} does not");
+            let for_keys = all[to].nearest_collation_for_keys(name).context("a substitute for keys")?;
+            ensure!(for_keys == nearest || for_keys.ends_with("_bin"), "{for_keys} is not compared with {name}");
+            ensure!(is_no_pad(&for_keys) || !is_no_pad(name), "{for_keys} ignores trailing spaces, {name} does not");
             let Some((charset, _)) = name.split_once('_').filter(|_| nearest != *name && !nearest.ends_with("_bin"))
             else {
                 continue;
             };
             let before = equal_texts(&mut conns[from], name, charset).await?;
-            let after = equal_texts(&mut conns[to.min(1)], &nearest, charset).await?;
-            let new = after.into_iter().find(|group| !before.iter().any(|old| group.is_subset(old)));
+            let mut after = equal_texts(&mut conns[to.min(1)], &nearest, charset).await?;
+            let is_new = |group: &BTreeSet<String>| group.len() > 1 && !before.iter().any(|old| group.is_subset(old));
+            if for_keys != nearest {
+                // Outside keys, only the usual letters have to stay apart.
+                n_unfit_for_keys += usize::from(after.iter().any(is_new));
+                after = after.iter().map(|group| group - &disputed).collect();
+            }
+            let new = after.into_iter().find(is_new);
             merged.extend(new.map(|group| (format!("{name} to {nearest}"), Vec::from_iter(group).join(" "))));
             n_compared += 1;
         }
     }
     ensure!(merged.is_empty() && n_compared > 50, "of {n_compared} substitutes: {merged:#?}");
+    ensure!(n_unfit_for_keys > 0, "the disputed texts show no difference between versions of Unicode");
     Ok(())
 }

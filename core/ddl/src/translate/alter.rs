@@ -6,6 +6,7 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use super::capabilities::Feature;
+use super::collation::describe;
 use super::expression::mentions;
 use super::refusal::{COPY_AGAIN, Refusal, Unsupported};
 use super::rewrite::{Rewrite, charset_clause};
@@ -33,7 +34,7 @@ impl<'a> Rewrite<'a> {
         let Body::AlterTable(alter) = &self.piece.statement.body else { return Ok(Vec::new()) };
         let table = self.piece.table();
         let mut statements = Vec::new();
-        let keeps_ignore = alter.ignore && self.servers.is_to_mariadb();
+        let keeps_ignore = alter.ignore && self.servers.is_to_mariadb() && self.any_key_collation().is_none();
         if alter.ignore && !keeps_ignore {
             statements.extend(self.delete_duplicates(target.unwrap_or(&table))?);
         }
@@ -41,7 +42,15 @@ impl<'a> Rewrite<'a> {
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
         let head = format!("ALTER {ignore}TABLE {guard}{table}");
 
-        let Clauses { earlier, main, later } = self.clauses()?;
+        let Clauses { earlier, mut main, mut later } = self.clauses()?;
+        for (old_name, column) in self.columns_that_join_keys() {
+            // No two clauses of a statement may change one column.
+            let sets =
+                |it: &Change| matches!(it, Change::SetDefault { column, .. } if column.eq_ignore_ascii_case(old_name));
+            let is_changed = old_name != column.name || self.piece.alter_changes().any(sets);
+            let clauses = if is_changed { &mut later } else { &mut main };
+            clauses.insert(0, self.redefine(&column.name, column)?);
+        }
         let mut texts: Vec<String> = self.remove_auto_increment()?.into_iter().chain(earlier).collect();
         match joined(&main) {
             text if text.is_empty() => {}
@@ -275,7 +284,14 @@ impl<'a> Rewrite<'a> {
         }
         let old = self.before.and_then(|table| self.table_collation(table));
         if let Some(collation) = self.collation_to_write(said, old.as_deref())? {
-            self.editor.replace(run, format!("CONVERT TO {}", charset_clause(&collation)));
+            // A conversion spares no column, so all become binary if a key needs that.
+            let of_keys = self.any_key_collation();
+            self.editor.replace(run, format!("CONVERT TO {}", charset_clause(of_keys.as_ref().unwrap_or(&collation))));
+            match of_keys {
+                Some(binary) if self.servers.is_to_tidb() => self.warn(describe(&collation, &binary)),
+                Some(_) => out.later.push(self.restore_collations()?),
+                None => {}
+            }
         }
         // MariaDB would also convert JSON columns, which are text there. They are BLOBs meanwhile.
         if self.servers.is_to_mariadb()
@@ -295,6 +311,19 @@ impl<'a> Rewrite<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The clauses that give the table and each text column its own collation again.
+    fn restore_collations(&mut self) -> Result<String, Refusal> {
+        let mut clauses = Vec::new();
+        for column in self.after.into_iter().flat_map(|table| &table.columns) {
+            if let Some(own) = self.column_collation(self.after, column) {
+                clauses.push(self.redefine(&column.name, &Column { collation: Some(own), ..column.clone() })?);
+            }
+        }
+        let default = self.after.and_then(|table| self.table_collation(table));
+        clauses.extend(default.map(|own| format!("DEFAULT {}", charset_clause(&self.in_target(&own, None)))));
+        Ok(joined(&clauses))
     }
 
     /// The clauses that give all JSON columns of the table a type.

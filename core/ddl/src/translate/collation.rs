@@ -1,7 +1,8 @@
 //! Chooses the substitute for a collation that the target lacks.
 //!
 //! Texts that differ in the source must differ in the target, or two rows would have one key. So a substitute has the
-//! same rules, or the same rules for another version of Unicode, or it is binary. `latin1_swedish_ci` does not become
+//! same rules or is binary. Outside keys it may also have the same rules for another version of Unicode.
+//! `latin1_swedish_ci` does not become
 //! `utf8mb4_general_ci`, which takes `a` and `ä` for equal. `tests/cases/servers/substitutes.rs` checks the choices.
 
 use super::capabilities::{Capabilities, Product};
@@ -63,6 +64,17 @@ impl Capabilities {
             return Some(collation.to_owned());
         }
         self.substitute(collation, if is_usable { charset_of(collation) } else { "utf8mb4" })
+    }
+
+    /// As [`nearest_collation`](Self::nearest_collation), but never for another version of Unicode.
+    pub fn nearest_collation_for_keys(&self, collation: &str) -> Option<String> {
+        let nearest = self.nearest_collation(collation)?;
+        let rules = |name: &str| name.split_once('_').map(|(_, rules)| rules.replace("nopad_", ""));
+        if nearest.ends_with("_bin") || rules(&nearest) == rules(collation) {
+            return Some(nearest);
+        }
+        let charset = charset_of(&nearest);
+        self.substitute(&format!("{charset}_{}bin", if is_no_pad(collation) { "nopad_" } else { "" }), charset)
     }
 
     /// The nearest collation of `charset` or of utf8mb4.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::capabilities::Feature;
-use super::collation::charset_of;
+use super::collation::{charset_of, describe};
 use super::rewrite::{Rewrite, charset_clause};
 use super::{expression::mentions, refusal::Refusal};
 use crate::column::ColumnDef;
@@ -27,7 +27,14 @@ impl Rewrite<'_> {
         if column.data_type.has_charset() {
             let old = old.and_then(|old| self.column_collation(self.before, old));
             let said = (column.charset.as_deref(), column.collation.as_deref());
-            if let Some(collation) = self.collation_to_write(said, old.as_deref())? {
+            let nearest = self.collation_to_write(said, old.as_deref())?;
+            let of_key = self.key_collation(self.after, &column);
+            if let (Some(binary), Some(own)) = (&of_key, self.column_collation(self.after, &column)) {
+                // The policy may forbid a substitute.
+                self.choose(&own, None)?;
+                self.warn(format!("in columns of unique and foreign keys, {}", describe(&own, binary)));
+            }
+            if let Some(collation) = of_key.or(nearest) {
                 self.write_collation(def, &collation);
             }
         } else if data_type.has_charset() {

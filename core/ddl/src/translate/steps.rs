@@ -156,10 +156,14 @@ impl Rewrite<'_> {
     fn blocks_keys(&self, name: &str, before: &Table, after: &Table) -> bool {
         let new = self.piece.column_name_after(name).and_then(|name| after.column(name));
         let (Some((_, old)), Some((_, new))) = (before.column(name), new) else { return true };
+        let is_converted = self.changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+        let of_new_key = if is_converted { self.any_key_collation() } else { self.key_collation(self.after, new) };
+        let of_old_key = self.key_collation(self.before, old);
         match (self.column_collation(self.before, old), self.column_collation(self.after, new)) {
             (Some(old), Some(new)) => {
                 let rules = |name: String| name.replace("utf8mb3", "utf8mb4");
-                rules(self.in_target(&old, None)) != rules(self.in_target(&new, Some(&old)))
+                rules(of_old_key.unwrap_or_else(|| self.in_target(&old, None)))
+                    != rules(of_new_key.unwrap_or_else(|| self.in_target(&new, Some(&old))))
             }
             (None, None) => false,
             (Some(_), None) | (None, Some(_)) => true,

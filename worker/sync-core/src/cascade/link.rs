@@ -28,6 +28,8 @@ pub struct Link {
     pub target: TableName,
     /// The extracted columns and values that mark the child's rows in a merged table.
     pub shard: Vec<(String, String)>,
+    /// For each column of the key: the collation to compare it with, if its own one in the target is stricter.
+    pub comparisons: Vec<Option<String>>,
     /// False when an event filter drops the child's deletes.
     pub deletes: bool,
     /// False when an event filter drops the child's updates.
@@ -48,6 +50,7 @@ impl Link {
             structure: Arc::clone(&structure),
             target: child.clone(),
             shard: Vec::new(),
+            comparisons: Vec::new(),
             deletes: true,
             updates: true,
         };

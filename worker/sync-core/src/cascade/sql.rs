@@ -1,6 +1,6 @@
 //! The statements of a [`Step`]. They compare columns with constants, so every server can use the foreign key's index.
 
-use dm_ddl::table::DataType;
+use dm_ddl::table::{DataType, of_collation};
 use dm_model::{KnownFault, name::quote_identifier};
 
 use super::{Action, Step};
@@ -43,14 +43,24 @@ impl Step {
     }
 
     fn condition(&self) -> Vec<u8> {
+        let collated = |(at, value): (usize, &Vec<u8>)| match self.link.comparisons.get(at) {
+            Some(Some(collation)) => {
+                let charset = of_collation(collation).unwrap_or("utf8mb4");
+                let tail = format!(" USING {charset}) COLLATE {collation}").replace("utf8mb3", "utf8");
+                [&b"CONVERT("[..], value, tail.as_bytes()].concat()
+            }
+            Some(None) | None => value.clone(),
+        };
+        let keys: Vec<Vec<Vec<u8>>> =
+            self.parents.iter().map(|key| key.iter().enumerate().map(collated).collect()).collect();
         let (head, parents) = match self.link.key.columns.as_slice() {
-            [column] => (format!(" WHERE {} IN (", quote_identifier(column)), self.parents.concat().join(&b", "[..])),
+            [column] => (format!(" WHERE {} IN (", quote_identifier(column)), keys.concat().join(&b", "[..])),
             columns => {
                 let all_equal = |values: &Vec<Vec<u8>>| {
                     let each: Vec<_> = columns.iter().zip(values).map(|(name, value)| equal(name, value)).collect();
                     each.join(&b" AND "[..])
                 };
-                (" WHERE (".to_owned(), self.parents.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]))
+                (" WHERE (".to_owned(), keys.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]))
             }
         };
         let mut sql = [head.as_bytes(), &parents, b")"].concat();

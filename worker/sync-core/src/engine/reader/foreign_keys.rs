@@ -199,7 +199,10 @@ impl Reader {
             let keeps =
                 |event| matches!(self.config.event_filter.judge_dml(&routed.source, event), FilterDecision::Keep);
             let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
+            let comparison = |column: &String| self.config.translator.comparison_of_key(&link.structure, column);
+            let comparisons = link.key.columns.iter().map(comparison).collect();
             links.push(Link {
+                comparisons,
                 target: routed.target.clone(),
                 shard: routed.extracted.clone(),
                 deletes,
