@@ -18,8 +18,8 @@ use crate::{
     Error, SecretKey, SourceConfig, TaskConfig,
     db::DbConfig,
     task::{
-        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnlineDdl, ShardMode, SyncOptions, TaskMode,
-        ValidateOptions, unit,
+        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdl, ShardMode, SyncOptions,
+        TaskMode, ValidateOptions, unit,
     },
     timezone::TimeZone,
 };
@@ -30,6 +30,8 @@ pub struct SubtaskConfig {
     pub mode: TaskMode,
     pub shard_mode: Option<ShardMode>,
     pub strict_optimistic_shard_mode: bool,
+    pub on_refused_row: OnRefused,
+    pub on_refused_ddl: OnRefused,
     pub ignore_checking_items: Vec<String>,
     pub meta_schema: String,
     /// `None`: the downstream's.
@@ -86,6 +88,8 @@ impl SubtaskConfig {
             mode: task.mode,
             shard_mode: task.shard_mode,
             strict_optimistic_shard_mode: task.strict_optimistic_shard_mode,
+            on_refused_row: task.on_refused_row,
+            on_refused_ddl: task.on_refused_ddl,
             ignore_checking_items: task.ignore_checking_items.clone(),
             meta_schema: task.meta_schema.clone(),
             timezone: task.timezone.clone(),
@@ -113,6 +117,11 @@ impl SubtaskConfig {
         };
         subtask.rules()?;
         Ok(subtask)
+    }
+
+    /// Whether the shard-DDL lock decides about DDLs of merged tables.
+    pub fn is_sharded(&self) -> bool {
+        self.shard_mode.is_some()
     }
 
     /// Compiles the rules. Cannot fail for a subtask that [`resolve`](Self::resolve) returned.

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     choices::{
-        Collation, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ShardMode, TaskMode, ValidationMode,
+        Collation, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, OnRefused, ShardMode, TaskMode,
+        ValidationMode,
     },
     expression::ExpressionFilter,
     unit::{DumpOptions, LoadOptions, SyncOptions, ValidateOptions},
@@ -35,6 +36,8 @@ pub struct TaskConfig {
     pub mode: TaskMode,
     pub shard_mode: Option<ShardMode>,
     pub strict_optimistic_shard_mode: bool,
+    pub on_refused_row: OnRefused,
+    pub on_refused_ddl: OnRefused,
     pub ignore_checking_items: Vec<String>,
     pub meta_schema: String,
     /// `None`: the downstream's.
@@ -167,6 +170,8 @@ impl TaskConfig {
             mode,
             shard_mode,
             strict_optimistic_shard_mode: strict,
+            on_refused_row: check::on_refused("on-refused-row", raw.on_refused_row)?,
+            on_refused_ddl: check::on_refused("on-refused-ddl", raw.on_refused_ddl)?,
             ignore_checking_items,
             meta_schema: unit::non_empty(raw.meta_schema).unwrap_or_else(|| "dm_meta".to_owned()),
             timezone,

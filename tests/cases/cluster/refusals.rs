@@ -187,12 +187,9 @@ async fn keys_of_tasks(bench: &Bench) -> Result<()> {
 async fn what_is_not_built(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();
     let good = bench.task("unbuilt", "all", &["src"], "bad_task");
-    for (from, to) in [
-        ("timezone: \"+00:00\"", "shard-mode: \"pessimistic\""),
-        ("timezone: \"+00:00\"", "is-sharding: true"),
-        ("task-mode: all", "task-mode: dump"),
-        ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}"),
-    ] {
+    for (from, to) in
+        [("task-mode: all", "task-mode: dump"), ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}")]
+    {
         let text = good.replace(from, to);
         ensure!(text != good, "{from} is not in the text");
         let file = bench.file("unbuilt.yaml", &text)?;

@@ -296,7 +296,7 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source",
+                "change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source. A task with `shard-mode` does this by itself",
             ),
             Self::OtherServer { .. } => Code::new(
                 60026,

@@ -16,9 +16,6 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
             refuse("task-mode", format!("`task-mode: {}`", subtask.mode), "use `all`, `full` or `incremental`")
         }
     }
-    if let Some(mode) = subtask.shard_mode {
-        refuse("shard-mode", format!("`shard-mode: {mode}`"), "remove `shard-mode` and `is-sharding`");
-    }
     if subtask.mode.has_sync() && subtask.validate.mode != ValidationMode::None {
         let what = format!("`mode: {}` in `validators`", subtask.validate.mode);
         refuse("validators", what, "set `mode: none`, or remove `validator-config-name`");

@@ -122,7 +122,6 @@ fn what_cannot_be_done_yet_is_refused_with_a_way_out() {
         include_str!("../task/testdata/shop.yaml"),
         "{source-id: mysql-01, enable-relay: true, from: {host: s}}",
         expect![[r#"
-            not supported yet: `shard-mode: pessimistic`; remove `shard-mode` and `is-sharding`
             not supported yet: `mode: full` in `validators`; set `mode: none`, or remove `validator-config-name`"#]],
     );
     let physical = TASK.replace("{source-id: a}", "{source-id: a, loader: {import-mode: physical}}");

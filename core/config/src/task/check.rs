@@ -3,7 +3,7 @@
 use dm_rules::{CaseSensitivity, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
 use regex::Regex;
 
-use super::{CHECKING_ITEMS, ImportMode, Instance, OnlineDdl, ShardMode, TaskConfig, TaskMode, raw, unit};
+use super::{CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdl, ShardMode, TaskConfig, TaskMode, raw, unit};
 use crate::{Error, Warning, db::DbConfig};
 
 pub(super) fn mode(text: Option<String>) -> Result<TaskMode, Error> {
@@ -29,6 +29,11 @@ pub(super) fn shard_mode(
         }
         (mode, None) | (mode @ Some(_), Some(true)) | (mode @ None, Some(false)) => Ok(mode),
     }
+}
+
+pub(super) fn on_refused(key: &'static str, text: Option<String>) -> Result<OnRefused, Error> {
+    let Some(text) = unit::non_empty(text) else { return Ok(OnRefused::Stop) };
+    OnRefused::parse(&text).ok_or(Error::Value { key, text, expected: "`stop` or `suspend`" })
 }
 
 pub(super) fn checking_items(items: Option<Vec<String>>) -> Result<Vec<String>, Error> {

@@ -49,6 +49,15 @@ choice!(
     }
 );
 choice!(
+    /// What happens when the target refuses a row or a DDL.
+    OnRefused {
+        /// The subtask pauses with an error.
+        Stop => "stop",
+        /// Only this table waits for an operator.
+        Suspend => "suspend",
+    }
+);
+choice!(
     /// Whether the upstream's default collation is written into CREATE statements.
     Collation {
         Loose => "loose",

@@ -19,6 +19,8 @@ pub struct Task {
     pub shard_mode: Option<String>,
     pub is_sharding: Option<bool>,
     pub strict_optimistic_shard_mode: Option<bool>,
+    pub on_refused_row: Option<String>,
+    pub on_refused_ddl: Option<String>,
     pub ignore_checking_items: Option<Vec<String>>,
     pub meta_schema: Option<String>,
     pub timezone: Option<String>,

@@ -146,6 +146,7 @@ fn every_bad_top_level_value_has_its_code() {
         ("online-ddl-scheme: osc", 20007),
         ("timezone: SYSTEM", 20008),
         ("shard-mode: both", 20033),
+        ("on-refused-row: skip", 60013),
         ("shadow-table-rules: ['_(.+)_(x)']", 20048),
         ("trash-table-rules: ['(']", 20048),
         ("collation_compatible: tight", 20052),
@@ -264,4 +265,10 @@ fn values_must_fit_together() {
     assert_eq!(code(&with_keys("syncer: {compact: true}")), 20070);
     assert_eq!(code(&with_keys("syncer: {multiple-rows: true}")), 20070);
     assert!(TaskConfig::parse(&with_keys("syncer: {batch: 1}")).is_ok());
+}
+
+#[test]
+fn a_refusal_stops_the_subtask_unless_its_own_key_says_suspend() {
+    let (task, _) = TaskConfig::parse(&with("on-refused-ddl: suspend")).unwrap();
+    assert_eq!((task.on_refused_row, task.on_refused_ddl), (OnRefused::Stop, OnRefused::Suspend));
 }
