@@ -40,6 +40,17 @@ pub(crate) enum Command {
     /// `binlog-schema` as DM 2.0 spelled it
     #[command(hide = true)]
     OperateSchema(OperateSchema),
+    /// Lists the DDLs of merged tables that wait, or ends such a wait
+    ShardDdlLock(ShardDdlLock),
+    /// `shard-ddl-lock` as DM 2.0 spelled it
+    #[command(hide = true)]
+    ShowDdlLocks(ShowLocks),
+    /// `shard-ddl-lock unlock` as DM 2.0 spelled it
+    #[command(hide = true)]
+    UnlockDdlLock(Unlock),
+    /// Suspends, resumes or copies one table while the others go on
+    #[command(subcommand)]
+    Table(Table),
     /// Encrypts plaintext to ciphertext
     Encrypt { plaintext: String },
     /// `evict`/`cancel-evict` the leader
@@ -317,7 +328,7 @@ pub(crate) struct NewStructure {
     /// has no effect: the structure is always stored
     #[arg(long = "flush")]
     _flush: bool,
-    /// has no effect: there are no shard DDL locks
+    /// has no effect: the shard-DDL lock always learns the structure
     #[arg(long = "sync")]
     _sync: bool,
 }
@@ -361,6 +372,85 @@ pub(crate) struct GetTaskConfig {
     /// write the config to this file
     #[arg(short = 'f', long)]
     pub(crate) file: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ShardDdlLock {
+    #[command(subcommand)]
+    pub(crate) command: Option<LockCommand>,
+    #[command(flatten)]
+    pub(crate) show: ShowLocks,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LockCommand {
+    /// Ends the wait of a lock; try it with --dry-run first
+    Unlock(Unlock),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ShowLocks {
+    /// task name or task file
+    pub(crate) task: Option<String>,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Unlock {
+    /// as `shard-ddl-lock` prints it, in single quotes
+    pub(crate) lock_id: String,
+    /// what happens to the DDL [default: exec in the pessimistic mode, else skip for a named shard]
+    #[arg(short = 'a', long)]
+    pub(crate) action: Option<UnlockAction>,
+    /// with -s and -t: the database of one shard
+    #[arg(short = 'd', long)]
+    pub(crate) database: Option<String>,
+    /// with -s and -d: the table of one shard
+    #[arg(short = 't', long)]
+    pub(crate) table: Option<String>,
+    /// the source (-s) or the shard (-s, -d, -t) will not come; nobody waits for it any more
+    #[arg(long)]
+    pub(crate) gone: bool,
+    /// lets all shards go on; nothing is executed, and no shard is set aside
+    #[arg(short = 'f', long)]
+    pub(crate) force_remove: bool,
+    /// refuses unless a shard of this source has come; the lock itself chooses who executes
+    #[arg(short = 'o', long)]
+    pub(crate) owner: Option<String>,
+    /// tells what would happen, and changes nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum UnlockAction {
+    /// change the target now; shards whose rows would not fit are set aside
+    Exec,
+    /// execute nothing, because you have changed the target by hand
+    Skip,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Table {
+    /// Stops the replication of a table
+    Suspend(TableArgs),
+    /// Lets a suspended table catch up from where it has stopped
+    Resume(TableArgs),
+    /// Copies a table again, and then replicates it
+    Copy(TableArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TableArgs {
+    /// task name or task file
+    pub(crate) task: String,
+    /// its name in the source; without -s, on every source that has it
+    #[arg(value_name = "SCHEMA.TABLE")]
+    pub(crate) table: String,
+    /// tells what would happen, and changes nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]

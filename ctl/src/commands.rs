@@ -16,7 +16,9 @@ mod operate_source;
 mod operate_task;
 mod placement;
 mod query_status;
+mod shard_ddl_lock;
 mod start_task;
+mod table;
 mod transfer_leader;
 mod update_task;
 
@@ -57,18 +59,8 @@ impl Answer {
 }
 
 /// Commands of DM that this version does not have, and that have no replacement.
-const NOT_BUILT: [&str; 10] = [
-    "start-relay",
-    "stop-relay",
-    "pause-relay",
-    "resume-relay",
-    "purge-relay",
-    "shard-ddl-lock",
-    "show-ddl-locks",
-    "unlock-ddl-lock",
-    "validation",
-    "decrypt",
-];
+const NOT_BUILT: [&str; 7] =
+    ["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay", "validation", "decrypt"];
 
 /// Executes a command.
 ///
@@ -90,6 +82,10 @@ pub(crate) async fn run(globals: &Globals, command: Command) -> Result<Answer> {
         Command::Binlog(command) => binlog::run(globals, command).await,
         Command::BinlogSchema(command) => binlog_schema::run(globals, command).await,
         Command::OperateSchema(args) => binlog_schema::operate_schema(globals, args).await,
+        Command::ShardDdlLock(args) => shard_ddl_lock::run(globals, args).await,
+        Command::ShowDdlLocks(args) => shard_ddl_lock::show(globals, args).await,
+        Command::UnlockDdlLock(args) => shard_ddl_lock::unlock(globals, args).await,
+        Command::Table(command) => table::run(globals, command).await,
         Command::HandleError(args) => binlog::handle_error(globals, args).await,
         Command::GetConfig(args) => config::get(globals, &args.kind, args.which).await,
         Command::GetTaskConfig(args) => config::get(globals, "task", args).await,

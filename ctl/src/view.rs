@@ -2,6 +2,7 @@
 
 pub(crate) mod cutover;
 mod layout;
+pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod precheck;
 pub(crate) mod status;

@@ -9,6 +9,7 @@ pub mod config;
 mod cutover;
 pub mod encrypt;
 pub mod leader;
+mod locks;
 pub mod member;
 pub mod meta;
 pub mod placement;
@@ -16,7 +17,9 @@ pub mod session;
 pub mod source;
 pub mod start_task;
 pub mod status;
+mod table;
 pub mod task;
+mod unlock;
 pub mod update_task;
 pub mod wait;
 

@@ -74,6 +74,14 @@ pub enum Error {
     PasswordKey { key: &'static str },
     #[error("structure of {table}: {why}")]
     Structure { table: dm_model::TableName, why: String },
+    #[error(transparent)]
+    Lock(#[from] dm_shard::Error),
+    #[error("lock with ID {id} not found")]
+    LockUnknown { id: String },
+    #[error("cannot unlock: {why}")]
+    UnlockFlags { why: &'static str },
+    #[error("table {table}: {why}")]
+    Table { table: String, why: String },
     #[error("operation {op} is not one of {expected}")]
     BadOperation { op: String, expected: &'static str },
     #[error("`{text}` is not a valid {what}")]
@@ -142,6 +150,16 @@ impl Coded for Error {
             Self::Database(error) => error.code(),
             Self::DmCheckpoint { refusal, .. } => refusal.code(),
             Self::Structure { .. } => master(60569, Level::Medium, "Please correct this and repeat the command."),
+            Self::Lock(error) => error.code(),
+            Self::LockUnknown { .. } => {
+                master(60622, Level::Medium, "Please take the ID from `shard-ddl-lock`, and put it in single quotes.")
+            }
+            Self::UnlockFlags { .. } => {
+                master(60623, Level::Medium, "`shard-ddl-lock` prints the command for each lock.")
+            }
+            Self::Table { .. } => {
+                master(60624, Level::Medium, "`query-status` lists the tables that are away, and what to do.")
+            }
             Self::PasswordKey { .. } => master(
                 60567,
                 Level::High,
@@ -286,6 +304,10 @@ impl Error {
             | Self::DmCheckpoint { .. }
             | Self::PasswordKey { .. }
             | Self::Structure { .. }
+            | Self::Lock(_)
+            | Self::LockUnknown { .. }
+            | Self::UnlockFlags { .. }
+            | Self::Table { .. }
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }
             | Self::Rejected(_) => tonic::Status::invalid_argument(text),

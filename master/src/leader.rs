@@ -9,6 +9,7 @@ pub mod assignments;
 pub mod attach;
 pub mod fence;
 pub mod heartbeat;
+pub mod locks;
 pub mod moves;
 pub mod pusher;
 pub mod reconciler;

@@ -22,6 +22,7 @@ pub mod leading;
 pub mod metrics;
 pub mod precheck;
 pub mod restore;
+mod tables;
 
 pub use boot::{Master, Options};
 pub use error::Error;

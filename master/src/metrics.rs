@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use dm_model::TaskName;
 use dm_raft::node::Figures;
 use dm_runtime::metrics::{CpuUsage, Metrics};
 use dm_state::{
@@ -37,6 +38,12 @@ struct ReasonLabel {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TypeLabel {
+    r#type: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TaskTypeLabel {
+    task: String,
     r#type: &'static str,
 }
 
@@ -74,6 +81,8 @@ struct Inner {
     worker_state: Family<WorkerLabel, Gauge<f64, AtomicU64>>,
     start_leader: Counter,
     worker_event_error: Family<TypeLabel, Counter>,
+    ddl_state: Family<TaskTypeLabel, Gauge>,
+    shard_ddl_error: Family<TaskTypeLabel, Counter>,
     session_expired: Family<ReasonLabel, Counter>,
     session_rejected: Family<ReasonLabel, Counter>,
     sessions: Gauge,
@@ -124,6 +133,8 @@ impl MasterMetrics {
                 "errors in handling what workers say",
                 m.worker_event_error.clone(),
             );
+            registry.register("master_ddl_state_number", "shard-DDL locks", m.ddl_state.clone());
+            registry.register("master_shard_ddl_error", "refused reports about shards", m.shard_ddl_error.clone());
             registry.register("session_expired", "sessions that were given up", m.session_expired.clone());
             registry.register("session_rejected", "sessions that were refused", m.session_rejected.clone());
             registry.register("session_live", "sessions that are alive", m.sessions.clone());
@@ -271,7 +282,26 @@ impl MasterMetrics {
         }
     }
 
+    pub fn shard_report_refused(&self, task: &TaskName) {
+        let label = TaskTypeLabel { task: task.to_string(), r#type: "InfoPut - SyncLockError" };
+        self.inner.shard_ddl_error.get_or_create(&label).inc();
+    }
+
+    /// Only the leader shows locks. A lock is `Synced` when no shard is missing.
+    pub fn show_locks(&self, state: &State) {
+        let tasks: Vec<_> = state.tasks().filter_map(|task| Some((&task.name, task.locks.as_ref()?.list()))).collect();
+        self.inner.ddl_state.clear();
+        for (task, locks) in tasks {
+            let n_synced = locks.iter().filter(|it| it.missing.is_empty() && it.missing_sources.is_empty()).count();
+            for (r#type, n) in [("Synced", n_synced), ("Un-synced", locks.len() - n_synced)] {
+                let label = TaskTypeLabel { task: task.to_string(), r#type };
+                self.inner.ddl_state.get_or_create(&label).set(i64::try_from(n).unwrap_or(i64::MAX));
+            }
+        }
+    }
+
     pub fn hide_workers(&self) {
+        self.inner.ddl_state.clear();
         self.inner.worker_state.clear();
         self.inner.epoch.clear();
         for gauge in [&self.inner.sessions, &self.inner.workers_draining, &self.inner.sources_unplaced] {

@@ -4,6 +4,7 @@
 //! Then the checks judge the answers; they are pure functions. If a server could not be asked, the task fails the precheck.
 
 mod cascades;
+mod collisions;
 pub mod expressions;
 pub mod from_dm;
 pub mod items;

@@ -43,6 +43,7 @@ async fn put_task(masters: &Masters, source_id: &str) {
         config: ConfigText::new("name: t\n"),
         subtasks: vec![NewSubtask::new(source(source_id))],
         wanted: DesiredStage::Running,
+        sharding: None,
     };
     masters.propose(Command::CreateTask(create)).await;
 }
@@ -261,13 +262,13 @@ async fn every_method_asks_the_authority_first() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_old_master_does_not_know_is_refused_until_it_is_upgraded() {
     let work = async {
-        let old = |at| if at == 2 { COMMAND_VERSION - 1 } else { COMMAND_VERSION };
+        let old = |at| if at == 2 { 1 } else { COMMAND_VERSION };
         let mut masters = Masters::start_with(3, Duration::from_secs(5), Arc::new(EveryoneAdmitted), old).await;
         masters.wait_leader().await;
         let addr = masters.addresses()[0].clone();
         let worker = Worker::start("w1", masters.addresses());
         worker.wait_welcomed().await;
-        masters.wait_version(COMMAND_VERSION - 1).await;
+        masters.wait_version(1).await;
         let drain = || pb::DrainWorkerRequest { name: "w1".into(), cancel: false };
         let answer = masters.client(&addr).await.drain_worker(drain()).await.unwrap().into_inner();
         assert!(!answer.result && answer.msg.starts_with("[code=60418"), "{answer:?}");

@@ -1,6 +1,6 @@
 //! Converts wire values to the types of `dm-model` and back.
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, Stage, UnitKind, error::Report};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, Stage, TableName, TaskName, UnitKind, error::Report};
 
 use crate::pb;
 
@@ -95,4 +95,9 @@ pub fn location_of(file: &str, offset: u64, gtid: &str) -> Location {
 /// The text of a position as dmctl prints it; empty for no position.
 pub fn position_text(position: &BinlogPosition) -> String {
     if position.is_empty() { String::new() } else { position.to_string() }
+}
+
+/// The id of a shard-DDL lock, as DM prints it.
+pub fn lock_id(task: &TaskName, target: &TableName) -> String {
+    format!("{task}-{target}")
 }

@@ -40,6 +40,8 @@ mod precheck;
 mod refusals;
 #[path = "cluster/secrets.rs"]
 mod secrets;
+#[path = "cluster/shards.rs"]
+mod shards;
 #[path = "cluster/stopping.rs"]
 mod stopping;
 #[path = "cluster/stores.rs"]

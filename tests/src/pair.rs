@@ -167,6 +167,7 @@ impl Pair {
             created: self.created,
             start_time: self.start_time.clone(),
             operators,
+            table_commands: Vec::new(),
         };
         subtask.run(epoch)
     }

@@ -2,18 +2,24 @@
 //!
 //! The caller chooses the epoch, so a test can run several owners one after the other, or at the same time.
 
-use std::time::Duration;
+mod leader;
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_model::{ClusterId, Epoch, SourceId, Stage, SubtaskId, TaskName};
+use dm_model::{ClusterId, Epoch, SourceId, Stage, SubtaskId, TableName, TaskName};
 use dm_worker::{
-    assignment::{Assignment, Operator, PasswordKey},
+    assignment::{Assignment, Operator, PasswordKey, TableAction, TableCommand},
     status::{Board, Cell, SyncView, UnitView, View},
     unit::{self, Context, Failure, Stop, UnitEnd},
 };
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+pub use self::leader::Leader;
 use crate::wait;
 
 /// How long anything may take that a test waits for, on a busy machine.
@@ -28,6 +34,7 @@ pub struct Subtask {
     pub created: u64,
     pub start_time: Option<String>,
     pub operators: Vec<Operator>,
+    pub table_commands: Vec<TableCommand>,
 }
 
 impl Subtask {
@@ -45,6 +52,7 @@ impl Subtask {
             created: self.created,
             start_time: self.start_time.clone(),
             operators: self.operators.clone(),
+            table_commands: self.table_commands.clone(),
             take_over: false,
         }
     }
@@ -59,6 +67,7 @@ impl Subtask {
         let assignment = self.assignment(epoch);
         let cell = Board::new().open(id.clone(), Epoch(epoch), 1);
         let (desired, receiver) = watch::channel(assignment.clone());
+        let leader = Leader::of(&self.task_yaml);
         let context = Context {
             id: id.clone(),
             cluster_id: ClusterId("cluster-a".to_owned()),
@@ -66,17 +75,19 @@ impl Subtask {
             assignment,
             desired: receiver,
             cell: cell.clone(),
+            locks: leader.client(),
         };
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
-        let told = stop.clone();
+        let (told, kept) = (stop.clone(), leader.clone());
         let ended = tokio::spawn(async move {
             let end = unit::run(context, told).await;
+            drop(kept);
             if let UnitEnd::Failed(failure) = &end {
                 eprintln!("{id}, epoch {epoch}, failed: {:?}", failure.report);
             }
             end
         });
-        Ok(Run { stop, ended, cell, _desired: desired })
+        Ok(Run { stop, ended, cell, leader, desired })
     }
 
     fn name(&self, key: &str) -> Result<TaskName> {
@@ -109,13 +120,26 @@ pub struct Run {
     pub stop: Stop,
     pub ended: JoinHandle<UnitEnd>,
     pub cell: Cell,
-    /// Kept: operators may come while it runs.
-    _desired: watch::Sender<Assignment>,
+    pub leader: Leader,
+    desired: watch::Sender<Assignment>,
 }
 
 impl Run {
     pub fn view(&self) -> View {
         self.cell.read()
+    }
+
+    /// Sends a table command, as `dmctl table` does, and waits until the unit has carried it out.
+    ///
+    /// # Errors
+    /// As [`Run::until`].
+    pub async fn command(&self, table: TableName, action: TableAction) -> Result<()> {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1 << Epoch::INDEX_BITS);
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        self.desired.send_modify(|desired| desired.table_commands.push(TableCommand { id, table, action }));
+        self.until_view("the end of a table command", |view| view.consumed_operators.contains(&id)).await?;
+        self.desired.send_modify(|desired| desired.table_commands.retain(|command| command.id != id));
+        Ok(())
     }
 
     /// Waits until replication shows itself so.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use dm_config::SecretKey;
-use dm_model::{BinlogPosition, ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TaskName, UnitKind};
+use dm_model::{BinlogPosition, ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TableName, TaskName, UnitKind};
 use dm_proto::{
     convert::{location_of, stage_of, unit_of},
     pb, session,
@@ -64,13 +64,20 @@ pub struct Assignment {
     /// The `--start-time` of `start-task`. It is used once; `None` when there is none, or when it was used.
     pub start_time: Option<String>,
     pub operators: Vec<Operator>,
+    /// Oldest first.
+    pub table_commands: Vec<TableCommand>,
     /// Take over progress rows that another cluster has written.
     pub take_over: bool,
 }
 
 impl Assignment {
+    /// Of binlog operators and table commands.
     pub fn operator_ids(&self) -> Vec<u64> {
-        self.operators.iter().map(|operator| operator.id).collect()
+        self.operators
+            .iter()
+            .map(|operator| operator.id)
+            .chain(self.table_commands.iter().map(|command| command.id))
+            .collect()
     }
 }
 
@@ -101,6 +108,25 @@ pub enum OperatorKind {
     Inject(Vec<String>),
 }
 
+/// A command about one source table. The leader repeats it until its id is reported as consumed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableCommand {
+    /// A later command has a larger id, also after the masters were restored. No binlog operator has the same one.
+    pub id: u64,
+    pub table: TableName,
+    pub action: TableAction,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TableAction {
+    Suspend,
+    Resume,
+    /// Copy it again.
+    Copy,
+    /// It is new in the task: copy it, then replicate it.
+    Add,
+}
+
 /// This version does not understand the leader's message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -108,7 +134,7 @@ pub enum Error {
     Name(#[from] dm_model::name::NameError),
     #[error("the assignment of {subtask} wants stage {stage}, which nobody can want")]
     Stage { subtask: SubtaskId, stage: i32 },
-    #[error("a binlog operator of {subtask} is not understood: {what}")]
+    #[error("a binlog operator or table command of {subtask} is not understood: {what}")]
     Operator { subtask: SubtaskId, what: String },
 }
 
@@ -130,6 +156,11 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
                 .ok_or_else(|| Error::Operator { subtask: id.clone(), what: format!("{operator:?}") })?,
         );
     }
+    let table_commands = wire.table_commands.iter().map(|command| {
+        parse_table_command(command)
+            .ok_or_else(|| Error::Operator { subtask: id.clone(), what: format!("{command:?}") })
+    });
+    let table_commands = table_commands.collect::<Result<_, _>>()?;
     let assignment = Assignment {
         epoch: Epoch(wire.epoch),
         desired_stage,
@@ -139,6 +170,7 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
         created: wire.created,
         start_time: Some(wire.start_time).filter(|text| !text.is_empty()),
         operators,
+        table_commands,
         take_over: wire.take_over,
     };
     Ok((id, assignment))
@@ -171,6 +203,17 @@ fn parse_operator(wire: &session::Operator) -> Option<Operator> {
         pb::ErrorOp::InvalidErrorOp | pb::ErrorOp::Revert | pb::ErrorOp::List => return None,
     };
     Some(Operator { id: wire.id, kind, position: BinlogPosition::parse(&wire.position)? })
+}
+
+fn parse_table_command(wire: &session::TableCommand) -> Option<TableCommand> {
+    let action = match wire.op() {
+        pb::TableOp::SuspendTable => TableAction::Suspend,
+        pb::TableOp::ResumeTable => TableAction::Resume,
+        pb::TableOp::CopyTable => TableAction::Copy,
+        pb::TableOp::AddTable => TableAction::Add,
+        pb::TableOp::InvalidTableOp => return None,
+    };
+    Some(TableCommand { id: wire.id, table: TableName::new(&wire.schema, &wire.table), action })
 }
 
 #[cfg(test)]

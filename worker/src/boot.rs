@@ -15,11 +15,13 @@ use dm_runtime::{
     tls::{self, Tls},
     version,
 };
+use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::{
+    lock_client::{self, LockClient},
     metrics::ProcessMetrics,
     session::{self, Identity},
     status::Board,
@@ -101,11 +103,15 @@ async fn run(config: Resolved, tls: Option<Tls>, secret_key: Option<SecretKey>) 
         config.self_fence_after,
         secret_key,
     );
+    let ((locks, requests), leader) = (LockClient::channel(), session.leader());
+    let ask = move |question| lock_client::ask_leader(leader.clone(), question);
     let supervisor =
-        supervisor::Service::new(session.desired(), board.clone(), counted, tasks.clone(), session.acted());
+        supervisor::Service::new(session.desired(), board.clone(), counted, tasks.clone(), session.acted(), locks);
     let routes = crate::api::routes(&config).merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
     let drained = CancellationToken::new();
+    let asking = tasks
+        .spawn("lock-client", drained.clone().run_until_cancelled_owned(lock_client::serve(requests, ask)).map(drop));
     let supervise = tasks.spawn("supervisor", {
         let (shutdown, drained) = (shutdown.clone(), drained.clone());
         async move {
@@ -120,7 +126,7 @@ async fn run(config: Resolved, tls: Option<Tls>, secret_key: Option<SecretKey>) 
     if ended.is_err() {
         shutdown.kill.cancel();
     }
-    for task in [supervise, http] {
+    for task in [supervise, http, asking] {
         task.await.context("a part of the worker panicked")?;
     }
     tasks.finish().await;

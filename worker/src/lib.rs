@@ -12,6 +12,7 @@ pub mod boot;
 pub mod counters;
 pub mod fail_point;
 pub mod flags;
+pub mod lock_client;
 pub mod metrics;
 pub mod session;
 pub mod status;

@@ -31,7 +31,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Streaming;
+use tonic::{Streaming, transport::Channel};
 use tracing::{debug, info, warn};
 
 mod newest;
@@ -98,6 +98,7 @@ pub struct Service {
     own_key: Option<SecretKey>,
     secret_key: PasswordKey,
     desired: watch::Sender<Option<Assignments>>,
+    leader: watch::Sender<Option<Channel>>,
     name_refused_since: Option<Instant>,
     /// Stop all subtasks after this long without a leader. With `None` only the fence protects the target.
     self_fence_after: Option<Duration>,
@@ -147,6 +148,7 @@ impl Service {
             own_key,
             secret_key: PasswordKey::None,
             desired: watch::Sender::new(None),
+            leader: watch::Sender::new(None),
             name_refused_since: None,
             self_fence_after,
             last_contact: Instant::now(),
@@ -163,6 +165,11 @@ impl Service {
     /// The newest desired state; `None` until a leader has answered.
     pub fn desired(&self) -> watch::Receiver<Option<Assignments>> {
         self.desired.subscribe()
+    }
+
+    /// A second connection to the leader, which is opened when it is first used; `None` while there is no stream.
+    pub fn leader(&self) -> watch::Receiver<Option<Channel>> {
+        self.leader.subscribe()
     }
 
     /// Keeps a stream open until `drained` is cancelled, which means that all subtasks have ended. Then says goodbye to
@@ -199,8 +206,11 @@ impl Service {
                 };
                 let Some((outbox, stream)) = attached? else { continue };
                 pauses.reset();
+                self.leader.send_replace(self.dialer.lazy(&addr).ok());
                 self.leader_hint = Some(addr);
-                match self.converse(outbox, stream, &drained, &shutdown).await {
+                let end = self.converse(outbox, stream, &drained, &shutdown).await;
+                self.leader.send_replace(None);
+                match end {
                     End::Lost => break,
                     End::Left => return Ok(()),
                     End::Fatal(error) => return Err(error),

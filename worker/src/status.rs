@@ -16,7 +16,7 @@ use dm_model::{Epoch, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
 use tokio::sync::Notify;
 
-pub use self::view::{LoadView, Pause, ProgressView, SyncView, TableView, UnitView, View};
+pub use self::view::{AwayState, AwayTable, LoadView, Pause, ProgressView, SyncView, TableView, UnitView, View};
 use crate::{assignment::Former, counters::SubtaskMetrics};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.

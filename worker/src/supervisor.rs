@@ -22,6 +22,7 @@ use self::{
 };
 use crate::{
     assignment::Assignments,
+    lock_client::LockClient,
     metrics::ProcessMetrics,
     status::Board,
     supervisor::subtask::{Life, Mailbox},
@@ -35,6 +36,7 @@ pub struct Service {
     metrics: Arc<ProcessMetrics>,
     tasks: Tasks,
     acted: Acted,
+    locks: LockClient,
     running: BTreeMap<SubtaskId, Running>,
     ended_tx: mpsc::UnboundedSender<SubtaskId>,
     ended_rx: mpsc::UnboundedReceiver<SubtaskId>,
@@ -53,10 +55,11 @@ impl Service {
         metrics: Arc<ProcessMetrics>,
         tasks: Tasks,
         acted: Acted,
+        locks: LockClient,
     ) -> Self {
         // one message for each subtask that ends, so its size is limited by the number of subtasks
         let (ended_tx, ended_rx) = mpsc::unbounded_channel();
-        Self { desired, board, metrics, tasks, acted, running: BTreeMap::new(), ended_tx, ended_rx }
+        Self { desired, board, metrics, tasks, acted, locks, running: BTreeMap::new(), ended_tx, ended_rx }
     }
 
     /// Runs until drained or killed.
@@ -137,8 +140,14 @@ impl Service {
                     former,
                     clock::wall(),
                 );
-                let (life, mailbox) =
-                    Life::new(id.clone(), desired, assignment.clone(), cell, Arc::clone(&self.metrics));
+                let (life, mailbox) = Life::new(
+                    id.clone(),
+                    desired,
+                    assignment.clone(),
+                    cell,
+                    Arc::clone(&self.metrics),
+                    self.locks.clone(),
+                );
                 let (board, ended, ended_id, epoch) =
                     (self.board.clone(), self.ended_tx.clone(), id.clone(), assignment.epoch);
                 self.tasks.spawn("subtask", async move {
@@ -187,6 +196,7 @@ mod tests {
             created: 1,
             start_time: None,
             operators: Vec::new(),
+            table_commands: Vec::new(),
             take_over: false,
         }
     }
@@ -195,7 +205,14 @@ mod tests {
     async fn what_is_unsettled_is_reported_after_its_end_until_the_leader_has_taken_it_away() {
         let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), Acted::default());
         let board = Board::new();
-        let service = Service::new(desired.subscribe(), board.clone(), Arc::default(), Tasks::new(), acted.clone());
+        let service = Service::new(
+            desired.subscribe(),
+            board.clone(),
+            Arc::default(),
+            Tasks::new(),
+            acted.clone(),
+            LockClient::channel().0,
+        );
         let [waited_for, taken_away] =
             ["a", "b"].map(|source| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap()));
         let mut wanted = Assignments {
@@ -236,6 +253,7 @@ mod tests {
             Arc::new(ProcessMetrics::default()),
             Tasks::new(),
             acted.clone(),
+            LockClient::channel().0,
         );
         let empty = |revision| Assignments {
             revision,

@@ -27,6 +27,7 @@ pub use self::end::{Failure, Leave, Stop, UnitEnd};
 use self::{config::Resolved, ownership::Ownership};
 use crate::{
     assignment::{Assignment, PasswordKey},
+    lock_client::LockClient,
     status::Cell,
 };
 
@@ -43,9 +44,10 @@ pub struct Context {
     pub secret_key: PasswordKey,
     /// As it was when this run began.
     pub assignment: Assignment,
-    /// As it is now: binlog operators may arrive during the run.
+    /// As it is now: binlog operators and table commands may arrive during the run.
     pub desired: watch::Receiver<Assignment>,
     pub cell: Cell,
+    pub locks: LockClient,
 }
 
 /// One part of a subtask's work.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dm_proto::pb::{
-    ProcessResult, QueryStatusListResponse, SourceStatus, Stage, SubTaskStatus, sub_task_status::Status,
+    ProcessResult, QueryStatusListResponse, SourceStatus, Stage, SubTaskStatus, SyncStatus, sub_task_status::Status,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
@@ -14,6 +14,7 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         return "There are no sources yet; `operate-source create` adds one.".to_owned();
     }
     let (mut rows, mut errors, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut away = Vec::new();
     for one in &response.sources {
         let source = one.source_status.clone().unwrap_or_default();
         errors.extend(errors_of(&source.source, source.result.as_ref()));
@@ -22,12 +23,15 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             let name = format!("{} on {}", subtask.name, source.source);
             rows.push(row(&source, subtask));
             errors.extend(errors_of(&name, subtask.result.as_ref()));
+            if let Some(Status::Sync(sync)) = &subtask.status {
+                away.extend(away_tables(sync).map(|text| format!("{name}: {text}")));
+            }
             notes.extend(notes_of(subtask).into_iter().map(|note| format!("{name}: {note}")));
         }
     }
     rows.sort();
     let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "LAG", "PROGRESS"], rows);
-    page([rows, list("Errors", errors), list("Notes", notes), response.msg.clone()])
+    page([rows, list("Errors", errors), list("Tables that are away", away), list("Notes", notes), response.msg.clone()])
 }
 
 fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
@@ -69,6 +73,16 @@ fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {
     errors.collect()
 }
 
+fn away_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
+    let shown = sync.away_tables.iter().map(|away| {
+        let first = format!("{} is {} since {}", away.table, notable(away.state().as_str_name()), away.since);
+        let lines = [&first].into_iter().chain(&away.dd_ls).chain([&away.reason, &away.command]);
+        lines.filter(|line| !line.is_empty()).cloned().collect::<Vec<_>>().join("\n")
+    });
+    let n_more = usize::try_from(sync.away_table_count).unwrap_or(0).saturating_sub(sync.away_tables.len());
+    shown.chain((n_more > 0).then(|| format!("{n_more} more")))
+}
+
 fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     let mut notes = Vec::new();
     if subtask.resumes_in_seconds > 0 {
@@ -76,7 +90,10 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     }
     if let Some(Status::Sync(sync)) = &subtask.status {
         notes.extend((!sync.blocked_on.is_empty()).then(|| format!("waits for {}", sync.blocked_on)));
-        notes.extend(sync.blocking_dd_ls.iter().map(|ddl| format!("DDL under way: {ddl}")));
+        let n_pending = sync.pending_table_commands;
+        notes.extend((n_pending > 0).then(|| format!("table commands that are not carried out yet: {n_pending}")));
+        let runs = |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));
+        notes.extend(sync.blocking_dd_ls.iter().filter(runs).map(|ddl| format!("DDL under way: {ddl}")));
         notes.extend(sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")));
         notes.extend(
             (sync.diverged_rows > 0).then(|| bad(format!("{} rows differed in the target", count(sync.diverged_rows)))),
@@ -104,7 +121,7 @@ fn count(value: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::pb::{ProcessError, QueryStatusResponse, SyncStatus, UnitType};
+    use dm_proto::pb::{ProcessError, QueryStatusResponse, UnitType};
     use expect_test::expect;
 
     use super::*;

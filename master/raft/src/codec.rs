@@ -8,7 +8,7 @@
 //! So a field or kind of `dm-state` must keep its name once a release has written it. A new field needs
 //! `#[serde(default)]`, and may be written only when every master knows it.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, io::Read};
 
 use bytes::Bytes;
 use dm_state::{Command, Entry, State, command::COMMAND_VERSION, state::Parts};
@@ -20,6 +20,14 @@ const SNAPSHOT_FORMAT: u32 = 2;
 
 /// The largest command that is proposed.
 pub const MAX_COMMAND_BYTES: usize = 1024 * 1024;
+
+/// From this cluster version on, a large command is compressed. A report of thousands of shards is very repetitive.
+const COMPRESSED_SINCE: u32 = 3;
+const COMPRESS_ABOVE_BYTES: usize = 16 * 1024;
+/// A larger command is not compressed, so it is refused as too large.
+const MAX_UNCOMPRESSED_BYTES: usize = 64 * 1024 * 1024;
+/// How zstd's output begins. An entry in MessagePack begins differently.
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// Comes before a command, so that a program that does not know the command can name it.
 #[derive(Serialize, Deserialize)]
@@ -33,7 +41,14 @@ pub(crate) struct Label<'a> {
 pub fn encode_command(entry: &Entry) -> Bytes {
     let mut bytes = Vec::new();
     write(&mut bytes, &Label { since: entry.command.since(), name: entry.command.name().into() });
+    let label_end = bytes.len();
     write(&mut bytes, entry);
+    if entry.command.since() >= COMPRESSED_SINCE
+        && (COMPRESS_ABOVE_BYTES..MAX_UNCOMPRESSED_BYTES).contains(&bytes.len())
+        && let Ok(compressed) = zstd::bulk::compress(&bytes[label_end..], zstd::DEFAULT_COMPRESSION_LEVEL)
+    {
+        return [&bytes[..label_end], &compressed[..]].concat().into();
+    }
     bytes.into()
 }
 
@@ -45,7 +60,14 @@ pub fn decode_command(bytes: &Bytes) -> Result<Entry, Corrupt> {
         let (name, since) = (label.name.into_owned(), label.since);
         return Err(Corrupt::UnknownCommand { name, since, known: COMMAND_VERSION });
     }
-    read_last("command", rest)
+    if !rest.starts_with(&ZSTD_MAGIC) {
+        return read_last("command", rest);
+    }
+    let mut plain = Vec::new();
+    zstd::Decoder::new(rest)
+        .and_then(|decoder| decoder.take(MAX_UNCOMPRESSED_BYTES as u64).read_to_end(&mut plain))
+        .map_err(|error| Corrupt::Unreadable { what: "command", reason: error.to_string() })?;
+    read_last("command", &plain)
 }
 
 /// Encodes a whole state. Equal states give equal bytes.

@@ -125,7 +125,7 @@ fn is_qualified_ddl(sql: &str) -> bool {
 }
 
 /// Only replication reads events.
-fn check_unit(leading: &Leading, id: &SubtaskId) -> Result<(), Error> {
+pub(super) fn check_unit(leading: &Leading, id: &SubtaskId) -> Result<(), Error> {
     let unit = leading.statuses.latest(id).and_then(|latest| latest.report.unit);
     match unit {
         Some(unit @ (UnitKind::Check | UnitKind::Dump | UnitKind::Load)) => Err(Error::NotReplicating { unit }),

@@ -23,7 +23,7 @@ use dm_state::State;
 use tokio::time::timeout;
 
 use super::{status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, precheck::look};
+use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, precheck::look, tables};
 
 /// For one source.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -76,6 +76,9 @@ async fn one(
     };
     if !is_paused(leading, state, id) {
         return Err(refusal(&table, "the subtask must be paused in unit Sync; use `pause-task` first"));
+    }
+    if tables::away(&subtask).await?.contains(&table) {
+        return Err(refusal(&table, "the table is away from the others; bring it back first, or use `table copy`"));
     }
     match current_structure::replace(&target, &table, create_sql).await? {
         Outcome::Replaced => Ok(String::new()),

@@ -7,7 +7,8 @@ use tonic::{Request, Response, Status};
 use super::cutover::{self, CutoverStream};
 use super::{Found, READ_LIMIT, Service, check_size, is_unreachable, marked, no_leader};
 use super::{
-    binlog, binlog_schema, config, encrypt, leader, member, placement, source, start_task, status, task, update_task,
+    binlog, binlog_schema, config, encrypt, leader, locks, member, placement, source, start_task, status, table, task,
+    unlock, update_task,
 };
 use crate::{
     authority::{Role, Rpc},
@@ -57,6 +58,9 @@ commands! {
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;
     TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse    = placement::transfer;
     Rebalance      Operator write rebalance(RebalanceRequest) -> RebalanceResponse                    = placement::rebalance;
+    ShowDDLLocks   Reader   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
+    UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;
+    OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse          = table::operate;
 
     // requests that are written by hand below, and those of other services
     @others {
@@ -72,6 +76,7 @@ commands! {
         MetaCas       Operator;
         MetaGet       Reader;
         Attach        Operator;
+        AskLock       Operator;
     }
 
     @by_hand {

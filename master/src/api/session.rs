@@ -1,6 +1,8 @@
-//! `Session.Attach`: the leader serves the worker's stream; other masters refuse it and name the leader.
+//! The service for workers. The leader serves a worker's stream; other masters refuse it and name the leader.
 
-use dm_proto::session::{LeaderMessage, WorkerMessage, rejected::Reason, session_server::Session};
+use dm_proto::session::{
+    LeaderMessage, LockRequest, LockResponse, WorkerMessage, rejected::Reason, session_server::Session,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -8,13 +10,24 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Service;
 use crate::{
     authority::Rpc,
+    error::Error,
     forward::Route,
-    leader::attach::{self, OUTBOX},
+    leader::{
+        attach::{self, OUTBOX},
+        locks,
+    },
 };
 
 #[tonic::async_trait]
 impl Session for Service {
     type AttachStream = ReceiverStream<Result<LeaderMessage, Status>>;
+
+    async fn ask_lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+        self.admit(request.extensions(), Rpc::AskLock)?;
+        let leading = self.context.leading.borrow().clone().ok_or_else(|| Error::LeadershipLost.status())?;
+        let answer = locks::answer(&self.context, &leading, request.into_inner()).await;
+        answer.map(Response::new).map_err(|error| error.status())
+    }
 
     async fn attach(&self, request: Request<Streaming<WorkerMessage>>) -> Result<Response<Self::AttachStream>, Status> {
         self.admit(request.extensions(), Rpc::Attach)?;

@@ -2,14 +2,19 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, Warning, secret, start_time::StartTime};
+use dm_config::{
+    SourceConfig, SubtaskConfig, TaskConfig, Warning, secret,
+    start_time::StartTime,
+    task::{ShardMode, TaskMode},
+};
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_proto::pb;
+use dm_shard::Mode;
 use dm_state::{
     Command, Rejection, State,
     apply::member::RestoredTasks,
-    command::{BumpIncarnation, CreateTask, NewSubtask},
+    command::{BumpIncarnation, CreateTask, NewSubtask, Sharding},
     record::{ConfigText, DesiredStage, StartArguments},
 };
 use tracing::info;
@@ -21,12 +26,13 @@ use super::{
 use crate::{
     context::Context,
     error::Error,
-    leader::fence::{Foreign, go_on_from_dm, remove_meta, stored_epoch},
+    leader::fence::{Foreign, config_of, go_on_from_dm, remove_meta, stored_epoch},
     leading::Leading,
     precheck::{
         self, Limits,
         from_dm::{self, Flags},
     },
+    tables,
 };
 
 /// A task that was checked and may be started.
@@ -116,6 +122,12 @@ async fn try_start(
         return Ok(pb::StartTaskResponse { result: true, sources: unknown, ..pb::StartTaskResponse::default() });
     }
     let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
+    let running = state.subtasks_of_task(&task).next();
+    if let Some(running) = running
+        && config_of(context, &state, &running.id)?.shard_mode != parsed.task.shard_mode
+    {
+        return Err(Error::Unchangeable { key: "shard-mode", workaround: "stop the task on all sources first" }.into());
+    }
     let unbound: Vec<_> = new.iter().map(|id| &id.source).filter(|id| state.worker_of(id).is_none()).cloned().collect();
     if !unbound.is_empty() {
         return Err(Error::Rejected(Rejection::SourcesNotBound { sources: unbound }).into());
@@ -130,6 +142,10 @@ async fn try_start(
     }
     let flags = Flags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
     let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
+    let mut msg = from_dm::text(&plans);
+    if !request.remove_meta && plans.is_empty() {
+        msg += &uncopied(&parsed.subtasks, &new).await;
+    }
     if request.take_over {
         outgrow(context, leading, &parsed.subtasks).await?;
     }
@@ -152,6 +168,7 @@ async fn try_start(
             .map(|id| NewSubtask { source: id.source.clone(), start: start.clone(), take_over: request.take_over })
             .collect(),
         wanted: DesiredStage::Running,
+        sharding: sharding(&parsed.task),
     };
     let done = leading.propose(Command::CreateTask(create)).await?;
     info!(%task, sources = new.len(), remove_meta = request.remove_meta, "task created");
@@ -169,12 +186,40 @@ async fn try_start(
     }
     elements.extend(unknown);
     elements.sort_by(|a, b| a.source.cmp(&b.source));
-    Ok(pb::StartTaskResponse {
-        result: true,
-        msg: from_dm::text(&plans),
-        sources: elements,
-        check_result: verdict.text(),
-    })
+    Ok(pb::StartTaskResponse { result: true, msg, sources: elements, check_result: verdict.text() })
+}
+
+/// What the locks need from a task file.
+pub(super) fn sharding(task: &TaskConfig) -> Option<Sharding> {
+    let mode = match task.shard_mode? {
+        ShardMode::Pessimistic => Mode::Pessimistic,
+        ShardMode::Optimistic if task.strict_optimistic_shard_mode => Mode::StrictOptimistic,
+        ShardMode::Optimistic => Mode::Optimistic,
+    };
+    Some(Sharding { mode, sources: task.instances.iter().map(|instance| instance.source_id.clone()).collect() })
+}
+
+/// Names the tables that an earlier run has not seen. They are not copied unasked: the earlier allow list is not known,
+/// and a table that was created or renamed since comes with the binlog.
+async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
+    let mut names = Vec::new();
+    for subtask in subtasks {
+        // Before the first start there are no meta tables. The subtask itself reports other errors.
+        if subtask.mode == TaskMode::All
+            && new.contains(&subtask.id)
+            && let Ok(tables) = tables::unknown_to_meta(subtask).await
+        {
+            names.extend(tables.iter().map(|table| format!("{table} of {}", subtask.id.source)));
+        }
+    }
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "the task goes on from its meta data, which does not know these tables; use `table copy` for those that were \
+         added to the allow list after the full copy: {}",
+        names.join(", ")
+    )
 }
 
 /// DM's words for a source of `-s` that the task file does not name.
@@ -300,6 +345,7 @@ mod tests {
             config: ConfigText::new(""),
             subtasks: vec![NewSubtask::new(source("a"))],
             wanted: DesiredStage::Running,
+            sharding: None,
         };
         let commands = [
             Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }),

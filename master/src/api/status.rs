@@ -1,9 +1,10 @@
 //! `query-status`: made from the newest reports in memory and from the state. Workers are never asked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{self, sub_task_status::Status as Body};
+use dm_shard::{Kind, LockView, Locks, Shard};
 use dm_state::{
     State,
     record::{DesiredStage, Subtask},
@@ -46,12 +47,19 @@ pub(super) fn query(
         Err(msg) => return refuse(msg),
     };
     let latest = |id: &SubtaskId| view.leading().and_then(|leading| leading.statuses.latest(id));
+    let mut locks = BTreeMap::new();
     let sources = sources
         .iter()
         .map(|source| {
             let mut shown = of_source(state, source, task.as_ref(), &latest);
             if let Some(status) = &mut shown.source_status {
                 status.result = source_result(view, source);
+            }
+            for status in &mut shown.sub_task_status {
+                if let (Some(Body::Sync(sync)), Ok(task)) = (&mut status.status, TaskName::parse(status.name.as_str()))
+                {
+                    complete(sync, state, &SubtaskId::new(task, source.clone()), &mut locks);
+                }
             }
             if view.leading().is_none() {
                 for status in &mut shown.sub_task_status {
@@ -64,6 +72,27 @@ pub(super) fn query(
         })
         .collect();
     pb::QueryStatusListResponse { result: true, msg: view.note(), sources }
+}
+
+/// Adds what only the masters know. `locks` keeps the list of each task for its other sources.
+fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mut BTreeMap<TaskName, Vec<LockView>>) {
+    let n_pending = state.subtask(id).map_or(0, |subtask| subtask.table_commands.len());
+    sync.pending_table_commands = i64::try_from(n_pending).unwrap_or(i64::MAX);
+    sync.synced &= n_pending == 0;
+    let own = |shards: &[Shard]| -> Vec<String> {
+        shards.iter().filter(|shard| shard.source == id.source).map(|shard| shard.table.to_string()).collect()
+    };
+    for group in &mut sync.unresolved_groups {
+        let locks =
+            locks.entry(id.task.clone()).or_insert_with(|| state.locks(&id.task).map(Locks::list).unwrap_or_default());
+        let Some(lock) = locks.iter().find(|lock| lock.target.to_string() == group.target) else { continue };
+        (group.synced, group.unsynced) = (own(&lock.arrived), own(&lock.missing));
+        if lock.kind == Kind::Switch && sync.conflict_msg.is_empty() {
+            let first = lock.arrived.iter().find(|shard| shard.source == id.source);
+            sync.block_ddl_owner = first.map(ToString::to_string).unwrap_or_default();
+            sync.conflict_msg.clone_from(&lock.reason);
+        }
+    }
 }
 
 /// What the worker reports about the source as a whole.
@@ -132,7 +161,7 @@ fn of_source(
 }
 
 /// What the owner has reported under the present epoch, or else what the state knows.
-fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Reported>) -> pb::SubTaskStatus {
+pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Reported>) -> pb::SubTaskStatus {
     let is_present = |reported: &Reported| {
         subtask.finished || subtask.owner.is_some_and(|owner| owner.epoch == reported.report.epoch)
     };
@@ -259,6 +288,7 @@ mod tests {
                 config: ConfigText::new("name: t"),
                 subtasks: vec![NewSubtask::new(SourceId::parse("s").unwrap())],
                 wanted: DesiredStage::Running,
+                sharding: None,
             }),
         ]);
         let status = &shown(&state, Some("t")).sub_task_status[0];

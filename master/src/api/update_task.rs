@@ -4,15 +4,18 @@
 //! Source transactions are numbered before any filter, so a subtask continues at the right place whatever the new
 //! filters are.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_config::{SubtaskConfig, redact};
-use dm_model::{Revision, SubtaskId, UnitKind};
+use dm_model::{Revision, SourceId, SubtaskId, TableName, UnitKind};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
-    command::UpdateTask,
-    record::{ConfigText, DesiredStage, Subtask},
+    command::{PutTableCommands, UpdateTask},
+    record::{ConfigText, DesiredStage, Subtask, TableAction, TableCommand},
 };
 use tracing::info;
 
@@ -20,7 +23,7 @@ use super::{
     start_task::{self, Request},
     wait::{self, Goal, Outcome},
 };
-use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading};
+use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, tables};
 
 pub(super) async fn update(
     context: &Context,
@@ -44,18 +47,83 @@ async fn try_update(
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
     let task = state.task(&name).ok_or_else(|| Rejection::TaskUnknown { task: name.clone() })?;
-    judge(context, &state, &new)?;
-    let changes = difference(&redact::secrets(task.config.as_str()), &redact::secrets(&new.text));
+    let pairs = judge(context, &state, &new)?;
+    check_routes(&pairs).await?;
+    let added = added_tables(&pairs).await?;
+    let mut changes = difference(&redact::secrets(task.config.as_str()), &redact::secrets(&new.text));
+    for (source, tables) in &added {
+        changes.extend(tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")));
+    }
     if request.dry_run || task.config.as_str() == new.text {
         let msg = if changes.is_empty() { "nothing changes" } else { "nothing was changed yet" };
         return Ok((msg.to_owned(), changes));
     }
-    let command =
-        UpdateTask { task: name.clone(), config: ConfigText::new(new.text), expect: Some(task.config_revision) };
+    let command = UpdateTask {
+        task: name.clone(),
+        config: ConfigText::new(new.text),
+        expect: Some(task.config_revision),
+        sharding: start_task::sharding(&new.task),
+        added: added.clone(),
+    };
     let done = leading.propose(Command::UpdateTask(command)).await?;
     info!(task = %name, "task updated");
     let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
-    Ok((not_running(leading, &ids, done.revision).await, changes))
+    let mut msg = not_running(leading, &ids, done.revision).await;
+    if let Err(error) = add_latecomers(leading, &pairs, &added).await {
+        msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());
+    }
+    Ok((msg, changes))
+}
+
+/// A subtask's configuration before and after the update.
+type Pair = (SubtaskConfig, SubtaskConfig);
+type Added = BTreeMap<SourceId, BTreeSet<TableName>>;
+
+/// The existing tables that only the new allow list takes in.
+async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
+    let mut added = Added::new();
+    for (old, new) in pairs {
+        if old.block_allow_list != new.block_allow_list {
+            let (mut tables, before) = (tables::replicated(new).await?, old.rules()?.block_allow);
+            tables.retain(|table| !before.allows_table(table));
+            added.extend((!tables.is_empty()).then(|| (new.id.source.clone(), tables)));
+        }
+    }
+    Ok(added)
+}
+
+/// Adds tables that were created after the first look: the old allow list may have dropped their first events.
+async fn add_latecomers(leading: &Leading, pairs: &[Pair], added: &Added) -> Result<(), Error> {
+    let mut now = added_tables(pairs).await?;
+    for (_, new) in pairs {
+        let mut late = now.remove(&new.id.source).unwrap_or_default();
+        late.retain(|table| added.get(&new.id.source).is_none_or(|added| !added.contains(table)));
+        if !late.is_empty() {
+            let commands = late.into_iter().map(|table| TableCommand { table, action: TableAction::Add }).collect();
+            leading.propose(Command::PutTableCommands(PutTableCommands { subtask: new.id.clone(), commands })).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A table that is away still has older changes for its present target.
+async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
+    for (old, new) in pairs {
+        if old.routes == new.routes {
+            continue;
+        }
+        let away = tables::away(new).await?;
+        let routers = [old.rules()?.router, new.rules()?.router];
+        for table in away {
+            let [before, after] =
+                routers.each_ref().map(|router| router.route_table(&table, new.id.source.as_str()).ok());
+            if before != after {
+                let why = format!("its route cannot change while it is away on {}", new.id.source);
+                return Err(Error::Table { table: table.to_string(), why });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the subtasks run with their new texts, and returns those that do not.
@@ -75,7 +143,8 @@ pub(super) async fn not_running(leading: &Leading, ids: &[SubtaskId], revision: 
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn judge(context: &Context, state: &State, new: &Request) -> Result<(), Error> {
+fn judge(context: &Context, state: &State, new: &Request) -> Result<Vec<Pair>, Error> {
+    let mut pairs = Vec::new();
     for subtask in state.subtasks_of_task(&new.task.name) {
         let source_id = subtask.id.source.to_string();
         let next = new.subtasks.iter().find(|next| next.id == subtask.id);
@@ -84,8 +153,9 @@ fn judge(context: &Context, state: &State, new: &Request) -> Result<(), Error> {
         if let Some((key, workaround)) = refusal(&present, next, Phase::of(subtask)) {
             return Err(Error::Unchangeable { key, workaround });
         }
+        pairs.push((present, next.clone()));
     }
-    Ok(())
+    Ok(pairs)
 }
 
 /// How far a subtask is, as far as it matters for a change.

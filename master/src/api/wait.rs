@@ -180,6 +180,7 @@ mod tests {
             start: None,
             take_over: false,
             operators: BTreeMap::new(),
+            table_commands: BTreeMap::new(),
         }
     }
 

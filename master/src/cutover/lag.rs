@@ -34,6 +34,12 @@ pub(super) fn of(source: &Source, end: &Location, task: &pb::QueryStatusListResp
 
 /// `gtids`: the set at `end`, if the subtask replicates by GTID.
 fn missing(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Option<String> {
+    if let Some(first) = sync.away_tables.first() {
+        return Some(format!("tables are away ({}), such as {}: {}", sync.away_table_count, first.table, first.reason));
+    }
+    if sync.pending_table_commands > 0 {
+        return Some("a command about a table is not carried out yet".to_owned());
+    }
     if let Some(ddl) = sync.blocking_dd_ls.first() {
         return Some(format!("a DDL is under way: {ddl}"));
     }

@@ -5,7 +5,10 @@ use dm_model::{SessionId, SourceId, SubtaskId, TaskName};
 use dm_proto::{pb, session as wire};
 use dm_state::{
     State,
-    record::{DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Subtask},
+    record::{
+        DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Subtask, TableAction,
+        TableCommand,
+    },
 };
 
 use crate::leading::statuses::Statuses;
@@ -39,6 +42,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 task_text: 0,
                 source_text: 0,
                 created: subtask.created.0,
+                table_commands: subtask.table_commands.iter().map(|(id, one)| table_command(*id, one)).collect(),
             });
         }
     }
@@ -80,4 +84,15 @@ fn operator(id: OperatorId, operator: &Operator) -> Option<wire::Operator> {
         OperatorAction::Inject(sqls) => (pb::ErrorOp::Inject, sqls.clone()),
     };
     Some(wire::Operator { id: id.0.0, op: op.into(), position: format!("{}:{}", at.file, at.offset), sqls })
+}
+
+fn table_command(id: OperatorId, command: &TableCommand) -> wire::TableCommand {
+    let op = match command.action {
+        TableAction::Suspend => pb::TableOp::SuspendTable,
+        TableAction::Resume => pb::TableOp::ResumeTable,
+        TableAction::Copy => pb::TableOp::CopyTable,
+        TableAction::Add => pb::TableOp::AddTable,
+    };
+    let name = command.table.clone();
+    wire::TableCommand { id: id.0.0, op: op.into(), schema: name.schema, table: name.table }
 }

@@ -45,6 +45,7 @@ pub(super) async fn run(context: Context, leading: Arc<Leading>) {
     loop {
         let state = leading.cluster.local();
         context.metrics.show_workers(&state);
+        context.metrics.show_locks(&state);
         let (facts, _) = leading.sessions.facts(&state, now(), context.session_ttl);
         let n_draining = facts.sessions.values().filter(|session| session.health == Health::Draining).count();
         context.metrics.show_placements(&state, n_draining);

@@ -70,7 +70,7 @@ pub fn commands(
     for report in &heartbeat.subtasks {
         let (id, epoch) = (&report.subtask, report.epoch);
         let Some(subtask) = state.subtask_owned_by(id, session, epoch) else { continue };
-        let is_there = |id: &&OperatorId| subtask.operators.contains_key(*id);
+        let is_there = |id: &&OperatorId| subtask.is_pending(**id);
         let used: Vec<OperatorId> = report.consumed_operators.iter().filter(is_there).copied().collect();
         if !used.is_empty() {
             commands.push(Command::ConsumeOperators(ConsumeOperators { subtask: id.clone(), epoch, ids: used }));

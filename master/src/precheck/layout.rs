@@ -10,7 +10,7 @@ use regex::RegexSet;
 
 use super::{
     look::{Both, SourceTable},
-    verdict::{Check, Finding},
+    verdict::{Check, Finding, State},
 };
 
 /// A source table whose structure and route are known.
@@ -49,7 +49,7 @@ pub fn of_task(
     add("table_schema", "extracted columns check", "check the columns that routes add", findings);
     let findings = tables().filter_map(times_in_utc).collect();
     add("table_schema", "time zone check", "check whether values depend on the time zone", findings);
-    let findings = merged().filter_map(|(at, shards)| differences(at, shards)).collect();
+    let findings = merged().filter_map(|(at, shards)| differences(task, at, shards)).collect();
     add(
         "schema_of_shard_tables",
         "sharding table consistency checking",
@@ -107,8 +107,9 @@ fn extracted_columns(routed: &Routed<'_>) -> Vec<Finding> {
     routed.table.extracted.iter().filter_map(finding).collect()
 }
 
-/// Only a warning: a target table that was made by hand may fit all of them.
-fn differences(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
+/// Fails only if the full copy of a task with `shard-mode` would make the target from one of them. An existing target
+/// may fit all of them, or the task may go on in the middle of a DDL.
+fn differences(task: &TaskConfig, at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
     let shape = |table: &Table| {
         let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));
         (columns.collect::<Vec<_>>(), table.unique_keys().map(|key| key.parts.clone()).collect::<Vec<_>>())
@@ -116,7 +117,31 @@ fn differences(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
     let (first, others) = shards.split_first()?;
     let wanted = shape(first.structure);
     let text = format!("shards of {at} have other columns or unique keys than {}", first.name);
-    naming(&text, others.iter().filter(|it| shape(it.structure) != wanted))
+    let unlike = naming(&text, others.iter().filter(|it| shape(it.structure) != wanted));
+    if task.shard_mode.is_none() {
+        return unlike;
+    }
+    let text = match dm_shard::join(&shards.iter().map(|it| it.structure).collect::<Vec<_>>()) {
+        Ok(joined) => {
+            let is_stricter = |shard: &&Routed<'_>| {
+                shard.structure.columns.iter().any(|own| {
+                    joined.column(&own.name).is_some_and(|it| it.nullable != own.nullable || it.charset != own.charset)
+                })
+            };
+            let text = format!("shards of {at} take fewer values than the others");
+            let unlike = unlike.or_else(|| naming(&text, shards.iter().filter(is_stricter)))?;
+            format!(
+                "{}. Make them alike, or give the target this table: {}",
+                unlike.short_error,
+                joined.to_create_sql(at)
+            )
+        }
+        Err(conflict) => {
+            let (one, other) = (&shards.get(conflict.tables.0)?.name, &shards.get(conflict.tables.1)?.name);
+            format!("shards {one} and {other} cannot be merged into {at}: {}", conflict.difference)
+        }
+    };
+    Some(Finding::new(if task.mode.has_load() && first.target.is_none() { State::Fail } else { State::Warn }, text))
 }
 
 fn counters(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {

@@ -9,6 +9,7 @@ use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
 use super::{
+    collisions,
     look::{Both, LIMIT, Source},
     verdict::{Check, Finding, State},
 };
@@ -36,6 +37,10 @@ pub async fn of_task(
         let check = connections(&first.target, n_needed, State::Warn).boxed();
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
+    }
+    if subtasks.iter().any(|subtask| subtask.is_sharded() && subtask.mode.has_load()) {
+        let (desc, check) = ("check whether shards have the same keys", collisions::find(subtasks, seen).boxed());
+        probes.push((("auto_increment_ID", "sharding table key collision checking", desc, check), String::new()));
     }
     probes.retain(|((item, ..), _)| !is_ignored(item));
     let mut checks = Vec::new();

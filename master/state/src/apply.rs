@@ -11,7 +11,9 @@ pub mod operator;
 pub mod placement;
 pub mod progress;
 pub mod session;
+pub mod shard;
 pub mod source;
+pub mod table;
 pub mod task;
 
 use std::sync::Arc;

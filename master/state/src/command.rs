@@ -23,14 +23,17 @@ pub use crate::apply::{
     placement::{SetDrained, SetRebalancing},
     progress::{ProgressReport, ReportProgress},
     session::{CloseSession, ExpireSessions, OpenSession, RegisterWorker, RetireWorker},
+    shard::{ReportShards, Sharding, UnlockShards},
     source::{DeleteSource, Expect, PutSource},
+    table::PutTableCommands,
     task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, SetDesiredStage, UpdateTask},
 };
 
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
-/// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`.
-pub const COMMAND_VERSION: u32 = 2;
+/// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
+/// table commands.
+pub const COMMAND_VERSION: u32 = 3;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +88,7 @@ macro_rules! commands {
             /// The cluster version that has introduced this kind. It may be proposed only when every voter knows at
             /// least that version.
             pub fn since(&self) -> u32 {
-                match self { $(Self::$kind(_) => $since,)* }
+                self.fields_since().max(match self { $(Self::$kind(_) => $since,)* })
             }
 
             pub fn when_nearly_full(&self) -> NearlyFull {
@@ -147,10 +150,23 @@ commands! {
     PutOperator          1  Refuse
     RemoveOperators      1  Accept
     ConsumeOperators     1  Accept
+    // merged and single tables
+    ReportShards         3  Accept
+    UnlockShards         3  Accept
+    PutTableCommands     3  Accept
     // key-value space
     PutMeta              1  Refuse
     CasMeta              1  Refuse
     DeleteMeta           1  Accept
+}
+
+impl Command {
+    /// The cluster version that has introduced the newest field that is set.
+    fn fields_since(&self) -> u32 {
+        let has_shards_or_tables = matches!(self, Self::CreateTask(it) if it.sharding.is_some())
+            || matches!(self, Self::UpdateTask(it) if it.sharding.is_some() || !it.added.is_empty());
+        if has_shards_or_tables { 3 } else { 1 }
+    }
 }
 
 impl fmt::Display for Command {

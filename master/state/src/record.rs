@@ -12,6 +12,6 @@ pub use member::{Cluster, Master, MasterAddresses};
 pub use source::{ConfigText, Placement, Source};
 pub use task::{
     Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, Ownership, ReportedProgress,
-    StartArguments, Subtask, Task, Watermark,
+    StartArguments, Subtask, TableAction, TableCommand, Task, Watermark,
 };
 pub use worker::{Session, Worker};

@@ -78,6 +78,11 @@ pub enum Rejection {
     #[error("operator of subtask {subtask} needs at least one statement")]
     OperatorWithoutStatement { subtask: SubtaskId },
 
+    #[error("task {task} has no `shard-mode`")]
+    NotSharded { task: TaskName },
+    #[error("cannot unlock: {reason}")]
+    NotUnlocked { reason: String },
+
     /// `present` is the revision that wrote the value that is there.
     #[error("key has another value than expected")]
     MetaDiffers { present: Option<Revision> },
@@ -125,6 +130,8 @@ impl Rejection {
             | Self::EpochNotPresent { .. }
             | Self::NoOperator { .. }
             | Self::OperatorWithoutStatement { .. }
+            | Self::NotSharded { .. }
+            | Self::NotUnlocked { .. }
             | Self::MetaDiffers { .. }
             | Self::TooLarge { .. }
             | Self::TooMany { .. }
@@ -171,6 +178,8 @@ impl Coded for Rejection {
                 );
             }
             Self::OperatorWithoutStatement { .. } => (60409, "Please give the statements to execute."),
+            Self::NotSharded { .. } => (60620, ""),
+            Self::NotUnlocked { .. } => (60621, "Please look at `shard-ddl-lock` again: the lock has just changed."),
             Self::NoSources { .. } => (60410, "Please name at least one source of the task."),
             Self::MasterStoreDiffers { .. } => {
                 (60411, "Please take the member off with `offline-member` and join it anew.")

@@ -30,6 +30,8 @@ pub enum Reply {
     },
     OperatorPut(OperatorId),
     OperatorsRemoved(Vec<OperatorId>),
+    /// One sentence for each consequence.
+    Unlocked(Vec<String>),
     /// Nothing changed.
     Rejected(Rejection),
 }
@@ -47,7 +49,8 @@ impl Reply {
             | Self::SubtasksDeleted(_)
             | Self::ProgressTaken { .. }
             | Self::OperatorPut(_)
-            | Self::OperatorsRemoved(_) => None,
+            | Self::OperatorsRemoved(_)
+            | Self::Unlocked(_) => None,
         }
     }
 

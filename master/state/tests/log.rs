@@ -2,6 +2,8 @@
 
 #[path = "world/names.rs"]
 mod names;
+#[path = "world/reports.rs"]
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +11,7 @@ use dm_model::{
     BinlogPosition, ClusterId, Epoch, Incarnation, Location, MasterName, Revision, SessionId, Stage, SubtaskId,
     UnitKind, UnixMillis,
 };
+use dm_shard::{Mode, Unlock};
 use dm_state::{
     Applied, ClientId, ClientSeq, Command, Entry, Reply, State, apply,
     apply::{
@@ -27,7 +30,7 @@ type Seed = (u8, usize, usize, usize, Option<(u8, u64)>);
 
 fn seeds() -> impl Strategy<Value = Vec<Seed>> {
     let client = prop::option::weighted(0.2, (0..3u8, 1..40u64));
-    prop::collection::vec((0..40u8, 0..4usize, 0..4usize, 0..4usize, client), 1..120)
+    prop::collection::vec((0..47u8, 0..4usize, 0..4usize, 0..4usize, client), 1..120)
 }
 
 fn entry(seed: &Seed, state: &State, time: i64) -> Entry {
@@ -93,8 +96,15 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             config: ConfigText::new("y"),
             subtasks: (0..=b).map(|n| NewSubtask::new(source(n))).collect(),
             wanted,
+            sharding: None,
         }),
-        18 => Command::UpdateTask(UpdateTask { task: task(a), config: ConfigText::new("z"), expect: None }),
+        18 => Command::UpdateTask(UpdateTask {
+            task: task(a),
+            config: ConfigText::new("z"),
+            expect: None,
+            sharding: None,
+            added: [].into(),
+        }),
         19 => Command::DeleteSubtasks(DeleteSubtasks { task: task(a), sources: vec![source(b)] }),
         20 | 21 => Command::SetDesiredStage(SetDesiredStage { task: task(a), sources: vec![], wanted }),
         22 => Command::ClearStartTime(ClearStartTime { epoch: epoch(&id), subtask: id }),
@@ -134,8 +144,36 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             subtask: id,
         }),
         38 => Command::PutMeta(PutMeta { key: a.to_string(), value: vec![b as u8] }),
+        40.. => shard_command(kind, a, b, state),
         _ if c == 0 => Command::DeleteMeta(DeleteMeta { key: a.to_string() }),
         _ => Command::CasMeta(CasMeta { key: a.to_string(), expect: Some(vec![b as u8]), value: vec![c as u8] }),
+    }
+}
+
+fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {
+    if state.cluster().version < 3 {
+        return Command::SetClusterVersion(SetClusterVersion { version: 3 });
+    }
+    let owned = state.subtasks().filter_map(|subtask| Some((subtask.id.clone(), subtask.owner?.epoch))).nth(a / 2);
+    let (id, epoch) = owned.unwrap_or((subtask(a, b), Epoch(0)));
+    match kind {
+        40 | 41 => Command::UpdateTask(UpdateTask {
+            task: id.task,
+            config: ConfigText::new("z"),
+            expect: None,
+            sharding: Some(Sharding { mode: Mode::Pessimistic, sources: [source(b)].into() }),
+            added: [(id.source, [reports::table()].into())].into(),
+        }),
+        42..=44 => reports::waiting(id, epoch, b as u64),
+        45 => Command::UnlockShards(UnlockShards {
+            task: id.task,
+            target: reports::table(),
+            unlock: Unlock::SourceGone(source(b)),
+        }),
+        _ => Command::PutTableCommands(PutTableCommands {
+            subtask: id,
+            commands: vec![TableCommand { table: reports::table(), action: TableAction::Copy }],
+        }),
     }
 }
 

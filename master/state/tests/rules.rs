@@ -2,6 +2,10 @@
 
 #[path = "world/names.rs"]
 mod names;
+#[path = "world/reports.rs"]
+mod reports;
+#[path = "rules/shards.rs"]
+mod shards;
 
 use dm_model::{
     BinlogPosition, ClusterId, Epoch, Location, MasterName, NodeId, Revision, SessionId, Stage, UnitKind, UnixMillis,
@@ -87,7 +91,7 @@ fn create(t: usize, sources: &[usize], wanted: DesiredStage) -> Command {
     let start = Some(StartArguments { start_time: Some("2026-01-02 03:04:05".into()), safe_mode_duration: None });
     let subtasks =
         sources.iter().map(|s| NewSubtask { source: source(*s), start: start.clone(), take_over: false }).collect();
-    Command::CreateTask(CreateTask { task: task(t), config: ConfigText::new("task"), subtasks, wanted })
+    Command::CreateTask(CreateTask { task: task(t), config: ConfigText::new("task"), subtasks, wanted, sharding: None })
 }
 
 fn assign(s: usize, session: SessionId, expect: Option<SessionId>) -> Command {
@@ -422,7 +426,13 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
     let config = || ConfigText::new("new");
     let mut before = world.epoch(1, 1).unwrap();
     for command in [
-        Command::UpdateTask(UpdateTask { task: task(1), config: config(), expect: None }),
+        Command::UpdateTask(UpdateTask {
+            task: task(1),
+            config: config(),
+            expect: None,
+            sharding: None,
+            added: [].into(),
+        }),
         Command::PutSource(PutSource { source: source(1), config: config(), expect: Expect::Present }),
     ] {
         world.ok(command);
@@ -439,8 +449,13 @@ fn a_take_over_is_allowed_until_the_target_is_ours() {
     let mut world = World::new();
     world.ok(assign(1, W1, None));
     let new = NewSubtask { take_over: true, ..NewSubtask::new(source(1)) };
-    let create =
-        CreateTask { task: task(1), config: ConfigText::default(), subtasks: vec![new], wanted: DesiredStage::Running };
+    let create = CreateTask {
+        task: task(1),
+        config: ConfigText::default(),
+        subtasks: vec![new],
+        wanted: DesiredStage::Running,
+        sharding: None,
+    };
     world.ok(Command::CreateTask(create));
     assert!(world.state.subtask(&subtask(1, 1)).unwrap().take_over);
     let epoch = world.epoch(1, 1).unwrap();

@@ -37,6 +37,7 @@ impl Cluster {
                 config: ConfigText::default(),
                 subtasks: vec![NewSubtask::new(source(n))],
                 wanted: DesiredStage::Running,
+                sharding: None,
             }));
         }
         cluster

@@ -120,7 +120,6 @@ async fn unbuilt_commands_say_so(bench: &Bench) -> Result<()> {
     for words in [
         &["start-relay", "-s", "a", "w"][..],
         &["purge-relay", "-s", "a", "-f", "mysql-bin.000002"],
-        &["shard-ddl-lock"],
         &["validation", "status", "t"],
     ] {
         let out = bench.dmctl().run(words).await?;

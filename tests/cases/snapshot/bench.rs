@@ -97,6 +97,7 @@ impl Bench {
             created: 1,
             start_time: None,
             operators: Vec::new(),
+            table_commands: Vec::new(),
             take_over: false,
         };
         let resolved = Resolved::of(&assignment, &PasswordKey::None).map_err(|report| anyhow::anyhow!("{report}"))?;
@@ -108,6 +109,7 @@ impl Bench {
             id,
             desired: tokio::sync::watch::channel(assignment.clone()).1,
             assignment,
+            locks: dm_worker::lock_client::LockClient::channel().0,
         };
         Ok((context, resolved))
     }

@@ -36,7 +36,7 @@ pub const LAWS: &[Law] = &[
     law("dm-proto", Io, &["dm-model"]),
     law("dm-mysql", Io, &["dm-model", "dm-config", "dm-ddl", "dm-checkpoint", "dm-fence", "dm-runtime"]),
     law("dm-runtime", Io, &["dm-model"]),
-    law("dm-state", Pure, &["dm-model"]),
+    law("dm-state", Pure, &["dm-model", "dm-shard"]),
     law("dm-raft", Io, &["dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     law("dm-binlog", Pure, &["dm-model"]),
     law(
@@ -61,6 +61,7 @@ pub const LAWS: &[Law] = &[
             "dm-state",
             "dm-raft",
             "dm-validation",
+            "dm-shard",
         ],
     ),
     law(
@@ -78,6 +79,7 @@ pub const LAWS: &[Law] = &[
             "dm-runtime",
             "dm-binlog",
             "dm-sync-core",
+            "dm-shard",
         ],
     ),
     law("dm-checker", Pure, &["dm-model", "dm-rules", "dm-fence"]),

@@ -213,13 +213,6 @@ pub(crate) const COUNTED: &[Series] = &[
         TSW,
         PLAIN,
     ),
-    counted(
-        "syncer_unsynced_table_number",
-        "tables that wait for a shard DDL",
-        Kind::Gauge,
-        &["task", "table", "source_id"],
-        NONE,
-    ),
     counted("syncer_finished_transaction_total", "target transactions committed", Kind::Counter, TWS, PLAIN),
     counted(
         "syncer_replication_transaction_batch",

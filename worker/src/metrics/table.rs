@@ -12,7 +12,7 @@ use crate::{
         Value,
         series::{Kind, Names, Series, TS, TSW},
     },
-    status::{LoadView, SyncView, View},
+    status::{AwayState, LoadView, SyncView, View},
 };
 
 /// Values of the labels beside `task`, `source_id` and `worker`, and the value.
@@ -57,6 +57,10 @@ const fn of_tools(read: ReadSeries) -> ReadSeries {
 /// Nothing unless the subtask is in its full copy.
 fn of_copy(view: &View, read: fn(&LoadView) -> Samples<f64>) -> Samples<f64> {
     view.load().map_or_else(Vec::new, read)
+}
+
+fn by_state(value: impl Fn(AwayState) -> f64) -> Samples<f64> {
+    AwayState::ALL.map(|state| (vec![format!("{state:?}")], value(state))).into()
 }
 
 fn states<const N: usize>(values: [(&[&str], u64); N]) -> Samples<f64> {
@@ -125,8 +129,33 @@ pub(super) const READ: &[ReadSeries] = &[
     view("syncer_remaining_time", "seconds until the source is caught up with, -1 when not known", TSW, |view, _| {
         one(view.sync().map_or(-1.0, |sync| sync.remaining_seconds.map_or(-1.0, |seconds| seconds as f64)))
     }),
-    view("syncer_shard_lock_resolving", "1 while waiting for a shard DDL", TS, |_, _| one(0.0)),
+    view("syncer_shard_lock_resolving", "1 while waiting for a shard DDL", TS, |view, _| {
+        one(f64::from(u8::from(view.away(AwayState::WaitingForLock).next().is_some())))
+    }),
+    view(
+        "syncer_unsynced_table_number",
+        "tables that wait for a shard DDL",
+        &["task", "table", "source_id"],
+        |view, _| {
+            let groups = view.waiting_by_target().into_iter();
+            groups.map(|(target, tables)| (vec![target.to_string()], tables.len() as f64)).collect()
+        },
+    ),
     // ours
+    view(
+        "syncer_away_tables",
+        "tables that are not replicated with the others",
+        &["task", "source_id", "state"],
+        |view, _| by_state(|state| view.away(state).count() as f64),
+    ),
+    view(
+        "syncer_away_seconds",
+        "how long the oldest of these tables is away",
+        &["task", "source_id", "state"],
+        |view, now| {
+            by_state(|state| view.away(state).map(|table| now.0 - table.since.0).fold(0, i64::max) as f64 / 1_000.0)
+        },
+    ),
     view("loader_progress", "share of the full copy that is done, 0 to 1", TSW, |view, _| {
         one(match view.load() {
             Some(load) if load.chunks_done == load.chunks_total && load.chunks_total > 0 => 1.0,

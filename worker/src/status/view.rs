@@ -1,5 +1,7 @@
 //! The values of a subtask's status.
 
+use std::collections::BTreeMap;
+
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;
@@ -80,6 +82,39 @@ pub struct SyncView {
     pub prepared: Vec<String>,
     /// DDLs that the target executes now, with how long they have run and how to end them.
     pub running_ddls: Vec<String>,
+    pub away: Vec<AwayTable>,
+}
+
+/// A source table that the main stream does not replicate at present.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AwayTable {
+    pub table: TableName,
+    pub target: TableName,
+    pub state: AwayState,
+    pub reason: String,
+    pub since: UnixMillis,
+    /// The table needs the source's binlog from here on.
+    pub position: BinlogPosition,
+    /// The statements at which it waits.
+    pub ddls: Vec<String>,
+    /// What an operator can type.
+    pub command: String,
+}
+
+/// In the order in which they are shown: the first two do not end without an operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AwayState {
+    /// It waits for `table copy`.
+    SetAside,
+    /// It waits for `table resume` or `table copy`.
+    Suspended,
+    WaitingForLock,
+    Copying,
+    CatchingUp,
+}
+
+impl AwayState {
+    pub const ALL: [Self; 5] = [Self::SetAside, Self::Suspended, Self::WaitingForLock, Self::Copying, Self::CatchingUp];
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -182,6 +217,20 @@ impl View {
             UnitView::Sync(sync) => Some(sync),
             UnitView::Load(_) | UnitView::Message(_) | UnitView::None => None,
         }
+    }
+
+    /// The tables that are away in this state.
+    pub fn away(&self, state: AwayState) -> impl Iterator<Item = &AwayTable> {
+        self.sync().into_iter().flat_map(|sync| &sync.away).filter(move |table| table.state == state)
+    }
+
+    /// The tables that wait for a shard-DDL lock, by their target.
+    pub fn waiting_by_target(&self) -> BTreeMap<&TableName, Vec<&AwayTable>> {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for table in self.away(AwayState::WaitingForLock) {
+            groups.entry(&table.target).or_default().push(table);
+        }
+        groups
     }
 
     /// The replication lag in milliseconds: the time since the newest moment up to which all changes are in the target.

@@ -1,7 +1,12 @@
 //! The status as a message, field by field as DM's `query-status` has it (spec 17). Pure.
 
+mod away;
+
 use dm_model::{Location, Stage, SubtaskId, UnixMillis};
-use dm_proto::{convert::position_text, pb, session};
+use dm_proto::{
+    convert::{lock_id, position_text},
+    pb, session,
+};
 
 use super::view::{LoadView, Pause, SyncView, TableView, UnitView, View};
 
@@ -53,7 +58,12 @@ fn status(id: &SubtaskId, view: &View, now: UnixMillis) -> pb::SubTaskStatus {
         stage: pb::Stage::from(view.stage).into(),
         unit: view.unit.map_or(pb::UnitType::InvalidUnit, pb::UnitType::from).into(),
         result,
-        unresolved_ddl_lock_id: String::new(),
+        unresolved_ddl_lock_id: view
+            .waiting_by_target()
+            .keys()
+            .next()
+            .map(|target| lock_id(&id.task, target))
+            .unwrap_or_default(),
         validation: None,
         delivery: "exactly-once".to_owned(),
         resumes_in_seconds,
@@ -122,6 +132,7 @@ fn sync(view: &View, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let unknown = |n: Option<u64>| n.map_or(-1, to_i64);
     // nobody asks the source any more
     let is_asked = view.source_error.is_none();
+    let groups = away::groups(view);
     pb::SyncStatus {
         // DM has the event counters as deprecated copies of the row counters
         total_events: to_i64(sync.total_rows),
@@ -131,11 +142,11 @@ fn sync(view: &View, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         master_binlog_gtid: if is_asked { gtid_text(&sync.source) } else { String::new() },
         syncer_binlog: position_text(&sync.synced.position),
         syncer_binlog_gtid: gtid_text(&sync.synced),
-        blocking_dd_ls: sync.running_ddls.clone(),
-        unresolved_groups: Vec::new(),
+        blocking_dd_ls: sync.running_ddls.iter().chain(groups.iter().flat_map(|group| &group.dd_ls)).cloned().collect(),
+        unresolved_groups: groups,
         block_ddl_owner: String::new(),
         conflict_msg: String::new(),
-        synced: moves && is_asked && sync.is_synced,
+        synced: moves && is_asked && sync.is_synced && sync.away.is_empty(),
         binlog_type: "remote".to_owned(),
         seconds_behind_master: unknown(view.lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         total_rows: to_i64(sync.total_rows),
@@ -154,6 +165,10 @@ fn sync(view: &View, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         safe_mode: sync.safe_mode,
         diverged_rows: to_i64(view.n_rows_diverged),
         prepared_transactions: sync.prepared.clone(),
+        away_tables: away::tables(&sync.away),
+        away_table_count: to_i64(sync.away.len() as u64),
+        // the leader fills it in
+        pending_table_commands: 0,
     }
 }
 

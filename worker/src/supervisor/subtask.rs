@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     assignment::{Assignment, Assignments, PasswordKey},
+    lock_client::LockClient,
     metrics::{Operation, ProcessMetrics},
     status::{Cell, Pause},
     unit::{self, Context, Failure, Stop, UnitEnd},
@@ -68,6 +69,7 @@ pub struct Life {
     kill: CancellationToken,
     cell: Cell,
     metrics: Arc<ProcessMetrics>,
+    locks: LockClient,
     backoff: Backoff,
     /// Which operation started the units last.
     reason: Operation,
@@ -88,6 +90,7 @@ impl Life {
         assignment: Assignment,
         cell: Cell,
         metrics: Arc<ProcessMetrics>,
+        locks: LockClient,
     ) -> (Self, Mailbox) {
         let rules = backoff::Rules::of(&assignment.source_yaml);
         let (tx, rx) = watch::channel(assignment);
@@ -102,6 +105,7 @@ impl Life {
             kill,
             cell,
             metrics,
+            locks,
             backoff: Backoff::new(rules),
             reason: Operation::Start,
         };
@@ -161,6 +165,7 @@ impl Life {
             assignment,
             desired: self.desired.clone(),
             cell: self.cell.clone(),
+            locks: self.locks.clone(),
         };
         let units = unit::run(context, stop.clone());
         let mut units = std::pin::pin!(units);

@@ -3,6 +3,7 @@
 mod commands;
 mod golden;
 mod parts;
+mod shards;
 
 use std::collections::BTreeSet;
 

@@ -50,6 +50,7 @@ fn state() -> State {
         config: ConfigText::new("task"),
         subtasks: vec![NewSubtask { source: id().source, start: Some(start), take_over: false }],
         wanted: DesiredStage::Running,
+        sharding: None,
     };
     run(&mut state, Command::CreateTask(create));
     let operator = PutOperator {

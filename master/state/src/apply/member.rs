@@ -144,6 +144,7 @@ impl Transition for BumpIncarnation {
         for session in live {
             change.end_session(session, Letting::Unheard);
         }
+        change.forget_reports();
         match self.tasks {
             RestoredTasks::Keep => {}
             RestoredTasks::Pause => {

@@ -36,7 +36,7 @@ pub enum Selection {
     All,
 }
 
-/// The owner has used these. Refused for an old epoch; unknown ids are ignored.
+/// The owner has used these operators or table commands. Refused for an old epoch; unknown ids are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumeOperators {
     pub subtask: SubtaskId,
@@ -100,7 +100,7 @@ impl Transition for ConsumeOperators {
     fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
         let subtask = change.subtask(&self.subtask)?;
-        let ids: BTreeSet<_> = self.ids.into_iter().filter(|id| subtask.operators.contains_key(id)).collect();
+        let ids: BTreeSet<_> = self.ids.into_iter().filter(|id| subtask.is_pending(*id)).collect();
         let ids: Vec<_> = ids.into_iter().collect();
         change.drop_operators(&self.subtask, &ids);
         Ok(Reply::OperatorsRemoved(ids))
@@ -125,7 +125,10 @@ impl Change<'_> {
         }
         self.touch_subtask(id);
         if let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) {
-            subtask.operators.retain(|id, _| !ids.contains(id));
+            for id in ids {
+                subtask.operators.remove(id);
+                subtask.table_commands.remove(id);
+            }
         }
     }
 }

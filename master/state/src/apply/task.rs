@@ -5,13 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use dm_model::{Epoch, Revision, SourceId, SubtaskId, TaskName};
+use dm_model::{Epoch, Revision, SourceId, SubtaskId, TableName, TaskName};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{Change, Transition, shard::Sharding};
 use crate::{
     Rejection, Reply,
-    record::{ConfigText, DesiredStage, StartArguments, Subtask, Task},
+    record::{ConfigText, DesiredStage, StartArguments, Subtask, TableAction, TableCommand, Task},
     reply::TaskCreated,
 };
 
@@ -23,6 +23,9 @@ pub struct CreateTask {
     pub config: ConfigText,
     pub subtasks: Vec<NewSubtask>,
     pub wanted: DesiredStage,
+    /// `None` for a task without `shard-mode`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sharding: Option<Sharding>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,12 @@ pub struct UpdateTask {
     pub config: ConfigText,
     /// The `config_revision` that the writer has read; `None` for any.
     pub expect: Option<Revision>,
+    /// `None` for a task without `shard-mode`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sharding: Option<Sharding>,
+    /// Existing tables that only the new text takes in. No worker gets the text without the commands to copy them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub added: BTreeMap<SourceId, BTreeSet<TableName>>,
 }
 
 /// Removes subtasks of the named sources, or all when none is named. The task is removed with its last subtask.
@@ -104,10 +113,11 @@ impl Transition for CreateTask {
             config: ConfigText::default(),
             config_revision: revision,
             created_at: time,
+            locks: None,
         });
         task.config = self.config.clone();
         task.config_revision = revision;
-        change.touched.tasks.insert(self.task);
+        change.touched.tasks.insert(self.task.clone());
         let mut reply = TaskCreated { existed, ..TaskCreated::default() };
         for (id, NewSubtask { start, take_over, .. }) in new {
             let subtask = Subtask {
@@ -125,12 +135,14 @@ impl Transition for CreateTask {
                 start,
                 take_over,
                 operators: BTreeMap::new(),
+                table_commands: BTreeMap::new(),
             };
             Arc::make_mut(&mut change.state.subtasks).insert(id.clone(), subtask);
             change.touch_subtask(&id);
             reply.granted.extend(change.grant_if_placed(&id));
             reply.created.push(id);
         }
+        change.set_sharding(&self.task, self.sharding);
         Ok(Reply::TaskCreated(reply))
     }
 }
@@ -149,6 +161,14 @@ impl Transition for UpdateTask {
             return Err(Rejection::TaskChanged { task: self.task, expected, present });
         }
         let ids = change.select(&self.task, Vec::new())?;
+        for (source, tables) in &self.added {
+            change.check_room(&SubtaskId::new(self.task.clone(), source.clone()), tables.len())?;
+        }
+        for (source, tables) in self.added {
+            let commands = tables.into_iter().map(|table| TableCommand { table, action: TableAction::Add });
+            change.push_table_commands(&SubtaskId::new(self.task.clone(), source), commands);
+        }
+        change.set_sharding(&self.task, self.sharding);
         let revision = change.index();
         if let Some(task) = Arc::make_mut(&mut change.state.tasks).get_mut(&self.task) {
             task.config = self.config.clone();

@@ -15,6 +15,9 @@ pub struct Cluster {
     pub bootstrapped_at: UnixMillis,
     /// Operators have switched off that sources are moved to balance loads.
     pub rebalancing_off: bool,
+    /// The largest id that a table command has ever had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_table_command: Option<u64>,
 }
 
 /// The addresses of a master.

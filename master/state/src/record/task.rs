@@ -1,10 +1,11 @@
 //! Tasks, their subtasks, progress and binlog operators.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use dm_model::{
-    BinlogPosition, Epoch, Location, Revision, SessionId, Stage, SubtaskId, TaskName, UnitKind, UnixMillis,
+    BinlogPosition, Epoch, Location, Revision, SessionId, Stage, SubtaskId, TableName, TaskName, UnitKind, UnixMillis,
 };
+use dm_shard::Locks;
 use serde::{Deserialize, Serialize};
 
 use super::ConfigText;
@@ -61,6 +62,9 @@ pub struct Task {
     pub config: ConfigText,
     pub config_revision: Revision,
     pub created_at: UnixMillis,
+    /// The shard-DDL locks of a task with `shard-mode`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locks: Option<Arc<Locks>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,9 +94,17 @@ pub struct Subtask {
     pub take_over: bool,
     /// Operators that were not used yet, oldest first.
     pub operators: BTreeMap<OperatorId, Operator>,
+    /// Commands that the owner has not carried out yet, oldest first.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub table_commands: BTreeMap<OperatorId, TableCommand>,
 }
 
 impl Subtask {
+    /// Whether a binlog operator or a table command with this id waits for the owner.
+    pub fn is_pending(&self, id: OperatorId) -> bool {
+        self.operators.contains_key(&id) || self.table_commands.contains_key(&id)
+    }
+
     /// Whether somebody may still write for it: its owner, or a former one that has not confirmed its end.
     pub fn may_be_written(&self) -> bool {
         self.owner.is_some() || self.unfenced.is_some()
@@ -141,7 +153,24 @@ pub struct Chunks {
     pub total: u64,
 }
 
-/// The revision of the `PutOperator`.
+/// What shall happen to one source table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableCommand {
+    pub table: TableName,
+    pub action: TableAction,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TableAction {
+    Suspend,
+    Resume,
+    /// Copy it again.
+    Copy,
+    /// It is new in the task: copy it, then replicate it.
+    Add,
+}
+
+/// The revision of the `PutOperator`. The id of a table command is larger than every revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OperatorId(pub Revision);

@@ -6,6 +6,8 @@ use dm_model::{Epoch, Incarnation};
 pub const MAX_INCARNATION: Incarnation = Incarnation((1 << (64 - Epoch::INDEX_BITS)) - 1);
 /// Binlog operators that may wait for one subtask.
 pub const MAX_OPERATORS: usize = 1024;
+/// Table commands that may wait for one subtask.
+pub const MAX_TABLE_COMMANDS: usize = 16_384;
 /// Of the key-value space.
 pub const MAX_KEYS: usize = 65_536;
 pub const MAX_KEY_BYTES: usize = 512;

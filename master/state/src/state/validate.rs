@@ -53,6 +53,10 @@ invariants! {
     ProgressOfGrantedEpoch,
     /// There is one operator for each place, and not too many.
     OperatorsBounded,
+    /// Table commands have ids that were given out, and there are not too many.
+    TableCommandsBounded,
+    /// The locks have no report from an epoch that was never given out.
+    ReportOfGrantedEpoch,
     /// The key-value space is within its limits.
     MetaBounded,
     /// `meta_bytes` is the size of the key-value space.
@@ -165,6 +169,14 @@ impl State {
         }
         if let Some(progress) = &subtask.progress {
             hold(Invariant::ProgressOfGrantedEpoch, progress.epoch <= subtask.last_epoch, object)?;
+        }
+        let newest_command = subtask.table_commands.keys().next_back().map(|id| id.0.0);
+        let bounded = newest_command <= self.cluster.last_table_command
+            && subtask.table_commands.len() <= limits::MAX_TABLE_COMMANDS;
+        hold(Invariant::TableCommandsBounded, bounded, object)?;
+        if let Some(locks) = self.locks(&subtask.id.task) {
+            let is_early = locks.has_report(&subtask.id.source, Epoch(newest.0.saturating_add(1)), 0);
+            hold(Invariant::ReportOfGrantedEpoch, !is_early, object)?;
         }
         let places: BTreeSet<&OperatorAt> = subtask.operators.values().map(|operator| &operator.at).collect();
         let bounded = places.len() == subtask.operators.len() && places.len() <= limits::MAX_OPERATORS;

@@ -4,6 +4,7 @@ use dm_model::{
     ClusterId, Epoch, Incarnation, MasterName, NodeId, Revision, SessionId, SourceId, Stage, SubtaskId, TaskName,
     WorkerName,
 };
+use dm_shard::Locks;
 use serde::{Deserialize, Serialize};
 
 use super::State;
@@ -138,6 +139,11 @@ impl State {
 
     pub fn task(&self, name: &TaskName) -> Option<&Task> {
         self.tasks.get(name)
+    }
+
+    /// `None` for a task without `shard-mode`.
+    pub fn locks(&self, task: &TaskName) -> Option<&Locks> {
+        self.tasks.get(task)?.locks.as_deref()
     }
 
     pub fn subtasks(&self) -> impl ExactSizeIterator<Item = &Subtask> {

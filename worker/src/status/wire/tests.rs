@@ -9,7 +9,10 @@ use dm_model::{
 use dm_proto::pb::sub_task_status::Status;
 
 use super::*;
-use crate::{assignment::Former, status::Board};
+use crate::{
+    assignment::Former,
+    status::{AwayState, AwayTable, Board},
+};
 
 fn id() -> SubtaskId {
     SubtaskId::new(TaskName::parse("shop").unwrap(), SourceId::parse("s1").unwrap())
@@ -201,4 +204,31 @@ fn errors_of_sources_are_reported_once_a_source() {
     let reports = board.source_reports();
     assert_eq!(reports.len(), 1);
     assert_eq!(reports[0].result.as_ref().unwrap().errors[0].err_code, 10002);
+}
+
+#[test]
+fn of_many_tables_that_are_away_those_come_first_that_need_an_operator() {
+    let table = |n| AwayTable {
+        table: TableName::new("s", format!("t{n}")),
+        target: TableName::new("all", format!("t{}", n / 4)),
+        state: if n == 1_999 { AwayState::SetAside } else { AwayState::WaitingForLock },
+        reason: String::new(),
+        since: UnixMillis(n),
+        position: BinlogPosition::new("bin.000001", 4),
+        ddls: vec!["é".repeat(5_000)],
+        command: String::new(),
+    };
+    let view = view(UnitView::Sync(SyncView {
+        away: (0..2_000).map(table).collect(),
+        is_synced: true,
+        ..SyncView::default()
+    }));
+    let sync = sync_of(&view, 0);
+    assert_eq!((sync.away_table_count, sync.away_tables.len(), sync.unresolved_groups.len()), (2_000, 20, 20));
+    assert_eq!(
+        (sync.away_tables[0].table.as_str(), sync.away_tables[0].since.as_str()),
+        ("`s`.`t1999`", "1970-01-01T00:00:01Z")
+    );
+    assert_eq!((sync.blocking_dd_ls[0].chars().count(), sync.synced), (1_001, false));
+    assert_eq!(status(&id(), &view, UnixMillis(0)).unresolved_ddl_lock_id, "shop-`all`.`t0`");
 }

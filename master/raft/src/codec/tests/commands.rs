@@ -107,6 +107,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         config: config(),
         subtasks,
         wanted: DesiredStage::Running,
+        sharding: None,
     }));
     let subtasks = vec![
         NewSubtask { source: source(1), start: None, take_over: true },
@@ -117,6 +118,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         config: config(),
         subtasks,
         wanted: DesiredStage::Paused,
+        sharding: None,
     }));
     for wanted in DesiredStage::ALL {
         all.push(Command::SetDesiredStage(SetDesiredStage {
@@ -126,7 +128,13 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         }));
     }
     for expect in [None, Some(Revision(fill.number))] {
-        all.push(Command::UpdateTask(UpdateTask { task: task(), config: config(), expect }));
+        all.push(Command::UpdateTask(UpdateTask {
+            task: task(),
+            config: config(),
+            expect,
+            sharding: None,
+            added: [].into(),
+        }));
     }
     all.push(Command::ReportProgress(ReportProgress { reports: reports(fill, epoch) }));
     for at in places(fill) {
@@ -165,6 +173,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     for tasks in [RestoredTasks::Keep, RestoredTasks::Pause] {
         all.push(Command::BumpIncarnation(BumpIncarnation { tasks }));
     }
+    all.push(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    all.extend(super::shards::examples(fill));
     all
 }
 

@@ -16,6 +16,7 @@ use dm_state::{
 use super::{
     Fill,
     commands::{actions, addresses, locations, master, places, source, start, subtask, task, worker},
+    shards,
 };
 
 pub(super) fn full(fill: &Fill) -> Parts {
@@ -32,6 +33,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
             incarnation: Incarnation(fill.number),
             bootstrapped_at: time,
             rebalancing_off: true,
+            last_table_command: Some(fill.number),
         },
         masters: vec![Master {
             name: master(1),
@@ -67,7 +69,13 @@ pub(super) fn full(fill: &Fill) -> Parts {
             last_worker: Some(worker(1)),
             moving_to: Some(worker(2)),
         }],
-        tasks: vec![Task { name: task(), config: config.clone(), config_revision: revision, created_at: time }],
+        tasks: vec![Task {
+            name: task(),
+            config: config.clone(),
+            config_revision: revision,
+            created_at: time,
+            locks: Some(shards::locks(fill).into()),
+        }],
         subtasks: DesiredStage::ALL.into_iter().map(|wanted| full_subtask(fill, wanted)).collect(),
         meta: vec![("key".into(), MetaValue { value: fill.bytes.clone(), revision })],
         clients: vec![Client {
@@ -107,6 +115,7 @@ fn full_subtask(fill: &Fill, wanted: DesiredStage) -> Subtask {
         start: Some(start()),
         take_over: true,
         operators,
+        table_commands: (7..).map(|id| OperatorId(Revision(id))).zip(shards::table_commands()).collect(),
     }
 }
 

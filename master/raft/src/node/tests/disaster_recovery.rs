@@ -28,6 +28,7 @@ async fn with_a_task(cluster: &Cluster) -> Committed {
         config: ConfigText::new("y"),
         subtasks: vec![NewSubtask::new(source)],
         wanted: DesiredStage::Running,
+        sharding: None,
     };
     leader.propose(entry(Command::CreateTask(create))).await.unwrap();
     leader.propose(super::put("k", "1")).await.unwrap()

@@ -1,0 +1,49 @@
+//! `shard-ddl-lock` and its `unlock`. The leader checks the flags, because their defaults depend on the task's mode.
+
+use anyhow::Result;
+use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
+
+use super::{Answer, connect, rpc};
+use crate::{
+    app::Globals,
+    args::{LockCommand, ShardDdlLock, ShowLocks, Unlock, UnlockAction},
+    files, view,
+};
+
+pub(super) async fn run(globals: &Globals, args: ShardDdlLock) -> Result<Answer> {
+    match args.command {
+        Some(LockCommand::Unlock(args)) => unlock(globals, args).await,
+        None => show(globals, args.show).await,
+    }
+}
+
+pub(super) async fn show(globals: &Globals, args: ShowLocks) -> Result<Answer> {
+    let task = files::task_name(&args.task.unwrap_or_default())?;
+    let request = ShowDdlLocksRequest { task, sources: globals.sources.clone() };
+    let response = rpc(connect(globals).await?.show_ddl_locks(request).await)?;
+    if args.output.is_table() {
+        return Ok(Answer { ok: response.result, text: view::locks::render(&response) });
+    }
+    Answer::json(&response, "pb.ShowDDLLocksResponse", response.result)
+}
+
+pub(super) async fn unlock(globals: &Globals, args: Unlock) -> Result<Answer> {
+    let op = match args.action {
+        Some(UnlockAction::Exec) => UnlockDdlLockOp::ExecLock,
+        Some(UnlockAction::Skip) => UnlockDdlLockOp::SkipLock,
+        None => UnlockDdlLockOp::InvalidLockOp,
+    };
+    let request = UnlockDdlLockRequest {
+        id: args.lock_id,
+        replace_owner: args.owner.unwrap_or_default(),
+        force_remove: args.force_remove,
+        op: op.into(),
+        sources: globals.sources.clone(),
+        database: args.database.unwrap_or_default(),
+        table: args.table.unwrap_or_default(),
+        gone: args.gone,
+        dry_run: args.dry_run,
+    };
+    let response = rpc(connect(globals).await?.unlock_ddl_lock(request).await)?;
+    Answer::json(&response, "pb.UnlockDDLLockResponse", response.result)
+}

@@ -1,0 +1,48 @@
+//! The answer of `shard-ddl-lock`: one line for each lock, and below them what each waits for.
+
+use dm_proto::pb::{DdlLock, MissingSource, ShowDdlLocksResponse};
+
+use super::layout::{list, notable, page, table};
+
+/// The JSON has all names.
+const MAX_NAMES: usize = 8;
+
+pub(crate) fn render(response: &ShowDdlLocksResponse) -> String {
+    let rows = table(["LOCK", "MODE", "KIND", "ARRIVED", "SINCE"], response.locks.iter().map(row));
+    page([rows].into_iter().chain(response.locks.iter().map(details)).chain([response.msg.clone()]))
+}
+
+fn row(lock: &DdlLock) -> [String; 5] {
+    let n_known = lock.arrived.len() + lock.missing.iter().map(|source| source.tables.len()).sum::<usize>();
+    let is_complete = lock.missing.iter().all(|source| !source.tables.is_empty());
+    let arrived = format!("{} of {}", lock.arrived.len(), if is_complete { n_known.to_string() } else { "?".into() });
+    [lock.id.clone(), lock.mode.clone(), lock.kind.clone(), arrived, lock.since.clone()]
+}
+
+fn details(lock: &DdlLock) -> String {
+    let mut lines = lock.dd_ls.clone();
+    lines.push(notable(&lock.waits_for));
+    lines.extend((!lock.arrived.is_empty()).then(|| format!("arrived: {}", names(&lock.arrived))));
+    lines.extend(lock.missing.iter().map(missing));
+    lines.push(format!("to end it now (try --dry-run first): {}", lock.command));
+    list(&lock.id, lines)
+}
+
+fn missing(source: &MissingSource) -> String {
+    let tables = if source.tables.is_empty() { "its list of tables".to_owned() } else { names(&source.tables) };
+    let mut text = format!("missing on {}: {tables}; {}", source.source, source.stage);
+    if !source.syncer_binlog.is_empty() {
+        text += &format!(", at {}", source.syncer_binlog);
+    }
+    if source.seconds_behind_master >= 0 {
+        text += &format!(", {} s behind", source.seconds_behind_master);
+    }
+    text
+}
+
+fn names(all: &[String]) -> String {
+    match all.split_at(all.len().min(MAX_NAMES)) {
+        (shown, []) => shown.join(", "),
+        (shown, rest) => format!("{} and {} more", shown.join(", "), rest.len()),
+    }
+}

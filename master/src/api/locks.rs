@@ -1,0 +1,101 @@
+//! `shard-ddl-lock`: lists the locks from the state. How far a missing source is comes from its newest heartbeat.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{SourceId, SubtaskId, TaskName};
+use dm_proto::{
+    convert::{lock_id, position_text},
+    pb::{self, sub_task_status::Status as Body},
+};
+use dm_shard::{LockView, Mode, Shard};
+use jiff::Timestamp;
+
+use super::{View, status, unlock};
+use crate::context::Context;
+
+pub(super) fn show(_context: &Context, view: &View, request: pb::ShowDdlLocksRequest) -> pb::ShowDdlLocksResponse {
+    let is_asked = |lock: &&LockView| {
+        let mut sources = lock.arrived.iter().chain(&lock.missing).map(|it| &it.source).chain(&lock.missing_sources);
+        request.sources.is_empty() || sources.any(|source| request.sources.iter().any(|it| it == source.as_str()))
+    };
+    let mut shown = Vec::new();
+    for task in view.state().tasks().filter(|task| request.task.is_empty() || task.name.as_str() == request.task) {
+        let Some(locks) = &task.locks else { continue };
+        let mut known = BTreeMap::new();
+        for lock in locks.list().iter().filter(is_asked) {
+            let missing = missing_tables(lock).into_iter().map(|(source, tables)| {
+                let id = SubtaskId::new(task.name.clone(), source.clone());
+                let progress: &pb::MissingSource = known.entry(id).or_insert_with_key(|id| progress(view, id));
+                pb::MissingSource { tables, ..progress.clone() }
+            });
+            shown.push(message(&task.name, locks.mode(), lock, missing.collect()));
+        }
+    }
+    let note = view.note();
+    // DM's words
+    let msg = if shown.is_empty() && note.is_empty() { "no DDL lock exists".to_owned() } else { note };
+    pb::ShowDdlLocksResponse { result: true, msg, locks: shown }
+}
+
+fn missing_tables(lock: &LockView) -> BTreeMap<&SourceId, Vec<String>> {
+    let mut missing: BTreeMap<_, _> = lock.missing_sources.iter().map(|source| (source, Vec::new())).collect();
+    for shard in &lock.missing {
+        missing.entry(&shard.source).or_default().push(shard.table.to_string());
+    }
+    missing
+}
+
+fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::MissingSource>) -> pb::DdlLock {
+    let id = lock_id(task, &lock.target);
+    // DM names sources in one mode, and tables in the other.
+    let (mode, name): (_, fn(&Shard) -> String) = match mode {
+        Mode::Pessimistic => ("pessimistic", |shard| shard.source.to_string()),
+        Mode::Optimistic | Mode::StrictOptimistic => ("optimistic", Shard::to_string),
+    };
+    let unreported = lock.missing_sources.iter().map(ToString::to_string);
+    let unsynced: BTreeSet<String> = lock.missing.iter().map(name).chain(unreported).collect();
+    let synced: BTreeSet<String> = lock.arrived.iter().map(name).filter(|it| !unsynced.contains(it)).collect();
+    let owner = lock
+        .owner
+        .as_ref()
+        .map(|owner| lock.arrived.iter().find(|shard| shard.source == *owner).map_or_else(|| owner.to_string(), name));
+    let since = lock.since.and_then(|since| Timestamp::from_second(since.0 / 1_000).ok());
+    pb::DdlLock {
+        command: unlock::command(&id, &lock.way_out),
+        id,
+        task: task.to_string(),
+        mode: mode.to_owned(),
+        owner: owner.unwrap_or_default(),
+        dd_ls: lock.statements.clone(),
+        synced: synced.into_iter().collect(),
+        unsynced: unsynced.into_iter().collect(),
+        kind: lock.kind.to_string(),
+        since: since.map(|time| time.to_string()).unwrap_or_default(),
+        waits_for: lock.reason.clone(),
+        arrived: lock.arrived.iter().map(ToString::to_string).collect(),
+        missing,
+    }
+}
+
+fn progress(view: &View, id: &SubtaskId) -> pb::MissingSource {
+    let mut shown = pb::MissingSource {
+        source: id.source.to_string(),
+        stage: "not started".to_owned(),
+        seconds_behind_master: -1,
+        ..pb::MissingSource::default()
+    };
+    let Some(subtask) = view.state().subtask(id) else { return shown };
+    let status = status::of_subtask(view.state(), subtask, view.leading().and_then(|it| it.statuses.latest(id)));
+    shown.stage = match subtask.owner {
+        Some(_) => format!("{} in unit {}", status.stage().as_str_name(), status.unit().as_str_name()),
+        None => "without a dm-worker".to_owned(),
+    };
+    if let Some(Body::Sync(sync)) = status.status {
+        shown.syncer_binlog = sync.syncer_binlog;
+        shown.master_binlog = sync.master_binlog;
+        shown.seconds_behind_master = sync.seconds_behind_master;
+    } else if let Some(low) = subtask.progress.as_ref().and_then(|progress| progress.low_watermark.as_ref()) {
+        shown.syncer_binlog = position_text(&low.location.position);
+    }
+    shown
+}

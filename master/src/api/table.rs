@@ -1,0 +1,144 @@
+//! `table suspend|resume|copy`: the command is stored in the state until the owner has carried it out.
+//!
+//! All sources are checked before the first command is stored.
+
+use dm_model::{SubtaskId, TableName, TaskName};
+use dm_proto::pb::{self, AwayState, OperateTableRequest, OperateTableResponse, TableOp, sub_task_status::Status};
+use dm_state::{
+    Command, State,
+    command::{PutTableCommands, SetDesiredStage},
+    record::{DesiredStage, TableAction, TableCommand},
+};
+use tokio::time::timeout;
+use tracing::info;
+
+use super::{binlog::check_unit, status::unknown_task, task::select, wait};
+use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, tables};
+
+pub(super) async fn operate(
+    context: &Context,
+    leading: &Leading,
+    request: OperateTableRequest,
+) -> OperateTableResponse {
+    let refuse = |msg| OperateTableResponse { result: false, msg, sources: Vec::new() };
+    let msg = if request.dry_run { "nothing was changed yet" } else { "" };
+    match Box::pin(carry_out(context, leading, &request)).await {
+        Ok(Some(sources)) => OperateTableResponse { result: true, msg: msg.to_owned(), sources },
+        Ok(None) => refuse(unknown_task(&request.task)),
+        Err(error) => refuse(error.text()),
+    }
+}
+
+/// `None`: the task, or the task on these sources, does not exist.
+async fn carry_out(
+    context: &Context,
+    leading: &Leading,
+    request: &OperateTableRequest,
+) -> Result<Option<Vec<pb::CommonWorkerResponse>>, Error> {
+    let (action, effect) = match request.op() {
+        TableOp::SuspendTable => (TableAction::Suspend, "stops, and all other tables go on"),
+        TableOp::ResumeTable => (TableAction::Resume, "goes on where it has stopped"),
+        TableOp::CopyTable => (TableAction::Copy, "is copied again, which replaces its rows in the target"),
+        TableOp::AddTable | TableOp::InvalidTableOp => {
+            return Err(Error::BadOperation {
+                op: request.op().as_str_name().to_owned(),
+                expected: "suspend, resume, copy",
+            });
+        }
+    };
+    let Ok(task) = TaskName::parse(request.task.as_str()) else { return Ok(None) };
+    let _latch = context.latches.take(&task)?;
+    let state = leading.read().await?;
+    let Some(ids) = select(&state, &task, &request.sources)? else { return Ok(None) };
+    let mut found = Vec::new();
+    for id in &ids {
+        if let Some(table) = find(context, &state, id, &request.table, action).await? {
+            let command = TableCommand { table, action };
+            check(leading, id, &command)?;
+            found.push((id, command));
+        }
+    }
+    if found.is_empty() || found.len() < request.sources.len() {
+        let why = match action {
+            TableAction::Resume => "it is not suspended",
+            TableAction::Suspend | TableAction::Copy | TableAction::Add => "the task replicates no such table",
+        };
+        return Err(refusal(&request.table, format!("{why}; give its name in the source as schema.table")));
+    }
+    if !request.dry_run {
+        store(leading, &found).await?;
+    }
+    let state = leading.cluster.local();
+    let elements = found.iter().map(|(id, command)| {
+        let note = if is_pending(&state, id) { "; the command waits for the worker, see `query-status`" } else { "" };
+        wait::element(&state, id, true, format!("{} {effect}{note}", command.table))
+    });
+    Ok(Some(elements.collect()))
+}
+
+/// The table that `text` names on this source, if the action is possible for it.
+async fn find(
+    context: &Context,
+    state: &State,
+    id: &SubtaskId,
+    text: &str,
+    action: TableAction,
+) -> Result<Option<TableName>, Error> {
+    let config = config_of(context, state, id)?;
+    if !config.mode.has_sync() {
+        return Err(refusal(text, format!("a task with `task-mode: {}` does not replicate", config.mode)));
+    }
+    let mut names = match action {
+        // The source may have dropped or renamed it since.
+        TableAction::Resume => tables::away(&config).await?,
+        TableAction::Suspend | TableAction::Copy | TableAction::Add => tables::replicated(&config).await?,
+    };
+    names.extend(state.subtask(id).into_iter().flat_map(|it| it.table_commands.values()).map(|it| it.table.clone()));
+    names.retain(|name| format!("{}.{}", name.schema, name.table) == text || name.to_string() == text);
+    if names.len() > 1 {
+        return Err(refusal(text, "several tables have this name; write it as `schema`.`table`".to_owned()));
+    }
+    Ok(names.pop_first())
+}
+
+/// Refuses what would have no effect, as far as the newest heartbeat tells.
+fn check(leading: &Leading, id: &SubtaskId, command: &TableCommand) -> Result<(), Error> {
+    check_unit(leading, id)?;
+    let shown = leading.statuses.latest(id).and_then(|latest| latest.report.shown?.into_message().status);
+    let (TableAction::Resume, Some(Status::Sync(sync))) = (command.action, shown) else { return Ok(()) };
+    let name = command.table.to_string();
+    match sync.away_tables.iter().find(|away| away.table == name) {
+        Some(away) if matches!(away.state(), AwayState::WaitingForLock | AwayState::SetAside) => {
+            Err(refusal(&name, format!("it cannot be resumed on {}: {}; use {}", id.source, away.reason, away.command)))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Stores the commands, and waits for the subtasks that run. One that an error has paused is resumed.
+async fn store(leading: &Leading, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
+    let mut running = Vec::new();
+    for &(id, ref command) in commands {
+        let put = PutTableCommands { subtask: id.clone(), commands: vec![command.clone()] };
+        leading.propose(Command::PutTableCommands(put)).await?;
+        info!(subtask = %id, table = %command.table, action = ?command.action, "table command stored");
+        let wanted = DesiredStage::Running;
+        if leading.cluster.local().subtask(id).is_some_and(|subtask| subtask.wanted == wanted) {
+            let resume = SetDesiredStage { task: id.task.clone(), sources: vec![id.source.clone()], wanted };
+            leading.propose(Command::SetDesiredStage(resume)).await?;
+            running.push(id);
+        }
+    }
+    let mut applied = leading.cluster.node().revision();
+    let is_waiting = || running.iter().any(|id| is_pending(&leading.cluster.local(), id));
+    let _late = timeout(wait::LIMIT, async { while is_waiting() && applied.changed().await.is_ok() {} }).await;
+    Ok(())
+}
+
+fn is_pending(state: &State, id: &SubtaskId) -> bool {
+    state.subtask(id).is_some_and(|subtask| !subtask.table_commands.is_empty())
+}
+
+fn refusal(table: &str, why: String) -> Error {
+    Error::Table { table: table.to_owned(), why }
+}

@@ -1,0 +1,58 @@
+//! Asks the servers of a subtask which tables it has. Nothing is changed, and every question has a time limit.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_config::SubtaskConfig;
+use dm_model::{TableName, error::Scope};
+use dm_mysql::{
+    fence::{current_structure, table_stream::away_tables},
+    inspector::Inspector,
+};
+use dm_rules::online_ddl::{OnlineDdl, TableKind};
+use tokio::time::timeout;
+
+use crate::{error::Error, precheck::look::meta_tables};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// The tables that the source has now and that the subtask takes in, without those of online schema change tools.
+pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+    let listed = timeout(LIMIT, Box::pin(async { Inspector::connect(&subtask.from).await?.tables().await })).await;
+    let entries = listed
+        .map_err(|_| Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() })?
+        .map_err(|error| Error::of_database(Scope::Upstream, error))?;
+    let (rules, patterns) = (subtask.rules()?, &subtask.online_ddl);
+    // The patterns were checked when the task file was read.
+    let tools =
+        OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok().filter(|_| patterns.enabled);
+    let is_real = |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
+    let names = entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name);
+    Ok(names.filter(|name| rules.block_allow.allows_table(name) && is_real(name)).collect())
+}
+
+/// The tables that the main stream does not replicate at present.
+pub(crate) async fn away(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+    let read = async {
+        let target = meta_tables(subtask).await?;
+        let mut conn = target.connector().connect().await?;
+        let tables = away_tables(&mut conn, &target).await;
+        let _closed = conn.disconnect().await;
+        Ok(tables?.into_iter().collect())
+    };
+    in_target(subtask, Box::pin(read)).await
+}
+
+/// The replicated tables that an earlier run of the subtask has not seen. Empty if it has seen none.
+pub(crate) async fn unknown_to_meta(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+    let read = async { Ok(current_structure::list(&meta_tables(subtask).await?).await?) };
+    let known = in_target(subtask, Box::pin(read)).await?;
+    if known.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    Ok(replicated(subtask).await?.into_iter().filter(|table| !known.contains_key(table)).collect())
+}
+
+async fn in_target<T>(subtask: &SubtaskConfig, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let silent = |_| Error::TargetSilent { task: subtask.id.task.clone(), seconds: LIMIT.as_secs() };
+    timeout(LIMIT, work).await.map_err(silent)?
+}

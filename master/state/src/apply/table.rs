@@ -1,0 +1,55 @@
+//! Commands about single tables. They are stored until the owner has carried them out (`ConsumeOperators`).
+
+use std::sync::Arc;
+
+use dm_model::{Epoch, Revision, SubtaskId};
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Transition};
+use crate::{
+    Rejection, Reply,
+    record::{OperatorId, TableCommand},
+    state::limits::MAX_TABLE_COMMANDS,
+};
+
+/// Stores commands behind those that wait already.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutTableCommands {
+    pub subtask: SubtaskId,
+    pub commands: Vec<TableCommand>,
+}
+
+impl Transition for PutTableCommands {
+    fn subject(&self) -> String {
+        format!("{} for {} tables", self.subtask, self.commands.len())
+    }
+
+    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+        change.check_room(&self.subtask, self.commands.len())?;
+        change.push_table_commands(&self.subtask, self.commands);
+        Ok(Reply::Done)
+    }
+}
+
+impl Change<'_> {
+    pub(super) fn check_room(&self, id: &SubtaskId, n_commands: usize) -> Result<(), Rejection> {
+        let n_all = self.subtask(id)?.table_commands.len() + n_commands;
+        if n_all > MAX_TABLE_COMMANDS {
+            return Err(Rejection::TooMany { what: "the list of table commands".to_owned(), present: n_all as u64 });
+        }
+        Ok(())
+    }
+
+    pub(super) fn push_table_commands(&mut self, id: &SubtaskId, commands: impl IntoIterator<Item = TableCommand>) {
+        self.touch_subtask(id);
+        // Like epochs, the ids also grow across a restore. The offset keeps them above those of binlog operators.
+        let floor = self.epoch().0.saturating_add(1 << Epoch::INDEX_BITS);
+        let last = &mut Arc::make_mut(&mut self.state.cluster).last_table_command;
+        let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) else { return };
+        for command in commands {
+            let next = last.unwrap_or(0).max(floor).saturating_add(1);
+            *last = Some(next);
+            subtask.table_commands.insert(OperatorId(Revision(next)), command);
+        }
+    }
+}

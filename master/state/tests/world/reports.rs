@@ -1,0 +1,27 @@
+//! Reports for the shard-DDL lock.
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::{Epoch, SubtaskId, TableName, UnixMillis};
+use dm_shard::{Announcement, Member, MemberState, Report};
+use dm_state::{Command, command::ReportShards};
+
+pub(crate) fn table() -> TableName {
+    TableName::new("db", "t")
+}
+
+/// The subtask's only shard waits at a DDL.
+pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command {
+    let [before, after] = ["CREATE TABLE t (a INT)", "CREATE TABLE t (a INT, b INT)"]
+        .map(|sql| parse_create(sql, SqlMode::default()).unwrap().2);
+    let statements = vec!["ALTER TABLE `db`.`t` ADD b INT".to_owned()];
+    let announcement = Announcement { number: 1, statements, sql_mode: 0, after: after.hash(), since: UnixMillis(0) };
+    let member = Member {
+        table: table(),
+        target: table(),
+        structure: Some(before.hash()),
+        state: MemberState::Waiting(announcement),
+    };
+    let structures = [before, after].map(|table| (table.hash(), table)).into();
+    let report = Report { version, members: vec![member], structures, merged_tables: Vec::new() };
+    Command::ReportShards(ReportShards { subtask, epoch, report })
+}

@@ -1,0 +1,292 @@
+//! What an operator sees and types while shards are merged: the locks, each way to unlock, and single tables.
+//!
+//! Source `s1` has the schema `s1`, and `s2` has `s2`. Their tables of one name are merged in the schema `m`.
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{ServerKind, cluster::Options, wait};
+use serde_json::{Value, json};
+
+use crate::{
+    bench::{Bench, SOON, refused, rows, says},
+    cases::Cases,
+    gauges::wait_gauge,
+};
+
+const SOURCES: [&str; 2] = ["s1", "s2"];
+const TABLES: [&str; 9] = ["listed", "executed", "skipped", "forced", "retried", "lost", "single", "restored", "alone"];
+
+struct Merge(Bench);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shards() {
+    let mut cases = Cases::begin("shards");
+    let mut merge = Box::pin(Merge::start()).await.expect("start the task");
+    cases.run("the precheck finds shards that do not fit", Box::pin(precheck(&merge))).await;
+    cases.run("a lock is explained and survives its leader", Box::pin(listed(&mut merge))).await;
+    cases.run("unlock sets the missing shard aside", Box::pin(set_aside(&merge))).await;
+    cases.run("unlock after a change by hand", Box::pin(by_hand(&merge))).await;
+    cases.run("unlock repeats a refused DDL", Box::pin(retried(&merge))).await;
+    cases.run("one table is suspended and resumed", Box::pin(single(&merge))).await;
+    cases.run("an update adds tables", Box::pin(added(&merge))).await;
+    cases.run("restored masters learn the lock again", Box::pin(restored(&mut merge))).await;
+    cases.run("a source is declared gone", Box::pin(source_gone(&merge))).await;
+    cases.end();
+}
+
+async fn precheck(merge: &Merge) -> Result<()> {
+    let (bench, file) = (&merge.0, merge.task_file(&["odd"])?);
+    let counter = "(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id";
+    for (one, other, told) in [
+        ("(id INT PRIMARY KEY, v INT)", "(id INT PRIMARY KEY, v DATE)", "cannot be merged"),
+        ("(id INT PRIMARY KEY)", "(id INT PRIMARY KEY, v DATE)", "give the target this table"),
+        (counter, counter, "rows with the same `id`"),
+    ] {
+        bench.at_source(&[&format!("CREATE TABLE s1.odd {one}"), &format!("CREATE TABLE s2.odd {other}")]).await?;
+        says(&bench.dmctl().json(&["check-task", &file]).await?, &["\"result\":false", told])?;
+        bench.at_source(&["DROP TABLE s1.odd, s2.odd"]).await?;
+    }
+    Ok(())
+}
+
+async fn listed(merge: &mut Merge) -> Result<()> {
+    merge.rename("s1", "listed").await?;
+    let lock = merge.lock("listed", "s2").await?;
+    ensure!(lock["synced"] == json!(["s1"]) && lock["unsynced"] == json!(["s2"]) && lock["kind"] == "switch", "{lock}");
+    says(&lock["missing"], &["`s2`.`listed`", "Running in unit Sync", "bin.0"])?;
+    let status = merge.away("s1", "listed", "WaitingForLock").await?;
+    ensure!(status["unresolvedDDLLockID"] == lock["ID"] && status["sync"]["synced"] == false, "{status}");
+    says(&status["sync"]["unresolvedGroups"][0]["synced"], &["`s1`.`listed`"])?;
+    says(&status["sync"]["blockingDDLs"], &["CHANGE"])?;
+    for (command, told) in [("show-ddl-locks", "1 of 2"), ("query-status", "`s1`.`listed` is WaitingForLock since")] {
+        let text = merge.0.dmctl().run(&[command, "merge", "--output", "table"]).await?.stdout;
+        println!("{text}");
+        ensure!(text.contains(told) && text.contains("shard-ddl-lock"));
+    }
+    refused(&merge.dmctl("table resume merge s1.listed").await?, 60624)?;
+    refused(&merge.dmctl("shard-ddl-lock unlock merge-`m`.`nothing`").await?, 60622)?;
+    refused(&merge.dmctl("shard-ddl-lock unlock merge-`m`.`listed` -o s2").await?, 60623)?;
+    says(&merge.ok("shard-ddl-lock unlock merge-`m`.`listed` --dry-run").await?["changes"], &["`s2`.`listed`"])?;
+
+    let leader = merge.0.cluster.wait_leader(SOON).await?;
+    wait_gauge(&merge.0, &leader, r#"dm_master_ddl_state_number{task="merge",type="Un-synced"}"#, "1").await?;
+    merge.0.cluster.process(&leader)?.kill()?;
+    let again = merge.lock("listed", "s2").await?;
+    ensure!(["since", "waitsFor", "arrived"].iter().all(|key| again[key] == lock[key]), "{again}");
+    merge.0.cluster.start_master(&leader)?;
+    merge.rename("s2", "listed").await?;
+    merge.settled("listed", "w").await
+}
+
+async fn set_aside(merge: &Merge) -> Result<()> {
+    for (table, flags) in [("executed", "-o s1"), ("lost", "--gone -s s2 -d s2 -t lost")] {
+        merge.rename("s1", table).await?;
+        merge.lock(table, "s2").await?;
+        merge.ok(&format!("unlock-ddl-lock merge-`m`.`{table}` {flags}")).await?;
+        merge.away("s2", table, "SetAside").await?;
+        merge.target_has(&format!("SELECT COUNT(w) FROM m.{table}"), &["3".to_owned()]).await?;
+        merge.rename("s2", table).await?;
+        merge.ok(&format!("table copy merge s2.{table}")).await?;
+        merge.settled(table, "w").await?;
+    }
+    Ok(())
+}
+
+async fn by_hand(merge: &Merge) -> Result<()> {
+    for (table, flags) in [("skipped", "-a skip"), ("forced", "-f")] {
+        let alter = |schema| format!("ALTER TABLE {schema}.{table} ADD c INT");
+        merge.0.at_source(&[&alter("s1"), &format!("UPDATE s1.{table} SET c = 7")]).await?;
+        merge.lock(table, "s2").await?;
+        merge.0.at_target(&[&alter("m")]).await?;
+        merge.ok(&format!("shard-ddl-lock unlock merge-`m`.`{table}` {flags}")).await?;
+        merge.target_has(&format!("SELECT MAX(c) FROM m.{table}"), &["7".to_owned()]).await?;
+        merge.0.at_source(&[&alter("s2"), &format!("UPDATE s2.{table} SET c = 8")]).await?;
+        merge.settled(table, "c").await?;
+    }
+    Ok(())
+}
+
+async fn retried(merge: &Merge) -> Result<()> {
+    merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await?;
+    merge.0.at_source(&["ALTER TABLE s1.retried ADD UNIQUE (v)", "ALTER TABLE s2.retried ADD UNIQUE (v)"]).await?;
+    let lock = merge.lock("retried", "1062").await?;
+    merge.0.at_target(&["DELETE FROM m.retried WHERE id = 99"]).await?;
+    merge.ok(&lock["command"].as_str().context("a command")?.replace("dmctl ", "").replace('\'', "")).await?;
+    merge.settled("retried", "v").await?;
+    ensure!(merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await.is_err(), "the key is missing");
+    Ok(())
+}
+
+async fn single(merge: &Merge) -> Result<()> {
+    merge.ok("table suspend merge s1.single --dry-run").await?;
+    for line in
+        ["resume merge s1.single", "suspend merge s1.nothing", "copy merge s1.late", "copy merge s1.single -s s2"]
+    {
+        refused(&merge.dmctl(&format!("table {line}")).await?, 60624)?;
+    }
+    merge.ok("table suspend merge s1.single").await?;
+    merge.away("s1", "single", "Suspended").await?;
+    merge.0.at_source(&["UPDATE s1.single SET v = 50", "UPDATE s1.alone SET v = 50"]).await?;
+    merge.target_has("SELECT MAX(v) FROM m.alone", &["50".to_owned()]).await?;
+    ensure!(rows(&merge.0.target, "SELECT MAX(v) FROM m.single").await? == ["2"]);
+    let report = merge.dmctl("cutover merge --dry-run --quiet-time 200ms --timeout 200ms").await?;
+    says(&report["obstacles"], &["tables are away", "`s1`.`single`"])?;
+    merge.ok("pause-task merge").await?;
+    says(&merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?, &["is away"])?;
+    let rerouted = std::fs::read_to_string(merge.task_file(&[])?)?.replace("target-schema: m", "target-schema: n");
+    let rerouted = merge.0.file("rerouted.yaml", &rerouted)?;
+    refused(&merge.0.dmctl().json(&["config", "task", "update", &rerouted]).await?, 60624)?;
+    says(&merge.ok("table resume merge `s1`.`single`").await?, &["waits for the worker"])?;
+    merge.ok("resume-task merge").await?;
+    merge.settled("single", "v").await
+}
+
+async fn added(merge: &Merge) -> Result<()> {
+    let (dmctl, file) = (merge.0.dmctl(), merge.task_file(&["late"])?);
+    let told = wait::until("the leader to know that the copy is over", SOON, || async {
+        dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await.map(Some)
+    });
+    says(&told.await?["changes"], &["`s1`.`late` of s1 is copied", "`s2`.`late` of s2 is copied"])?;
+    dmctl.ok(&["config", "task", "update", &file]).await?;
+    merge.0.at_source(&["INSERT INTO s1.late VALUES (11, 11)"]).await?;
+    merge.settled("late", "v").await?;
+    merge.0.at_source(&["UPDATE s1.late SET v = v + 1", "UPDATE s2.late SET v = v + 1"]).await?;
+    merge.settled("late", "v").await
+}
+
+/// The backup has a lock that is over, and lacks one that is open.
+async fn restored(merge: &mut Merge) -> Result<()> {
+    merge.rename("s1", "restored").await?;
+    merge.lock("restored", "s2").await?;
+    let file = merge.0.folder().join("merge.dmb").display().to_string();
+    merge.0.dmctl().ok(&["backup", "--output", &file]).await?;
+    merge.rename("s2", "restored").await?;
+    merge.settled("restored", "w").await?;
+    merge.0.at_source(&["ALTER TABLE s2.restored CHANGE w x INT", "UPDATE s2.restored SET x = x + 1"]).await?;
+    let cluster = &mut merge.0.cluster;
+    for name in cluster.master_names() {
+        cluster.process(&name)?.kill()?;
+        cluster.wipe_master(&name)?;
+    }
+    let output = cluster.restore_master("master1", &file, &["master1"], &[]).await?;
+    ensure!(output.code == Some(0), "{output:?}");
+    cluster.start_master("master1")?;
+    cluster.wait_leader(SOON).await?;
+    says(&merge.ok("shard-ddl-lock").await?, &["no DDL lock exists"])?;
+    merge.ok("resume-task merge").await?;
+    merge.lock("restored", r#""unsynced":["s1"]"#).await?;
+    merge.0.at_source(&["ALTER TABLE s1.restored CHANGE w x INT"]).await?;
+    merge.settled("restored", "x").await
+}
+
+async fn source_gone(merge: &Merge) -> Result<()> {
+    merge.ok("stop-task merge -s s2").await?;
+    merge.rename("s1", "alone").await?;
+    merge.lock("alone", "not started").await?;
+    merge.ok("shard-ddl-lock unlock merge-`m`.`alone` --gone -s s2").await?;
+    merge.target_has("SELECT COUNT(w) FROM m.alone", &["3".to_owned()]).await?;
+    let started = merge.0.dmctl().ok(&["start-task", &merge.task_file(&["late", "later"])?, "-s", "s2"]).await?;
+    says(&started["msg"], &["table copy", "`s2`.`later`"])?;
+    merge.away("s2", "alone", "SetAside").await?;
+    merge.ok("table copy merge s2.later").await?;
+    merge.target_has("SELECT v FROM m.later", &["2".to_owned()]).await?;
+    merge.rename("s1", "single").await?;
+    merge.lock("single", "s2").await?;
+    merge.ok("stop-task merge").await?;
+    says(&merge.ok("shard-ddl-lock").await?, &["no DDL lock exists"])
+}
+
+impl Merge {
+    async fn start() -> Result<Self> {
+        let merge = Self(Bench::start(ServerKind::MariaDb, Options::default()).await?);
+        for (id, source) in (1..).zip(SOURCES) {
+            merge.0.create_source(source).await?;
+            merge.0.at_source(&[&format!("CREATE DATABASE {source}")]).await?;
+            for table in TABLES.iter().chain(&["late", "later"]) {
+                let create = format!("CREATE TABLE {source}.{table} (id INT PRIMARY KEY, v INT)");
+                merge.0.at_source(&[&create, &format!("INSERT INTO {source}.{table} VALUES ({id}, {id})")]).await?;
+            }
+        }
+        merge.0.dmctl().ok(&["start-task", &merge.task_file(&[])?]).await?;
+        merge.settled("listed", "v").await?;
+        Ok(merge)
+    }
+
+    /// The task takes in [`TABLES`] and `more`.
+    fn task_file(&self, more: &[&str]) -> Result<String> {
+        let (port, tables) = (self.0.target.port(), [&TABLES[..], more].concat().join("|"));
+        let instances = SOURCES
+            .map(|id| format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m], syncer-thread: 2}}"));
+        let lists = SOURCES.map(|id| format!("{id}: {{do-tables: [{{db-name: {id}, tbl-name: '~^({tables})$'}}]}}"));
+        let text = format!(
+            "name: merge\ntask-mode: all\nshard-mode: pessimistic\n\
+             target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
+             routes: {{m: {{schema-pattern: 's*', target-schema: m}}}}\n\
+             mysql-instances: [{}]\nblock-allow-list: {{{}}}\n",
+            instances.join(", "),
+            lists.join(", ")
+        );
+        self.0.file("merge.yaml", &text)
+    }
+
+    async fn dmctl(&self, line: &str) -> Result<Value> {
+        self.0.dmctl().json(&line.split(' ').collect::<Vec<_>>()).await
+    }
+
+    async fn ok(&self, line: &str) -> Result<Value> {
+        self.0.dmctl().ok(&line.split(' ').collect::<Vec<_>>()).await
+    }
+
+    /// Renames the column `v` of one shard, and writes a row after that.
+    async fn rename(&self, source: &str, table: &str) -> Result<()> {
+        let table = format!("{source}.{table}");
+        let insert = format!("INSERT INTO {table} SELECT id + 10, w FROM {table}");
+        self.0.at_source(&[&format!("ALTER TABLE {table} CHANGE v w INT"), &insert]).await
+    }
+
+    /// Waits until the table has a lock that says this.
+    async fn lock(&self, table: &str, part: &str) -> Result<Value> {
+        wait::until(&format!("the lock of {table}"), SOON, || async {
+            let answer = self.ok("shard-ddl-lock merge").await?;
+            let mut locks = answer["locks"].as_array().into_iter().flatten();
+            let lock = locks.find(|lock| lock["ID"] == format!("merge-`m`.`{table}`")).context(answer.clone())?;
+            says(lock, &[part]).map(|()| (answer["msg"] == "").then(|| lock.clone()))
+        })
+        .await
+    }
+
+    /// Waits until the table is away in this state, and returns its subtask's status.
+    async fn away(&self, source: &str, table: &str, state: &str) -> Result<Value> {
+        wait::until(&format!("{source}.{table} to be {state}"), SOON, || async {
+            let status = &self.ok(&format!("query-status merge -s {source}")).await?["sources"][0]["subTaskStatus"][0];
+            let mut away = status["sync"]["awayTables"].as_array().into_iter().flatten();
+            ensure!(away.any(|it| it["table"] == format!("`{source}`.`{table}`") && it["state"] == state), "{status}");
+            Ok(Some(status.clone()))
+        })
+        .await
+    }
+
+    async fn target_has(&self, sql: &str, wanted: &[String]) -> Result<()> {
+        let waited = wait::until(sql, SOON, || async {
+            let found = rows(&self.0.target, sql).await?;
+            ensure!(found == wanted, "{found:?} instead of {wanted:?}");
+            Ok(Some(()))
+        });
+        let Err(error) = waited.await else { return Ok(()) };
+        let (status, locks) = (self.dmctl("query-status merge").await?, self.dmctl("shard-ddl-lock").await?);
+        Err(error.context(format!("{status}\n{locks}\n{}", self.0.cluster.log_tails())))
+    }
+
+    /// Waits until the target has the rows of both shards, both are back in the main stream, and their lock is gone.
+    async fn settled(&self, table: &str, column: &str) -> Result<()> {
+        let select = |schema| format!("SELECT id, {column} FROM {schema}.{table}");
+        let wanted = rows(&self.0.source, &format!("{} UNION ALL {} ORDER BY id", select("s1"), select("s2"))).await?;
+        self.target_has(&format!("{} ORDER BY id", select("m")), &wanted).await?;
+        wait::until(&format!("{table} to be back"), SOON, || async {
+            let text = format!("{} {}", self.ok("query-status merge").await?, self.ok("shard-ddl-lock").await?);
+            let n_idle = text.matches(r#""pendingTableCommands":"0""#).count();
+            ensure!(n_idle == SOURCES.len() && !text.contains(&format!("`{table}`")), "{text}");
+            Ok(Some(()))
+        })
+        .await
+    }
+}

@@ -1,0 +1,124 @@
+//! Turns the requests of units into calls to the leader. A call that fails is no error: the unit asks again.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_model::{Epoch, SubtaskId};
+use dm_proto::session::{LockRequest, session_client::SessionClient};
+use dm_shard::{Answer, Report};
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::{
+    sync::{oneshot, watch},
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
+use tonic::{Status, transport::Channel};
+use tracing::warn;
+
+use super::{Request, Requests};
+
+/// For one call. It ends earlier when the session loses its leader.
+const CALL_LIMIT: Duration = Duration::from_secs(30);
+/// The pause after a failed call, so that a refused report is not sent and logged many times a second.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A subtask that has not asked for this long is forgotten. It is longer than any call.
+const IDLE_LIMIT: Duration = Duration::from_secs(120);
+
+/// What the leader is asked.
+#[derive(Debug, Clone)]
+pub struct Question {
+    pub id: SubtaskId,
+    pub epoch: Epoch,
+    /// Replaces the report's own version. An epoch outlives a unit that is paused, but never this process.
+    pub version: u64,
+    pub report: Arc<Report>,
+}
+
+/// The newest request of a subtask.
+struct Asked {
+    question: Question,
+    at: Instant,
+    /// `Some` while a call of this subtask is under way, perhaps for an older question.
+    reply: Option<oneshot::Sender<Answer>>,
+}
+
+/// Answers requests with `ask`, until all clients are dropped.
+pub async fn serve<F: Future<Output = Option<Answer>>>(mut requests: Requests, ask: impl Fn(Question) -> F) {
+    let call = move |question: Question| ask(question.clone()).map(move |answer| (question, answer));
+    let mut calls = FuturesUnordered::new();
+    let mut subtasks: BTreeMap<SubtaskId, Asked> = BTreeMap::new();
+    let mut last_version = 0;
+    loop {
+        tokio::select! {
+            biased;
+            request = requests.0.recv() => {
+                let Some(Request { id, epoch, report, reply }) = request else { return };
+                let before = subtasks.remove(&id);
+                let is_calling = before.as_ref().is_some_and(|before| before.reply.is_some());
+                let same = before.map(|it| it.question).filter(|it| it.epoch == epoch && it.report == report);
+                let question = same.unwrap_or_else(|| {
+                    subtasks.retain(|_, asked| asked.at.elapsed() < IDLE_LIMIT);
+                    last_version += 1;
+                    Question { id: id.clone(), epoch, version: last_version, report }
+                });
+                if !is_calling {
+                    calls.push(call(question.clone()));
+                }
+                subtasks.insert(id, Asked { question, at: Instant::now(), reply: Some(reply) });
+            }
+            Some((Question { id, version, .. }, answer)) = calls.next() => {
+                let Some(asked) = subtasks.get_mut(&id) else { continue };
+                if asked.question.version != version {
+                    calls.push(call(asked.question.clone()));
+                } else if let (Some(reply), Some(answer)) = (asked.reply.take(), answer) {
+                    let _nobody_waits = reply.send(answer);
+                }
+            }
+        }
+    }
+}
+
+/// Asks the leader that the session has at present.
+pub async fn ask_leader(mut leader: watch::Receiver<Option<Channel>>, question: Question) -> Option<Answer> {
+    let channel = leader.borrow_and_update().clone()?;
+    let asked = async {
+        let status = match timeout(CALL_LIMIT, call(channel, &question)).await {
+            Ok(Ok(answer)) => return answer,
+            Ok(Err(status)) => status,
+            Err(_) => Status::deadline_exceeded("no answer in time"),
+        };
+        warn!(subtask = %question.id, error = status.message(), "cannot ask the shard-DDL lock");
+        sleep(PAUSE).await;
+        None
+    };
+    tokio::select! {
+        biased;
+        _ = leader.changed() => None,
+        answer = Box::pin(asked) => answer,
+    }
+}
+
+async fn call(channel: Channel, question: &Question) -> Result<Option<Answer>, Status> {
+    let mut client = SessionClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    let mut request = LockRequest {
+        task: question.id.task.to_string(),
+        source: question.id.source.to_string(),
+        epoch: question.epoch.0,
+        version: question.version,
+        report: None,
+    };
+    let mut answer = client.ask_lock(request.clone()).await?.into_inner().answer;
+    if answer.is_none() {
+        let report = Arc::clone(&question.report);
+        request.report = Some(convert(move || serde_json::to_vec(&report)).await?.into());
+        answer = client.ask_lock(request).await?.into_inner().answer;
+    }
+    convert(move || answer.map(|bytes| serde_json::from_slice(&bytes)).transpose()).await
+}
+
+/// On another thread, because megabytes of JSON would delay heartbeats.
+async fn convert<T: Send + 'static>(
+    work: impl FnOnce() -> serde_json::Result<T> + Send + 'static,
+) -> Result<T, Status> {
+    let converted = spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?;
+    converted.map_err(|error| Status::internal(error.to_string()))
+}
