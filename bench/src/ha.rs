@@ -13,6 +13,7 @@ pub mod disk;
 pub mod etcd;
 pub mod flow;
 pub mod leader;
+pub mod locks;
 pub mod masters_down;
 pub mod netns;
 pub mod rolling;
@@ -56,10 +57,12 @@ pub enum Part {
     ColdStart,
     /// A thousand subtasks on a hundred workers that do nothing.
     Scale,
+    /// 2,000 shards in one shard-DDL lock, and in 500 locks.
+    Locks,
 }
 
 impl Part {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Transfer,
         Self::LeaderKill,
         Self::LeaderStop,
@@ -72,10 +75,11 @@ impl Part {
         Self::Rolling,
         Self::ColdStart,
         Self::Scale,
+        Self::Locks,
     ];
 
     fn needs_cluster(self) -> bool {
-        !matches!(self, Self::Etcd | Self::Scale)
+        !matches!(self, Self::Etcd | Self::Scale | Self::Locks)
     }
 }
 
@@ -133,6 +137,9 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     if options.parts.contains(&Part::Scale) {
         scale::run(folder.path(), &disk, &mut table, out).await?;
     }
+    if options.parts.contains(&Part::Locks) {
+        Box::pin(locks::run(folder.path(), &mut table)).await?;
+    }
     writeln!(out, "\n{table}")?;
     writeln!(out, "machine afterwards\n{}", Machine::measure()?)?;
     writeln!(out, "took {:.0} s", begun.elapsed().as_secs_f64())?;
@@ -160,6 +167,6 @@ async fn one(
         Part::Rolling => rolling::run(place, table, out).await,
         Part::ColdStart => cold_start::run(place, table, out).await,
         Part::Throughput => throughput::run(place, disk, table, out).await,
-        Part::Etcd | Part::Scale => Ok(()),
+        Part::Etcd | Part::Scale | Part::Locks => Ok(()),
     }
 }

@@ -49,6 +49,10 @@ impl IdleWorker {
         lock(&self.seen).is_welcome
     }
 
+    pub fn assignments(&self) -> Vec<Assignment> {
+        lock(&self.seen).newest.subtasks.clone()
+    }
+
     pub fn n_subtasks(&self) -> usize {
         lock(&self.seen).newest.subtasks.len()
     }
