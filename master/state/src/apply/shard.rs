@@ -72,9 +72,13 @@ impl Change<'_> {
 
     /// Makes the locks follow a new task file. A subtask from an earlier file still counts.
     pub(super) fn set_sharding(&mut self, task: &TaskName, sharding: Option<Sharding>) {
-        let Some(Sharding { mode, mut sources }) = sharding else { return };
-        sources.extend(self.state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()));
+        let started: Vec<_> = self.state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect();
         let Some(task) = Arc::make_mut(&mut self.state.tasks).get_mut(task) else { return };
+        let Some(Sharding { mode, mut sources }) = sharding else {
+            task.locks = None;
+            return;
+        };
+        sources.extend(started);
         let locks = Arc::make_mut(task.locks.get_or_insert_with(|| Arc::new(Locks::new(mode))));
         // Sources first, so that a milder mode decides nothing without a new source.
         locks.set_sources(sources);

@@ -55,7 +55,7 @@ invariants! {
     OperatorsBounded,
     /// Table commands have ids that were given out, and there are not too many.
     TableCommandsBounded,
-    /// The locks have no report from an epoch that was never given out.
+    /// The locks know every subtask of their task, and have no report from an epoch that was never given out.
     ReportOfGrantedEpoch,
     /// The key-value space is within its limits.
     MetaBounded,

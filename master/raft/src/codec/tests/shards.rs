@@ -17,7 +17,7 @@ fn table(n: usize) -> TableName {
 }
 
 fn report(fill: &Fill, n_members: usize) -> Report {
-    let record = Record { version: 1, structure: Default::default() };
+    let record = Record { version: 1, structure: Default::default(), history: Default::default() };
     let (id, statements) = (record.structure.hash(), vec![fill.text.clone()]);
     let announcement = Announcement {
         number: fill.number,
