@@ -12,7 +12,7 @@ use crate::statement::{Body, parse};
 use crate::table::{DataType, IndexOn, Setting, Table};
 
 /// `explicit_defaults_for_timestamp` of the session that a statement ran in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub enum Timestamps {
     /// ON: a TIMESTAMP has no special rules.
     #[default]

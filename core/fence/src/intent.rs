@@ -93,6 +93,12 @@ pub struct Intent {
 }
 
 impl Intent {
+    /// Whether a new owner goes on with it, if the main stream has this watermark. That watermark says nothing about
+    /// the DDL of other streams. Statements of a copy have number 0, and nobody goes on with them.
+    pub fn is_continued(&self, low_watermark: SequenceNumber) -> bool {
+        self.transaction > if self.stream == StreamId::MAIN { low_watermark } else { SequenceNumber(0) }
+    }
+
     /// The user lock that lives exactly as long as the connection that executes the statement.
     pub fn lock_name(&self) -> String {
         format!("dm:{}", self.uuid)

@@ -14,6 +14,7 @@ pub mod job;
 pub mod progress_row;
 pub mod session;
 pub mod stream;
+pub mod table_progress;
 pub mod takeover;
 pub mod verdict;
 
@@ -28,5 +29,6 @@ pub use progress_row::{
 };
 pub use session::{Ending, ServerRun, Session, without_ddls};
 pub use stream::StreamId;
+pub use table_progress::{ReadPoint, TableProgress};
 pub use takeover::{Answer, Claim, Step, TakenOver, Takeover, TakeoverError};
 pub use verdict::{Attempt, Breach, CommitVerdict, FenceVerdict, judge_unknown_commit, judge_update};

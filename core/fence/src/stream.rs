@@ -12,6 +12,12 @@ pub struct StreamId(pub u32);
 impl StreamId {
     /// The stream that applies every table for which no catch-up stream runs.
     pub const MAIN: Self = Self(0);
+    /// At most these run at one time. Their progress rows stay, and are reset when they get other tables.
+    pub const CATCH_UP: [Self; 2] = [Self(1), Self(2)];
+    /// Copies a single table.
+    pub const TABLE_COPY: Self = Self(3);
+    /// Reads no binlog. Its progress rows fence the moves of tables between streams, and the DDL of merged tables.
+    pub const CONTROL: Self = Self(4);
 }
 
 impl fmt::Display for StreamId {

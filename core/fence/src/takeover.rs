@@ -311,7 +311,7 @@ impl Takeover {
             (Phase::ReadingIntents, Answer::Intents(mut intents)) => {
                 intents.retain(|intent| intent.epoch <= self.claim.epoch);
                 let (above, below): (Vec<_>, Vec<_>) =
-                    intents.into_iter().partition(|intent| intent.transaction > self.low_watermark);
+                    intents.into_iter().partition(|intent| intent.is_continued(self.low_watermark));
                 self.intents = above;
                 let left: Vec<Intent> = below.into_iter().filter(|intent| intent.state == IntentState::Sent).collect();
                 if left.is_empty() { Phase::ReadingRows } else { Phase::EndingDdls(left) }

@@ -13,6 +13,7 @@ pub mod ddl;
 pub mod fact;
 pub mod intent;
 mod lost_commit;
+pub mod merged_table;
 mod mode_hint;
 pub mod open;
 pub mod outcome;
@@ -24,7 +25,9 @@ pub mod row;
 mod running;
 pub mod sender;
 pub mod session;
+pub mod stream;
 pub mod structure;
+pub mod table_stream;
 pub mod tables;
 pub mod takeover;
 

@@ -97,8 +97,11 @@ async fn write_rows(
     let is_ours = rows.iter().all(|row| row.epoch == target.epoch);
     let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else { return Ok(Outcome::Skipped) };
     let mut is_ready = is_past_copy(&resume) && u32::try_from(resume.location.position.offset).is_ok();
+    // DM would go on after the changes that a suspended table still lacks.
+    let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
+    is_ready &= has_all_tables;
     match replay::load(conn, target).await? {
-        Some(replay) if replay.is_passed(&resume.location) => execute(conn, &replay::clear_sql(target)).await?,
+        Some(replay) if has_all_tables && replay.is_passed(&resume.location) => execute(conn, &replay::clear_sql(target)).await?,
         Some(_) => is_ready = false,
         None => {}
     }

@@ -189,7 +189,7 @@ impl Applier {
 
     /// Earlier intents are removed in the transaction that advances the watermark past them.
     fn prune(&self, finish: &FenceUpdate) -> SqlWrite {
-        SqlWrite::new(intent::prune_sql(&self.target, finish.low_watermark))
+        SqlWrite::new(intent::prune_sql(&self.target, self.stream, finish.low_watermark))
     }
 
     fn intent_of(&self, piece: &DdlPiece, state: IntentState, before: Observed) -> Intent {

@@ -43,6 +43,8 @@ pub enum Fact {
     StartTime(Option<String>),
     CopyLeft,
     BinlogFile(BinlogFileIdentity),
+    /// The last command for a table that was executed, and the revision in which its subtask was created.
+    TableCommand { created: u64, id: u64 },
 }
 
 /// Stores a fact.
@@ -50,6 +52,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
     let columns = match fact {
         Fact::Appliers(number) => vec![("n_appliers", number.to_string())],
         Fact::StartTime(text) => vec![("start_time", literal_or_null(text.as_deref()))],
+        Fact::TableCommand { created, id } => vec![("table_command", literal(&format!("{created} {id}")))],
         Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
@@ -96,4 +99,12 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
             server,
         }),
     })
+}
+
+/// The id of the last [`Fact::TableCommand`], unless it was for an earlier subtask of the same name.
+pub async fn last_table_command(conn: &mut Conn, target: &FenceTarget, created: u64) -> Result<Option<u64>> {
+    let sql = format!("SELECT table_command FROM {} WHERE {}", target.table(tables::FACT), target.condition());
+    let text: Option<Option<String>> =
+        conn.query_first(sql).await.map_err(crate::Error::query("read the last command for a table"))?;
+    Ok(text.flatten().and_then(|text| text.strip_prefix(&format!("{created} "))?.parse().ok()))
 }

@@ -6,7 +6,7 @@ use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamI
 use dm_model::{BinlogPosition, Epoch, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, row::column, sender::THIS_SERVER, tables};
+use super::{FenceTarget, SqlWrite, row::column, sender::THIS_SERVER, tables};
 use crate::{
     Error, Result,
     text::{literal, literal_or_null},
@@ -67,13 +67,27 @@ pub(crate) fn withdraw_sql(target: &FenceTarget, transaction: SequenceNumber, pi
     )
 }
 
-/// Removes the intents that a watermark covers, except those of statements that may still run.
-pub(crate) fn prune_sql(target: &FenceTarget, low_watermark: SequenceNumber) -> String {
+/// Removes the intents of a stream that its watermark covers, except those of statements that may still run.
+pub(crate) fn prune_sql(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> String {
     format!(
-        "DELETE FROM {} WHERE {} AND sequence_number <= {low_watermark} AND state <> 'sent'",
+        "DELETE FROM {} WHERE {} AND stream = {stream} AND sequence_number <= {low_watermark} AND state <> 'sent'",
         target.table(tables::INTENT),
         target.condition()
     )
+}
+
+/// Tables leave a stream, which then counts their DDL as done. It must not remove the intents that their next stream needs.
+pub fn detach(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> SqlWrite {
+    let (table, condition, control) = (target.table(tables::INTENT), target.condition(), StreamId::CONTROL);
+    SqlWrite::new(format!(
+        "UPDATE {table} SET stream = {control} WHERE {condition} AND stream = {stream} AND sequence_number > {low_watermark}"
+    ))
+}
+
+/// Removes the intents of these transactions, except those of the main stream.
+pub fn remove(target: &FenceTarget, first: SequenceNumber, last: SequenceNumber) -> SqlWrite {
+    let (table, condition) = (target.table(tables::INTENT), target.condition());
+    SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND stream <> 0 AND sequence_number BETWEEN {first} AND {last}"))
 }
 
 /// How long ago a piece was announced, by the target's clock.
@@ -89,12 +103,12 @@ pub(crate) async fn age(conn: &mut Conn, target: &FenceTarget, intent: &Intent) 
     Ok(Duration::from_secs(u64::try_from(seconds.flatten().unwrap_or_default()).unwrap_or_default()))
 }
 
-/// Intents of transactions above the largest watermark, and all that are sent, in order.
-pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> {
+/// Intents of transactions above the main stream's watermark, all of other streams, and all that are sent, in order.
+pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> {
     const TABLE: &str = tables::INTENT;
     let sql = format!(
         "SELECT sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, pre_table_ids, \
-         pos_file, pos_off, job_floor FROM {} WHERE {} AND (state = 'sent' OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
+         pos_file, pos_off, job_floor FROM {} WHERE {} AND (state = 'sent' OR stream <> 0 OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
          FROM {} WHERE {} AND stream = 0)) ORDER BY sequence_number, piece",
         target.table(TABLE),
         target.condition(),

@@ -8,6 +8,7 @@ use mysql_async::{
     Conn, Row,
     prelude::{FromValue, Queryable},
 };
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{FenceTarget, tables};
 use crate::{
@@ -171,6 +172,16 @@ pub(crate) fn column<T: FromValue>(row: &Row, table: &'static str, at: usize, co
     }
 }
 
+/// A column that holds JSON.
+pub(super) fn json_column<T: DeserializeOwned>(row: &Row, table: &'static str, at: usize, name: &'static str) -> Result<T> {
+    serde_json::from_str(&column::<String>(row, table, at, name)?)
+        .map_err(|error| Error::CorruptMeta { table, column: name, text: error.to_string() })
+}
+
+pub(super) fn json_literal(value: &impl Serialize) -> String {
+    literal(&serde_json::to_string(value).expect("invariant: stored values have only texts and numbers as keys"))
+}
+
 pub(crate) fn gtid(text: Option<String>, flavor: Flavor, table: &'static str) -> Result<Option<GtidSet>> {
     text.map(|text| GtidSet::parse(flavor, &text)).transpose().map_err(|error| Error::CorruptMeta {
         table,
@@ -238,7 +249,7 @@ fn fill(row: &mut ProgressRow, columns: ProgressColumns, flavor: Flavor) -> Resu
 }
 
 /// The columns that are always written together, with their values and the matching checksum.
-fn assignments(update: &FenceUpdate) -> [(&'static str, String); 11] {
+pub(super) fn assignments(update: &FenceUpdate) -> [(&'static str, String); 11] {
     let columns = ProgressColumns::from(update);
     [
         ("low_watermark", columns.low_watermark.to_string()),

@@ -15,11 +15,13 @@ pub const CHUNK: &str = "dm_snapshot_chunk";
 pub const STRUCTURE: &str = "dm_table_structure";
 pub const FACT: &str = "dm_task_fact";
 pub const PREPARED: &str = "dm_prepared_transaction";
+pub const TABLE_STREAM: &str = "dm_table_stream";
+pub const MERGED_TABLE: &str = "dm_merged_table";
 
 /// All of them.
-pub const ALL: [&str; 7] = [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED];
+pub const ALL: [&str; 9] = [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE];
 
-const COLUMNS: [(&str, &str); 7] = [
+const COLUMNS: [(&str, &str); 9] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -76,6 +78,7 @@ const COLUMNS: [(&str, &str); 7] = [
   is_copy_left BOOL,
   replay MEDIUMTEXT,
   binlog_file VARCHAR(255), binlog_file_created BIGINT, binlog_file_server VARCHAR(255),
+  table_command VARCHAR(64),
   PRIMARY KEY (task, source)",
     ),
     (
@@ -84,11 +87,24 @@ const COLUMNS: [(&str, &str); 7] = [
   events LONGBLOB NOT NULL,
   PRIMARY KEY (task, source, xid, piece)",
     ),
+    (
+        TABLE_STREAM,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  stream INT UNSIGNED NULL, since BIGINT UNSIGNED NOT NULL,
+  progress MEDIUMTEXT NOT NULL, reason LONGTEXT NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        MERGED_TABLE,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  lock_state LONGTEXT NOT NULL,
+  PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 3] =
-    [(SESSION, "alias", "VARCHAR(64)"), (INTENT, "job_floor", "BIGINT UNSIGNED"), (INTENT, "sender", "VARCHAR(300)")];
+const ADDED_COLUMNS: [(&str, &str, &str); 4] =
+    [(SESSION, "alias", "VARCHAR(64)"), (INTENT, "job_floor", "BIGINT UNSIGNED"), (INTENT, "sender", "VARCHAR(300)"), (FACT, "table_command", "VARCHAR(64)")];
 
 /// Creates the schema and missing tables.
 ///

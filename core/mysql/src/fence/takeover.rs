@@ -209,7 +209,7 @@ impl Connected {
         }
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
-        sent.retain(|intent| intent.state == IntentState::Sent && intent.transaction > low_watermark);
+        sent.retain(|intent| intent.state == IntentState::Sent && intent.is_continued(low_watermark));
         let executors = running::executors(&mut self.conn, target, &self.facts, &sent).await?;
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }

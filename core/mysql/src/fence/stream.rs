@@ -1,0 +1,42 @@
+//! The progress rows of one stream as a whole: how they are reset, closed to their appliers, and read.
+
+use dm_fence::{ProgressRow, ReadPoint, Slicing, StreamId};
+use mysql_async::Conn;
+
+use super::{
+    Contents, FenceTarget, SqlWrite,
+    row::{self, Lock, Which},
+    tables,
+};
+use crate::Result;
+
+/// Creates or resets the rows of `n_appliers` appliers, so that the stream begins at `start`. Their versions go on.
+pub fn reset(target: &FenceTarget, stream: StreamId, n_appliers: u16, slicing: Slicing, start: &ReadPoint) -> Vec<SqlWrite> {
+    let reset_row = |applier| {
+        let first = ProgressRow {
+            low_watermark: start.number,
+            low_watermark_location: start.location.clone(),
+            source_uuid: start.source_uuid.clone(),
+            ..ProgressRow::first(stream, applier, target.cluster_id.clone(), target.epoch, slicing)
+        };
+        let set: String = row::assignments(&first.touch()).iter().map(|(name, value)| format!("{name} = {value}, ")).collect();
+        let insert = row::insert_sql(target, &first);
+        SqlWrite::new(format!("{insert} ON DUPLICATE KEY UPDATE {set}row_version = row_version + 1, batch_crc = NULL"))
+    };
+    (0..n_appliers).map(reset_row).collect()
+}
+
+/// Waits for the transactions that the stream's appliers have begun, and makes all their later ones fail.
+pub fn close(target: &FenceTarget, stream: StreamId) -> SqlWrite {
+    let (table, condition) = (target.table(tables::PROGRESS), target.condition());
+    SqlWrite::new(format!(
+        "UPDATE {table} SET row_version = row_version + 1, batch_crc = NULL WHERE {condition} AND stream = {stream}"
+    ))
+}
+
+/// The rows of a stream, by applier.
+pub async fn rows(conn: &mut Conn, target: &FenceTarget, stream: StreamId) -> Result<Vec<ProgressRow>> {
+    let mut rows = row::read(conn, target, Which::All, Lock::Without, Contents::Trusted).await?.rows;
+    rows.retain(|row| row.stream == stream);
+    Ok(rows)
+}
