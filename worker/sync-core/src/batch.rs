@@ -8,15 +8,17 @@ mod pick;
 
 use std::sync::Arc;
 
-use dm_ddl::{Timestamps, ZoneUse, table::Table};
+use dm_ddl::{ZoneUse, table::Table};
 use dm_fence::{DdlEffect, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis};
 
 pub use self::pick::{Limit, MAX_GROWTH};
+pub use crate::ddl_session::DdlSession;
 use crate::{
     change::RowChange,
     sqlgen::{self, Dml, Mode},
-    xa::StoredEvents,
+    table_stream::TableStream,
+    xa::{ArchivedEvents, StoredEvents},
 };
 
 /// Numbers the transactions that one engine sends to the target; never reused by it.
@@ -44,6 +46,14 @@ pub struct ObsoleteVersions {
     pub before: SequenceNumber,
 }
 
+/// What transactions write to the meta tables beside their progress.
+#[derive(Debug, Clone, Default)]
+pub struct Metadata {
+    pub structures: Vec<StoredStructure>,
+    /// Tables that leave the stream.
+    pub suspended: Vec<TableStream>,
+}
+
 /// One target transaction: the fence, the structures, the rows, COMMIT.
 #[derive(Debug, Clone)]
 pub struct Batch {
@@ -52,6 +62,9 @@ pub struct Batch {
     pub structures: Vec<StoredStructure>,
     /// Events of XA transactions that it stores and deletes, in this order.
     pub xa: Vec<StoredEvents>,
+    pub archived: Vec<ArchivedEvents>,
+    /// Tables that leave the stream.
+    pub suspended: Vec<TableStream>,
     /// The changes in the order in which they must take effect, in runs; all changes of a run are written in the same
     /// way.
     pub runs: Vec<Run>,
@@ -99,26 +112,21 @@ impl Batch {
         self.runs.iter().flat_map(|run| run.statements(Mode { safe: run.mode.safe, ..Mode::SINGLE })).collect()
     }
 
+    /// The source table whose change has become this one of the [single statements](Self::single_statements).
+    pub fn source_of(&self, sql: &[u8]) -> Option<&TableName> {
+        self.runs.iter().find_map(|run| {
+            let mode = Mode { safe: run.mode.safe, ..Mode::SINGLE };
+            let is_it = |change: &&RowChange| {
+                Run { mode, changes: vec![(*change).clone()] }.statements(mode).iter().any(|it| it.sql == sql)
+            };
+            run.changes.iter().find(is_it).map(RowChange::source)
+        })
+    }
+
     /// The changes in the order in which they must take effect.
     pub fn changes(&self) -> impl Iterator<Item = &RowChange> {
         self.runs.iter().flat_map(|run| &run.changes)
     }
-}
-
-/// The session a DDL ran under on the source; the target's session gets the same before it runs.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DdlSession {
-    /// `sql_mode` as the query event's bits.
-    pub sql_mode: Option<u64>,
-    /// As in `SET time_zone`, present when the statement depends on it.
-    pub time_zone: Option<String>,
-    /// Seconds and microseconds for `SET timestamp`.
-    pub timestamp_secs: u32,
-    pub timestamp_micros: u32,
-    /// Client charset, connection collation and server collation by their numbers.
-    pub charset: Option<[u16; 3]>,
-    /// `explicit_defaults_for_timestamp`.
-    pub timestamps: Timestamps,
 }
 
 /// One piece of a DDL: announce, execute, complete. No other work is given to its applier until `DdlDone`.

@@ -58,6 +58,8 @@ pub struct Catalog {
     mappings: BTreeMap<TableName, Compiled>,
     /// Structures of source tables whose rows are postponed, until they change.
     structures: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::Table>)>,
+    /// Targets that the shard-DDL lock knows as merged.
+    merged: BTreeSet<TableName>,
     resources: BTreeMap<(String, Option<String>), Resource>,
 }
 
@@ -196,9 +198,15 @@ impl Catalog {
         Ok(mapping)
     }
 
+    /// The target holds rows of several shards, even if all but one are dropped. The lock may have changed it.
+    pub fn merged_target_changed(&mut self, table: TableName) {
+        self.target_changed(&table);
+        self.merged.insert(table);
+    }
+
     /// True when another known source table has the same target.
     pub fn is_shared(&self, source: &TableName, target: &TableName) -> bool {
-        self.routes.iter().any(|(other, route)| match route {
+        self.merged.contains(target) || self.routes.iter().any(|(other, route)| match route {
             Route::Ignored => false,
             Route::To(routed) => other != source && routed.target == *target,
         })
@@ -206,7 +214,7 @@ impl Catalog {
 
     /// True when a table of another known source schema has the same target schema.
     pub fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
-        self.routes.values().any(|route| match route {
+        self.merged.iter().any(|table| table.schema == target) || self.routes.values().any(|route| match route {
             Route::Ignored => false,
             Route::To(routed) => routed.source.schema != schema && routed.target.schema == target,
         })
@@ -218,7 +226,7 @@ impl Catalog {
     }
 }
 
-fn is_replicated(config: &Config, source: &TableName) -> bool {
+pub(crate) fn is_replicated(config: &Config, source: &TableName) -> bool {
     config.block_allow.allows_table(source)
         && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
 }
@@ -231,7 +239,8 @@ pub fn build(
     target: &Table,
 ) -> Result<Arc<Mapping>, crate::mapping::Error> {
     let is_filtered = config.expression_filters_of(&routed.source).next().is_some();
-    Mapping::build(&Spec {
+    let build = if config.merges.is_sharded { Mapping::of_shard } else { Mapping::build };
+    build(&Spec {
         source: &routed.source,
         source_structure: source,
         target: &routed.target,

@@ -7,7 +7,7 @@ use std::{
 
 use dm_checkpoint::replay::Replay;
 use dm_ddl::{Timestamps, tracker::SchemaDefaults, translate::Translator};
-use dm_fence::{ProgressRow, Resume, Slicing};
+use dm_fence::{ProgressRow, Resume, Slicing, StreamId};
 use dm_model::{Flavor, SourceId, TableName};
 use dm_rules::{
     OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
@@ -15,7 +15,7 @@ use dm_rules::{
 
 use crate::{
     batch::StoredStructure, error_op::Operator, expression_filter::ExpressionFilters, literal::Dialect,
-    overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode, views::Views, xa::Xid,
+    overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode, table_stream::TableStream, views::Views, xa::Xid,
 };
 
 /// The rules of a subtask.
@@ -117,13 +117,15 @@ impl Default for Limits {
 }
 
 /// Which target tables have several source tables. The structure of such a target must match all of them, so a DDL on
-/// one shard stops the run.
+/// one shard needs the shard-DDL lock.
 #[derive(Debug, Clone, Default)]
 pub struct Merges {
     /// Targets of several tables of this source.
     pub targets: BTreeSet<TableName>,
     /// Where tables of the task's other sources can go.
     pub others: OtherSources,
+    /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.
+    pub is_sharded: bool,
 }
 
 /// The state that takeover found, from which a run starts.
@@ -140,4 +142,15 @@ pub struct Start {
     pub children: Vec<TableName>,
     /// XA transactions that were prepared and are not decided yet, with their events.
     pub prepared: Vec<(Xid, Vec<u8>)>,
+    pub role: StreamRole,
+}
+
+/// Which tables an engine applies. By default it is the main stream, and has all.
+#[derive(Debug, Clone, Default)]
+pub struct StreamRole {
+    pub stream: StreamId,
+    /// All of `dm_table_stream`.
+    pub tables: Vec<TableStream>,
+    /// Everything that can be read goes into one batch, so that an insert and the later delete of its row cancel out.
+    pub combines: bool,
 }

@@ -15,25 +15,28 @@ mod input;
 mod look_ahead;
 mod reader;
 mod status;
+mod streams;
 
 use std::sync::Arc;
 
-use dm_fence::SequenceNumber;
+use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{Location, UnixMillis};
 
 pub use self::{
     command::Command,
+    ddl::{MergedStep, merged_steps},
     input::{DdlOutcome, Input},
     look_ahead::LookAhead,
     status::{Blocked, Counters, Lag, Status},
+    streams::Held,
 };
 use self::{
     committer::{Committer, IdleProgress},
-    reader::{Reader, Server, Spelling, Turn},
+    reader::{Reader, Server, Turn},
 };
-use crate::stored::Stored;
+use crate::{spelling::Spelling, stored::Stored};
 pub use crate::{
-    config::{Config, Limits, Merges, SourceCharsets, Start},
+    config::{Config, Limits, Merges, SourceCharsets, Start, StreamRole},
     stop::{Error, RunError, Span},
     views::Views,
     watermark::Reached,
@@ -48,6 +51,10 @@ pub struct Engine {
     /// says that everything read until now is committed, so that no committed-above set ever contains numbers of two
     /// orders.
     is_settling: bool,
+    /// See [`Input::ReadUntil`].
+    limit: Option<SequenceNumber>,
+    /// See [`StreamRole::combines`].
+    combines: bool,
     ending: Ending,
     /// `Drained` was not polled yet.
     is_drained: bool,
@@ -65,12 +72,18 @@ enum Ending {
 
 impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
-    pub fn new(config: Config, mut start: Start) -> Self {
+    pub fn new(mut config: Config, mut start: Start) -> Self {
         // By the names under which the target has them.
         let stored = Stored::new(&start.structures);
         Spelling::new(&config).correct_start(&mut start);
+        if start.role.combines {
+            config.limits = Limits { batch_rows: usize::MAX, batch_bytes: usize::MAX, n_appliers: 1, ..config.limits };
+        }
         let config = Arc::new(config);
         Self {
+            // A catch-up stream never passes the main stream.
+            limit: (start.role.stream != StreamId::MAIN).then_some(start.resume.low_watermark),
+            combines: start.role.combines,
             committer: Committer::new(Arc::clone(&config), &start, stored),
             reader: Reader::new(config, start),
             is_settling: false,
@@ -89,11 +102,14 @@ impl Engine {
         }
         self.reader.on_time(now);
         let outcome = self.pass_on(input).and_then(|()| {
-            self.reader.complete_postponed()?;
+            self.complete_postponed();
             self.read();
-            self.reader.complete_postponed()?;
+            self.complete_postponed();
             self.commit_what_was_read();
-            self.committer.dispatch(now, self.idle_progress());
+            self.committer.keeps_history = self.reader.away.is_in_use();
+            if !(self.combines && self.wants_events()) {
+                self.committer.dispatch(now, self.idle_progress());
+            }
             self.end_if_settled()
         });
         if outcome.is_err() {
@@ -121,7 +137,11 @@ impl Engine {
             Input::Sharing { object, is_shared } => self.reader.sharing_told(object, is_shared),
             Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
             Input::Operators(operators) => self.reader.set_operators(operators),
-            Input::Tick => {}
+            Input::Archived { number, events } => self.reader.archived(number, events),
+            Input::ReadUntil(limit) => self.limit = limit,
+            Input::Returned(tables) => self.reader.take_back(tables),
+            Input::MergedTarget(table) => self.reader.merged_target_changed(table),
+            Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low()),
             Input::Drain => self.drain(),
         }
         Ok(())
@@ -191,6 +211,12 @@ impl Engine {
         }
     }
 
+    fn complete_postponed(&mut self) {
+        if let Err(stop) = self.reader.complete_postponed() {
+            self.stop_reading(stop);
+        }
+    }
+
     fn commit_what_was_read(&mut self) {
         for read in self.reader.take_reads() {
             self.committer.accept(read);
@@ -201,6 +227,9 @@ impl Engine {
     fn room(&self) -> Option<Blocked> {
         if self.is_settling {
             return Some(Blocked::TooFarAhead);
+        }
+        if self.is_at_limit() {
+            return Some(Blocked::OtherStream);
         }
         self.committer.room(self.reader.n_bytes())
     }
@@ -229,6 +258,10 @@ impl Engine {
     fn end_if_settled(&mut self) -> Result<(), RunError> {
         match &self.ending {
             Ending::Running | Ending::Ended => Ok(()),
+            // A postponed transaction with an error stays in flight for ever.
+            Ending::Stopping(stop) if self.reader.failed().is_some_and(|it| self.committer.is_settled_before(it)) => {
+                Err((**stop).clone())
+            }
             Ending::Draining | Ending::Stopping(_) if !self.committer.is_settled() => Ok(()),
             Ending::Stopping(stop) => Err((**stop).clone()),
             Ending::Draining => {

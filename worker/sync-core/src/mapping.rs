@@ -7,6 +7,7 @@
 mod error;
 mod lenient;
 mod plan;
+mod shard;
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -69,6 +70,10 @@ pub struct Mapping {
     upsertable: bool,
     replaceable: bool,
     strictness: Strictness,
+    /// The last so many columns are only written because the target needs a value.
+    n_filled: usize,
+    /// Other source tables may write to the same target.
+    is_shard: bool,
 }
 
 impl Mapping {
@@ -126,6 +131,8 @@ impl Mapping {
             key_columns: plan::key_columns(spec),
             replaceable: upsertable && !spec.parent_keys && plan::writes_all(spec.target_structure, &columns),
             strictness: Strictness::of(spec),
+            n_filled: 0,
+            is_shard: false,
             upsertable,
             columns,
             unique_keys,
@@ -264,7 +271,7 @@ impl Mapping {
         let identity = self.identity(row);
         let literals = match self.unique_key(identity) {
             Some(key) => self.render_columns(row, key.columns.iter().copied())?,
-            None => self.render(row)?,
+            None => self.render_columns(row, 0..self.columns.len() - self.n_filled)?,
         };
         Ok(RowKey { identity, literals })
     }

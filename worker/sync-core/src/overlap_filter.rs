@@ -35,7 +35,7 @@ pub enum Error {
 }
 
 /// The contents of the copy, according to its checkpoints.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Copied {
     pub timeline: Timeline,
     /// The filters by source table. Empty when there was no copy or all of it is passed.

@@ -23,6 +23,8 @@ pub struct RunError {
     pub end: Option<Location>,
     /// The DDL's text in the source. Present when `binlog skip` and `binlog replace` can resolve the error.
     pub ddl: Option<String>,
+    /// The source tables whose row or DDL is refused. All others could go on without them.
+    pub tables: Vec<TableName>,
 }
 
 /// The location of an event.
@@ -110,6 +112,12 @@ pub enum Error {
     OnlineSwap { table: TableName, problem: crate::online_ddl::Problem },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
+    #[error("the shard-DDL lock cannot take this statement on the shard {table}: {why}")]
+    ShardDdl { table: TableName, why: &'static str },
+    #[error("the statement needs {table} as it was at this position, but the table was copied later")]
+    CopiedLater { table: TableName },
+    #[error("foreign keys connect {table} with {other}, which is not replicated from the same position")]
+    FamilySplit { table: TableName, other: TableName },
     #[error("the source is another server ({found}, was {expected}) and has no GTIDs to go on by")]
     OtherServer { expected: String, found: String },
     #[error("the source sends no positions and has no GTIDs to go on by")]
@@ -298,6 +306,20 @@ impl Coded for Error {
                 Level::High,
                 "change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source. A task with `shard-mode` does this by itself",
             ),
+            Self::ShardDdl { .. } => Code::new(
+                60700,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "change the target by hand so that it fits all its shards, then use `binlog skip`",
+            ),
+            Self::CopiedLater { .. } | Self::FamilySplit { .. } => Code::new(
+                60701,
+                SyncUnit,
+                Internal,
+                Level::High,
+                "copy the other tables again, too (`table copy`), then resume the task",
+            ),
             Self::OtherServer { .. } => Code::new(
                 60026,
                 SyncUnit,
@@ -341,7 +363,7 @@ impl RunError {
     /// An error from elsewhere that belongs to the event at `span`.
     pub fn of_report(mut report: Report, span: Span) -> Self {
         report.message = format!("startLocation: [{}], endLocation: [{}]: {}", span.start, span.end, report.message);
-        Self { report, start: Some(span.start), end: Some(span.end), ddl: None }
+        Self { report, start: Some(span.start), end: Some(span.end), ddl: None, tables: Vec::new() }
     }
 
     /// An error from elsewhere that belongs to the DDL at `span`.
@@ -354,12 +376,17 @@ impl RunError {
             "startLocation: [{}], endLocation: [{}], origin SQL: [{sql}]: {}",
             span.start, span.end, report.message
         );
-        Self { report, start: Some(span.start), end: Some(span.end), ddl: Some(sql.to_owned()) }
+        Self { report, start: Some(span.start), end: Some(span.end), ddl: Some(sql.to_owned()), tables: Vec::new() }
     }
 
     /// An error without a location in the source.
     pub fn nowhere(report: Report) -> Self {
-        Self { report, start: None, end: None, ddl: None }
+        Self { report, start: None, end: None, ddl: None, tables: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn about(self, tables: impl IntoIterator<Item = TableName>) -> Self {
+        Self { tables: tables.into_iter().collect(), ..self }
     }
 }
 

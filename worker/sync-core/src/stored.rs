@@ -58,11 +58,11 @@ impl Stored {
         self.sent.values().flatten()
     }
 
-    /// The applier's transaction is committed. Repeating it has no effect.
-    pub fn committed(&mut self, applier: u16) {
-        for row in self.sent.remove(&applier).unwrap_or_default() {
-            self.add(&row);
-        }
+    /// The applier's transaction is committed. Returns what it has stored, but only once.
+    pub fn committed(&mut self, applier: u16) -> Vec<StoredStructure> {
+        let rows = self.sent.remove(&applier).unwrap_or_default();
+        rows.iter().for_each(|row| self.add(row));
+        rows
     }
 
     /// What the next transaction may delete if it writes this watermark. It is returned only once, because a

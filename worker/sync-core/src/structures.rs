@@ -147,6 +147,16 @@ impl Trial<'_> {
         if self.named.contains(table) { self.tried.table(table) } else { self.structures.table(table) }
     }
 
+    /// Whether the structures include the DDL already.
+    pub fn is_followed(&self) -> bool {
+        self.is_followed
+    }
+
+    /// The tables that were known before the statement.
+    pub fn names(&self) -> impl Iterator<Item = &TableName> {
+        self.structures.tables().map(|(name, _)| name)
+    }
+
     /// Applies a piece, for the pieces after it.
     pub fn follow(&mut self, piece: &Piece) {
         if self.is_followed {
@@ -376,7 +386,18 @@ impl Structures {
         self.unsaved.push(entry);
     }
 
-    fn set(&mut self, StoredStructure { table, structure, tool_table, .. }: StoredStructure) {
+    /// What was stored under the number of this transaction is not its result: it belongs to a table of another stream.
+    pub(crate) fn expect_result(&mut self) {
+        self.taken_for = None;
+    }
+
+    /// What is known of a table, for the stream that applies it from `from_sequence_number` on.
+    pub(crate) fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredStructure {
+        let (structure, tool_table) = (self.table(table).cloned().map(Arc::new), self.tool_tables.get(table).cloned());
+        StoredStructure { table: table.clone(), from_sequence_number, structure, tool_table }
+    }
+
+    pub(crate) fn set(&mut self, StoredStructure { table, structure, tool_table, .. }: StoredStructure) {
         self.version += 1;
         match tool_table {
             Some(known) => self.tool_tables.insert(table.clone(), known),

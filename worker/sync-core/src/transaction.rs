@@ -10,10 +10,11 @@ use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 
 use crate::{
+    batch::Metadata,
     change::{ChangeKind, RowChange},
     graph::{Access, Resource},
     postponed_row::PostponedRow,
-    xa::StoredEvents,
+    xa::{ArchivedEvents, StoredEvents},
 };
 
 /// A transaction of row changes that is not committed yet.
@@ -28,6 +29,9 @@ pub struct Transaction {
     pub src_ts: Option<UnixMillis>,
     /// It is the PREPARE of an XA transaction, or its decision.
     pub xa: Option<StoredEvents>,
+    pub archived: Option<Box<ArchivedEvents>>,
+    /// It is a DDL for which the target executes nothing here.
+    pub metadata: Option<Box<Metadata>>,
 }
 
 impl Transaction {

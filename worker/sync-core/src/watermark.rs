@@ -136,6 +136,11 @@ impl Watermark {
         self.pending.first_key_value().and_then(|(_, pending)| pending.src_ts)
     }
 
+    /// True when every transaction before this one is committed.
+    pub fn is_settled_before(&self, transaction: SequenceNumber) -> bool {
+        self.pending.range(..transaction).next().is_none()
+    }
+
     /// True when every registered transaction is committed.
     pub fn is_settled(&self) -> bool {
         self.pending.is_empty()

@@ -92,6 +92,15 @@ impl StoredEvents {
     }
 }
 
+/// The events of a committed transaction, kept for tables that are away. Their stream may begin after the PREPARE.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ArchivedEvents {
+    /// Of the COMMIT.
+    pub number: dm_fence::SequenceNumber,
+    pub xid: Xid,
+    pub events: Arc<[u8]>,
+}
+
 /// Adds what a later transaction does. What is stored and deleted in one target transaction need not be written at all.
 pub(crate) fn follow(earlier: &mut Vec<StoredEvents>, next: StoredEvents) {
     let is_stored_here = |known: &StoredEvents| matches!(known, StoredEvents::Store { xid, .. } if xid == next.xid());

@@ -28,7 +28,7 @@ pub struct Applies {
 }
 
 /// The positions of a table's chunks. Drop it when the stream is past the newest one.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum TableFilter<P> {
     /// One position for the whole table.
     Single(P),

@@ -1,13 +1,14 @@
 //! What the engine asks its driver to do. A driver executes commands in the order in which it polls them; commands of
 //! different appliers run in parallel.
 
-use dm_fence::Progress;
+use dm_fence::{Progress, SequenceNumber};
 use dm_model::{Location, TableName};
 
 use crate::{
     batch::{Batch, BatchId, DdlCommand, ObsoleteVersions, SkipDdl, StoredStructure},
     sharing::TargetObject,
     watermark::Reached,
+    xa::Xid,
 };
 
 #[derive(Debug, Clone)]
@@ -37,6 +38,8 @@ pub enum Command {
     /// Look whether other sources of the task have something that goes there by its own name; answer `Sharing`. Asked once until
     /// answered.
     ReadSharing { object: TargetObject },
+    /// Read the events that the main stream keeps of a committed XA transaction, once it has; answer `Archived`.
+    ReadArchived { number: SequenceNumber, xid: Xid },
     /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.
     Report(Reached),
     /// Everything that was begun before `Drain` is finished; the engine has ended.

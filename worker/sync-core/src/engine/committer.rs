@@ -22,12 +22,13 @@ use super::{
 };
 use crate::{
     appliers::{Appliers, n_used},
-    batch::StoredStructure,
+    batch::{Metadata, ObsoleteVersions, StoredStructure},
     ddl_scope::DdlScope,
     graph::{Graph, Load, Relaxed},
     keys::ddl_key,
     literal::Dialect,
     stored::Stored,
+    table_stream::TableStream,
     transaction::Transaction,
     watermark::{Outcome, Watermark},
 };
@@ -49,6 +50,11 @@ pub(super) struct Committer {
     unsaved: Vec<StoredStructure>,
     /// Those that the target has already.
     stored: Stored,
+    /// Another stream may still need old structures.
+    pub(super) keeps_history: bool,
+    /// The tables that each applier is suspending.
+    suspending: BTreeMap<u16, Vec<TableStream>>,
+    committed: Metadata,
     clock: Clock,
     counters: Counters,
     commands: VecDeque<Command>,
@@ -85,6 +91,9 @@ impl Committer {
             ),
             unsaved: Vec::new(),
             stored,
+            keeps_history: true,
+            suspending: BTreeMap::new(),
+            committed: Metadata::default(),
             clock: Clock::default(),
             counters: Counters::default(),
             commands: VecDeque::new(),
@@ -175,6 +184,26 @@ impl Committer {
             && self.unsaved.is_empty()
     }
 
+    /// True when everything before this transaction is committed, and no applier works.
+    pub(super) fn is_settled_before(&self, transaction: SequenceNumber) -> bool {
+        self.watermark.is_settled_before(transaction) && self.appliers.is_idle()
+    }
+
+    pub(super) fn take_committed(&mut self) -> Metadata {
+        std::mem::take(&mut self.committed)
+    }
+
+    /// The applier's transaction is committed, with all that it stores.
+    fn finish(&mut self, applier: u16) {
+        self.committed.structures.extend(self.stored.committed(applier));
+        self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());
+        self.appliers.finish(applier);
+    }
+
+    fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
+        if self.keeps_history { Vec::new() } else { self.stored.take_obsolete(low_watermark) }
+    }
+
     /// The server whose log is read from now on.
     pub(super) fn set_server(&mut self, uuid: &str) {
         self.appliers.set_server(uuid);
@@ -221,5 +250,5 @@ impl Committer {
 
 fn load(transaction: &Transaction) -> Load {
     let n_rows = transaction.changes.len() + usize::from(transaction.xa.is_some());
-    Load::Rows { n_rows, n_bytes: transaction.n_bytes }
+    Load::Rows { n_rows: n_rows.max(1), n_bytes: transaction.n_bytes }
 }

@@ -6,9 +6,11 @@
 //! with an error that says what an operator can do.
 
 mod decision;
+mod merged;
 mod renames;
 mod rules;
 mod sharing;
+mod streams;
 mod translation;
 
 use std::collections::BTreeMap;
@@ -17,13 +19,17 @@ use dm_ddl::SqlMode;
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
 
-use self::decision::{Decision, Judge, Refusal};
+pub use self::merged::{MergedStep, merged_steps};
+use self::{
+    decision::{Decision, Judge, Refusal},
+    streams::Named,
+};
 use super::{
     Blocked, RunError,
     reader::{Ddl, DdlEvent, Flow, Need, Part, Reader, Work},
 };
 use crate::{
-    batch::{DdlSession, StoredStructure},
+    batch::{DdlSession, Metadata, StoredStructure},
     ddl_scope::DdlScope,
     graph::{Access, Resource},
     literal::Dialect,
@@ -41,6 +47,16 @@ impl Reader {
             return Ok(Flow::Done);
         }
         self.take_stored_structures();
+        let named = self.named_tables(&event);
+        if let Some(flow) = self.leave_to_other_stream(&named, src_ts)? {
+            return Ok(flow);
+        }
+        self.own_ddl(event, &named, src_ts).map_err(|error| error.about(named.tables))
+    }
+
+    /// This stream applies all tables of the DDL.
+    fn own_ddl(&mut self, event: DdlEvent<'_>, named: &Named, src_ts: Option<UnixMillis>) -> Result<Flow, RunError> {
+        let transaction = self.intake.current();
         let online = match self.online_change(&event)? {
             Need::Here(online) => online,
             Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
@@ -49,23 +65,30 @@ impl Reader {
         if let Some(object) = self.unknown_sharing(event) {
             return Ok(Flow::Wait(Blocked::OtherSources(object)));
         }
-        if let Some(blocked) = self.learn_before_ddl(event) {
+        if let Some(blocked) = self.learn_before_ddl(event).or_else(|| self.unknown_target_of_new_shard(event)) {
             return Ok(Flow::Wait(blocked));
         }
-        let decision = self.decide(event)?;
+        let mut decision = self.decide(event)?;
+        let leaving = match self.leaving_tables(named, &mut decision)? {
+            Need::Here(leaving) => leaving,
+            Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
+        };
         self.sharing.forget();
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
         let mut structures = self.follow(&decision, transaction, runs);
         structures.extend(self.follow_online_change(&online));
-        let is_empty = decision.parts.is_empty() && decision.warnings.is_empty() && structures.is_empty();
-        if self.numbering.was_committed(transaction) || is_empty {
-            self.counters.n_ddls_skipped += 1;
-            self.end_ddl(Work::Nothing, src_ts);
+        structures.retain(|entry| self.away.applies(&entry.table, transaction));
+        let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
+        let runs_nothing = decision.parts.is_empty() && decision.warnings.is_empty();
+        if self.numbering.was_committed(transaction) || (runs_nothing && (has_streams || structures.is_empty())) {
+            let suspended = self.suspend_shards(leaving, decision.shards, event, src_ts);
+            self.end_without_statement(Metadata { structures, suspended }, src_ts);
             return Ok(Flow::Done);
         }
         let ddl = Ddl {
             scope: self.scope(&decision.parts, &event.text.session),
             pieces: decision.parts,
+            tables: named.tables.clone(),
             warnings: decision.warnings,
             origin_sql: event.text.sql.clone(),
             session: translation::session(event),
@@ -74,7 +97,13 @@ impl Reader {
             src_ts,
             structures,
         };
-        let uses = self.resources(&ddl);
+        let mut uses = self.resources(&ddl);
+        if has_streams {
+            // A table is only suspended after all DDLs that name it.
+            let tables = named.tables.iter().chain(ddl.structures.iter().map(|entry| &entry.table));
+            uses.extend(tables.map(|table| (self.resource_of(table), Access::Shared)));
+            uses.extend(self.away.uses());
+        }
         self.end_ddl(Work::Ddl { ddl: Box::new(ddl), uses }, src_ts);
         Ok(Flow::Done)
     }

@@ -5,7 +5,7 @@ use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, error::Report};
 
 use crate::as_of::LaterStatement;
-use crate::{batch::BatchId, error_op::Operator, sharing::TargetObject};
+use crate::{batch::{BatchId, StoredStructure}, error_op::Operator, sharing::TargetObject};
 
 #[derive(Debug, Clone)]
 pub enum Input {
@@ -34,6 +34,14 @@ pub enum Input {
     /// The rules of `binlog skip|replace|inject` from now on; they replace all earlier ones. Events that were already
     /// read are not evaluated again.
     Operators(Vec<Operator>),
+    /// Answer to `ReadArchived`; `None` when the main stream has passed the transaction without its events.
+    Archived { number: SequenceNumber, events: Option<Vec<u8>> },
+    /// Begin no source transaction after this one. `None` removes the limit.
+    ReadUntil(Option<SequenceNumber>),
+    /// These tables are back in the main stream, with these structures. Only valid while reading is held.
+    Returned(Vec<StoredStructure>),
+    /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
+    MergedTarget(TableName),
     /// Time has passed. Needed at least once a second for idle progress and reports.
     Tick,
     /// Read no more, commit the transactions that were read completely, update a progress row, then return `Drained`.

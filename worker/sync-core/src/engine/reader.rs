@@ -5,6 +5,7 @@
 //! are [`Read`]s, in the order of the source's log. An event that has to wait is decoded again later; until then it has
 //! no effect.
 
+mod away;
 mod backlog;
 mod before_ddl;
 mod children;
@@ -18,7 +19,6 @@ mod query;
 mod rollback;
 mod rows;
 mod running_ddls;
-mod spelling;
 mod xa;
 
 use std::{collections::VecDeque, sync::Arc};
@@ -29,6 +29,7 @@ use dm_fence::{DdlEffect, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error, gtid::Gtid};
 
 use self::{
+    away::AwayTables,
     backlog::{Backlog, Raw},
     foreign_keys::ForeignKeys,
     numbering::Numbering,
@@ -37,7 +38,6 @@ use self::{
 pub(super) use self::{
     events::Flow,
     query::{DdlEvent, Text},
-    spelling::Spelling,
 };
 use super::{Blocked, Command, Config, Counters, Error, RunError, Span, Start};
 use crate::{
@@ -53,12 +53,13 @@ use crate::{
     postponed::PostponedTransactions,
     safe_mode::SafeMode,
     sharing::{Sharing, TargetObject},
+    spelling::Spelling,
     stream::Stream,
     structures::Structures,
     transaction::{Intake, Savepoint, Slice, Transaction},
     views::Views,
     watermark::Boundary,
-    xa::{PreparedTransactions, StoredEvents},
+    xa::{ArchivedEvents, PreparedTransactions, StoredEvents},
 };
 
 /// What the reader passes to the committer.
@@ -109,6 +110,8 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
+    /// The source tables that it names.
+    pub(super) tables: Vec<TableName>,
     pub(super) scope: DdlScope,
     pub(super) warnings: Vec<String>,
     pub(super) origin_sql: String,
@@ -171,6 +174,11 @@ pub(super) struct Reader {
     prepared: PreparedTransactions,
     /// What the transaction that is being read does with the events of an XA transaction.
     xa: Option<StoredEvents>,
+    /// The same events, if other streams need them.
+    to_archive: Option<Box<ArchivedEvents>>,
+    /// The answer to `ReadArchived`.
+    from_archive: Option<(SequenceNumber, Option<Vec<u8>>)>,
+    pub(super) away: AwayTables,
     pub(super) catalog: Catalog,
     pub(super) structures: Structures,
     undos: Vec<Undo>,
@@ -182,6 +190,8 @@ pub(super) struct Reader {
     postponed: PostponedTransactions,
     /// Something has happened for which postponed transactions may have waited.
     may_complete: bool,
+    /// The first postponed transaction whose rows do not fit the target.
+    failed: Option<SequenceNumber>,
     blocked_on: Option<Blocked>,
     last_ts: Option<UnixMillis>,
     pub(super) counters: Counters,
@@ -191,7 +201,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(config: Arc<Config>, start: Start) -> Self {
-        let Start { resume, rows: _, structures, copied, children, prepared } = start;
+        let Start { resume, rows: _, structures, copied, children, prepared, role } = start;
         let overlap = OverlapFilter::new(copied, |table| {
             // A table without a route stops the run at its first row.
             config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
@@ -211,6 +221,9 @@ impl Reader {
             row_filters: RowFilters::new(),
             prepared: PreparedTransactions::new(prepared),
             xa: None,
+            to_archive: None,
+            from_archive: None,
+            away: AwayTables::new(role),
             catalog: Catalog::default(),
             structures,
             numbering: Numbering::new(resume),
@@ -221,6 +234,7 @@ impl Reader {
             running_ddls: RunningDdls::default(),
             postponed: PostponedTransactions::default(),
             may_complete: false,
+            failed: None,
             blocked_on: None,
             last_ts: None,
             counters: Counters::default(),
@@ -252,6 +266,8 @@ impl Reader {
         self.tables.clear();
         self.intake.rewind();
         self.xa = None;
+        self.to_archive = None;
+        self.away.set_server(&server_uuid);
         self.stream.restart(server_uuid);
         Ok(if is_other { Server::Other } else { Server::Same })
     }
@@ -272,7 +288,8 @@ impl Reader {
         let next = self.backlog.next().map_err(|cause| self.error(&Error::Decode(cause)))?;
         let Some(raw) = next else { return Ok(Turn::Idle) };
         let outcome = self.event(raw);
-        let learned = self.structures.take_unsaved();
+        let mut learned = self.structures.take_unsaved();
+        learned.retain(|entry| self.away.applies(&entry.table, entry.from_sequence_number));
         if !learned.is_empty() {
             self.reads.push_back(Read::Learned(learned));
         }
@@ -327,6 +344,15 @@ impl Reader {
         for schema in schemas {
             self.catalog.target_schema_changed(schema);
         }
+    }
+
+    pub(super) fn merged_target_changed(&mut self, table: TableName) {
+        self.catalog.merged_target_changed(table);
+        self.may_complete = true;
+    }
+
+    pub(super) fn failed(&self) -> Option<SequenceNumber> {
+        self.failed
     }
 
     /// A DDL is committed.
@@ -398,7 +424,9 @@ impl Reader {
                 let is_changing = self.catalog.uses(table).iter().any(|it| self.running_ddls.change(*it));
                 !is_changing && !self.postponed.holds(table)
             }
-            Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
+            Blocked::Archived => self.from_archive.is_some(),
+            Blocked::TableAway(table) => self.away.applies(table, self.intake.current()),
+            Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
         }
     }
 

@@ -139,6 +139,12 @@ pub enum Blocked {
     OtherSources(TargetObject),
     /// A DDL in flight changes the target table of the next row event.
     Ddl(TableName),
+    /// The answer to `ReadArchived`.
+    Archived,
+    /// The next DDL drops the schema of this table, which has to return first.
+    TableAway(TableName),
+    /// The limit of `ReadUntil` is reached.
+    OtherStream,
     /// Too many bytes are in flight.
     Memory,
     /// So many transactions wait that a progress row could not contain the set of those that are committed; or the log

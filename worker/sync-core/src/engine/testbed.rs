@@ -358,6 +358,7 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
         Shape::MySqlPlain => None,
     };
     Start {
+        role: super::StreamRole::default(),
         resume: Resume {
             low_watermark: SequenceNumber(0),
             location: Location::new(BinlogPosition::new(FILE, 4), gtid),

@@ -96,6 +96,7 @@ impl Script {
                 Input::SourceTable { table, structure: self.structure.clone(), later: Vec::new() }
             }
             Command::ReadTarget { table } => Input::TargetTable { table, structure: self.structure.clone() },
+            Command::ReadArchived { number, .. } => Input::Archived { number, events: None },
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: self.others_have_all },
             Command::Report(_) | Command::Drained => return None,
         })
@@ -142,6 +143,7 @@ impl Script {
             Command::SkipDdl(ddl) => format!("applier {} skip ddl {}", ddl.applier, ddl.transaction),
             Command::ReadSource { table, .. } => format!("read source {table}"),
             Command::ReadTarget { table } => format!("read target {table}"),
+            Command::ReadArchived { number, .. } => format!("read the archive of {number}"),
             Command::ReadSharing { object } => format!("read sharing of {object:?}"),
             Command::Report(reached) => format!("report {}", reached.low_watermark),
             Command::Drained => "drained".to_owned(),

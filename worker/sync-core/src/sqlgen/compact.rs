@@ -104,6 +104,8 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<Step<
             None => {}
         }
     }
+    // The row was never written. If the target has one with its key, that one belongs to another shard.
+    steps.retain(|step| !(step.mapping.is_shard() && matches!(step.edit, StepEdit::Delete { existed: false, .. })));
     steps
 }
 

@@ -31,8 +31,7 @@ impl Committer {
             Some(Work::Batch(_) | Work::Idle { .. } | Work::Opening | Work::Free | Work::Ddl { .. }) | None => return,
         }
         self.counters.n_target_transactions += 1;
-        self.stored.committed(applier);
-        self.appliers.finish(applier);
+        self.finish(applier);
     }
 
     /// The applier cannot continue: the run ends at once, and the error names the position of its work.
@@ -69,7 +68,7 @@ impl Committer {
         }
         let Some(ddl) = self.ddls.get(&transaction) else { return Ok(None) };
         if let DdlOutcome::Refused(report) = outcome {
-            return Err(RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql));
+            return Err(RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql).about(ddl.tables.clone()));
         }
         let done = ddl.pieces.get(piece as usize).cloned();
         let is_last = piece as usize + 1 >= ddl.pieces.len();
@@ -78,8 +77,7 @@ impl Committer {
             Some(_) => self.counters.n_ddls_executed += 1,
             None => self.counters.n_ddls_skipped += 1,
         }
-        self.stored.committed(applier);
-        self.appliers.finish(applier);
+        self.finish(applier);
         if is_last {
             self.ddls.remove(&transaction);
             self.watermark.commit(transaction);

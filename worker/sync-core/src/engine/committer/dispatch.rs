@@ -66,8 +66,9 @@ impl Committer {
         if is_last {
             structures.extend(ddl.structures.iter().cloned());
         }
-        let obsolete = self.stored.take_obsolete(done.low_watermark);
+        let obsolete = self.take_obsolete(done.low_watermark);
         self.stored.send(applier, &structures);
+        let Some(ddl) = self.ddls.get(&transaction) else { return };
         let command = match ddl.pieces.get(piece as usize) {
             Some(part) => Command::Ddl(Box::new(DdlCommand {
                 applier,
@@ -147,8 +148,13 @@ impl Committer {
         let (n_rows, n_bytes) = (batch.n_rows, batch.n_bytes);
         let progress = self.appliers.start(applier, Work::Batch(batch), marks, src_ts, &self.watermark);
         let mut runs: Vec<Run> = Vec::new();
-        let mut xa = Vec::new();
+        let (mut xa, mut archived, mut suspended) = (Vec::new(), Vec::new(), Vec::new());
         for (_, transaction) in transactions {
+            archived.extend(transaction.archived.map(|events| *events));
+            if let Some(metadata) = transaction.metadata {
+                self.unsaved.extend(metadata.structures);
+                suspended.extend(metadata.suspended);
+            }
             if let Some(stored) = transaction.xa {
                 crate::xa::follow(&mut xa, stored);
             }
@@ -163,7 +169,8 @@ impl Committer {
         }
         let structures = std::mem::take(&mut self.unsaved);
         self.stored.send(applier, &structures);
-        let batch = Batch { id, progress, structures, xa, runs, n_rows, n_bytes, start, end };
+        self.suspending.insert(applier, suspended.clone());
+        let batch = Batch { id, progress, structures, xa, archived, suspended, runs, n_rows, n_bytes, start, end };
         self.commands.push_back(Command::Run { applier, batch });
     }
 
@@ -210,7 +217,7 @@ impl Committer {
         let batch = self.appliers.batch();
         let progress = self.appliers.start(applier, Work::Idle { batch }, Vec::new(), None, &self.watermark);
         let structures = std::mem::take(&mut self.unsaved);
-        let obsolete = self.stored.take_obsolete(progress.low_watermark);
+        let obsolete = self.take_obsolete(progress.low_watermark);
         self.stored.send(applier, &structures);
         self.clock.progress_at = Some(now);
         self.commands.push_back(Command::IdleProgress { applier, batch, progress, structures, obsolete });

@@ -3,7 +3,9 @@
 //! The decision depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
 //! earlier piece of the same statement are evaluated on a copy of the structures.
 
-use dm_ddl::{Piece, StatementKind, Treatment, as_given, statement::Body};
+use std::collections::BTreeMap;
+
+use dm_ddl::{table::Table, Piece, StatementKind, Treatment, as_given, statement::Body};
 use dm_fence::DdlEffect;
 use dm_model::TableName;
 
@@ -28,6 +30,16 @@ pub(super) struct Decision {
     pub(super) warnings: Vec<String>,
     /// The pieces that change the source's structures, executed or not.
     pub(super) followed: Vec<Piece>,
+    /// What the shard-DDL lock has to decide, by source table.
+    pub(super) shards: BTreeMap<TableName, ShardChange>,
+}
+
+/// See [`ShardDdl`](crate::table_stream::ShardDdl).
+#[derive(Debug)]
+pub(super) struct ShardChange {
+    pub(super) statements: Vec<String>,
+    pub(super) before: Option<Table>,
+    pub(super) after: Table,
 }
 
 /// Why a statement cannot be replicated.
@@ -65,6 +77,12 @@ impl Judge<'_> {
                 decision.parts.extend(self.given_parts(sql, event.text)?);
             }
         }
+        if let Some(table) = decision.shards.keys().next().cloned()
+            && !(decision.parts.is_empty() && decision.warnings.is_empty())
+        {
+            let error = Error::ShardDdl { table, why: "other statements would have to run with it" };
+            return Err(Refusal { error, sql: event.shown() });
+        }
         Ok(decision)
     }
 
@@ -100,11 +118,11 @@ impl Judge<'_> {
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             if event.instead.is_none() {
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
-                let parts = match self.kept(&written_out, &named, sql)? {
-                    Some(kept) => self.translated(&kept, &mut decision.warnings)?,
+                let parts = match self.kept(&written_out, sql)? {
+                    Some(kept) => self.parts_of(&kept, &named, decision)?,
                     None => Vec::new(),
                 };
-                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty()) {
+                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && decision.shards.is_empty()) {
                     return Err(Error::Unreadable { charset });
                 }
                 decision.parts.extend(parts);

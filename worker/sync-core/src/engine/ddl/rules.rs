@@ -13,19 +13,11 @@ use dm_model::{KnownFault, TableName};
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
-use crate::{changed_tables::changed_tables, engine::Error, sharing::TargetObject};
-
-/// What happens to a piece in the target.
-enum Fate {
-    Run,
-    /// It is not executed, but still changes the source's structure.
-    Skip,
-}
+use crate::{changed_tables::changed_tables, engine::Error};
 
 impl Judge<'_> {
-    /// What the rules keep of a piece: block-allow list, event filter, online DDL, merged targets. `named`:
-    /// the tables that the whole statement changes.
-    pub(super) fn kept(&self, piece: &Piece, named: &[TableName], sql: &str) -> Result<Option<Piece>, Error> {
+    /// What the rules keep of a piece: block-allow list, event filter, online DDL.
+    pub(super) fn kept(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
         if self.is_ignored(piece) {
             return Ok(None);
         }
@@ -46,10 +38,7 @@ impl Judge<'_> {
         if self.stays_within_one_target(piece)? || self.is_view(piece) {
             return Ok(None);
         }
-        match self.merged(piece, named)? {
-            Fate::Run => Ok(Some(piece.clone())),
-            Fate::Skip => Ok(None),
-        }
+        Ok(Some(piece.clone()))
     }
 
     /// A piece that an operator gave: it is routed and otherwise unchanged.
@@ -124,52 +113,6 @@ impl Judge<'_> {
         Ok(targets.windows(2).all(|pair| pair[0].is_some() && pair[0] == pair[1]))
     }
 
-    /// A target with several source tables is not changed by a DDL of one of them: the first one creates it, it is
-    /// never dropped or emptied, and any other change stops the run.
-    fn merged(&self, piece: &Piece, named: &[TableName]) -> Result<Fate, Error> {
-        if let Some(schema) = piece.database() {
-            let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
-            let merges = &self.config.merges;
-            let is_shared = self.sharing.with_others(&merges.others, &TargetObject::Schema(target.clone()))
-                || merges.targets.iter().any(|table| table.schema == target)
-                || self.catalog.is_schema_shared(schema, &target);
-            return Ok(match piece.kind() {
-                StatementKind::DropDatabase | StatementKind::AlterDatabase if is_shared => Fate::Skip,
-                _ => Fate::Run,
-            });
-        }
-        for table in changed_tables(piece) {
-            let Some(target) = self.target_of(&table)? else { continue };
-            if !self.is_shared(&table, &target, named)? {
-                continue;
-            }
-            return match piece.kind() {
-                StatementKind::CreateTable => Ok(Fate::Run),
-                StatementKind::DropTable | StatementKind::TruncateTable => Ok(Fate::Skip),
-                _ => Err(Error::Merged { table, target }),
-            };
-        }
-        Ok(Fate::Run)
-    }
-
-    fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
-        let merges = &self.config.merges;
-        if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
-            || merges.targets.contains(target)
-            || self.overlap.is_merged(target)
-            || self.catalog.is_shared(table, target)
-            || KnownFault::AllTargetsShared.is_back()
-        {
-            return Ok(true);
-        }
-        for other in named.iter().filter(|other| *other != table) {
-            if self.target_of(other)?.as_ref() == Some(target) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     pub(super) fn routed(&self, piece: &Piece) -> Result<Part, Error> {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
@@ -218,7 +161,7 @@ fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
     }
 }
 
-fn effect(piece: &Piece) -> DdlEffect {
+pub(super) fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
@@ -231,7 +174,7 @@ fn effect(piece: &Piece) -> DdlEffect {
 /// Server errors that mean that the piece already had its effect (spec 6.7.5). Only errors that cannot have another
 /// cause: 1060 means that a new column exists, but for a rename it means that the new name was in use and nothing was
 /// done.
-fn ignorable(piece: &Piece) -> &'static [u16] {
+pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     match &piece.statement().body {
         Body::Database(_) if piece.kind() == StatementKind::CreateDatabase => &[1007],
         Body::Database(_) if piece.kind() == StatementKind::DropDatabase => &[1008],

@@ -58,6 +58,12 @@ impl Reader {
     /// Call it when the structure of the rows is known.
     pub(super) fn parent(&self, routed: &Routed, place: Rank) -> Result<Parent, RunError> {
         let table = &routed.source;
+        if self.away.is_in_use() {
+            let mut family = self.foreign_keys.families.of([table]).into_iter();
+            if let Some(other) = family.find(|it| !self.has_table(it)) {
+                return Err(self.error(&Error::FamilySplit { table: table.clone(), other }));
+            }
+        }
         let referred = |name: &str| {
             let found = self.structures.table(table).and_then(|it| Some((it, it.column(name)?)));
             let Some((structure, (index, column))) = found else {

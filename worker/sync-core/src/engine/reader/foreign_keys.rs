@@ -27,6 +27,7 @@ use crate::{
     },
     cascade::{Cascades, Link},
     catalog::{Route, Routed},
+    family::Families,
     sharing::TargetObject,
     structures::{Answer, Knowledge},
 };
@@ -43,6 +44,8 @@ pub(super) struct ForeignKeys {
     /// The version of the structures from which `cascades` was made.
     version: Option<u64>,
     pub(super) cascades: Arc<Cascades>,
+    /// The tables that `cascades` connects.
+    pub(super) families: Families,
 }
 
 impl ForeignKeys {
@@ -84,6 +87,22 @@ impl Reader {
         }
     }
 
+    /// These tables and all that have to stay in one stream with them, as of the DDL that is being read.
+    pub(in crate::engine) fn family(&mut self, tables: &[TableName]) -> Result<Need<BTreeSet<TableName>>, RunError> {
+        if self.config.parent_keys {
+            return Ok(Need::Here(Families::by_foreign_keys(&self.config, self.structures.tables()).of(tables)));
+        }
+        if self.config.cascades {
+            let refreshed = self.refresh_cascades();
+            // Under the number of a DDL they would count as its result.
+            self.structures.take_unsaved();
+            if let Need::Wait(blocked) = refreshed? {
+                return Ok(Need::Wait(blocked));
+            }
+        }
+        Ok(Need::Here(self.foreign_keys.families.of(tables)))
+    }
+
     /// Brings [`ForeignKeys::cascades`] up to date.
     pub(super) fn refresh_cascades(&mut self) -> Result<Need<()>, RunError> {
         self.take_stored_structures();
@@ -106,6 +125,8 @@ impl Reader {
         let links = self.links()?;
         Ok(match self.without_unmarked_shards(links) {
             Need::Here(links) => {
+                let acting = links.iter().filter(|link| crate::catalog::is_replicated(&self.config, &link.parent));
+                self.foreign_keys.families = Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
                 self.foreign_keys.cascades = Arc::new(Cascades::new(links));
                 self.foreign_keys.version = Some(self.structures.version());
                 Need::Here(())

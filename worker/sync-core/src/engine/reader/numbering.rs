@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use dm_fence::{Resume, SequenceNumber};
+use dm_fence::{Resume, SequenceNumber, TableProgress};
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location, UnixMillis, gtid::Gtid};
 
 use super::{Error, Numbered, Read, Reader, RunError, Work};
@@ -42,6 +42,11 @@ impl Numbering {
     /// True when it was already read to its end.
     pub(in crate::engine) fn is_handed_over(&self, transaction: SequenceNumber) -> bool {
         transaction <= self.handed_over
+    }
+
+    /// What former runs have committed.
+    pub(in crate::engine) fn committed(&self) -> TableProgress {
+        TableProgress::of_stream(&self.resume)
     }
 
     /// True when a former run committed it.
@@ -99,6 +104,7 @@ impl Reader {
         let boundary = self.stream.finish();
         let (number, collected) = self.intake.end();
         self.hand_over_rows(number, collected, Some(boundary), Ends { start, gtid, src_ts });
+        self.away.end_transaction();
         Ok(())
     }
 
@@ -134,6 +140,7 @@ impl Reader {
         self.intake.rewind();
         self.savepoints.clear();
         self.xa = None;
+        self.to_archive = None;
         Ok(())
     }
 
@@ -152,6 +159,7 @@ impl Reader {
         } else {
             self.numbering.cut = None;
             self.counters.n_transactions += 1;
+            self.away.end_transaction();
             (self.intake.end().0, Some(self.stream.finish()))
         };
         if self.numbering.is_handed_over(number) {
@@ -173,7 +181,11 @@ impl Reader {
         let Ends { start, gtid, src_ts } = ends;
         let end = self.stream.event_end().clone();
         let is_in_safe_mode = self.safe_mode.covers(number, &end, src_ts);
-        let Collected { changes, postponed, n_bytes, uses, safe: has_replayed_changes } = rows;
+        let Collected { changes, postponed, n_bytes, mut uses, safe: has_replayed_changes } = rows;
+        let n_own = uses.len();
+        if !self.numbering.was_committed(number) {
+            uses.extend(self.away.uses());
+        }
         let safe = is_in_safe_mode || has_replayed_changes;
         let xa = self.xa.take();
         match &xa {
@@ -182,7 +194,7 @@ impl Reader {
             None => {}
         }
         let n_bytes = n_bytes + xa.as_ref().map_or(0, StoredEvents::n_bytes);
-        let transaction = Transaction { changes, n_bytes, safe, start, end, gtid, src_ts, xa };
+        let transaction = Transaction { changes, n_bytes, safe, start, end, gtid, src_ts, xa, archived: self.to_archive.take(), metadata: None };
         if !postponed.is_empty() {
             let work = Work::Postponed { n_bytes, keys: transaction.keys(), uses };
             self.hand_over(Numbered { number, boundary, src_ts, work });
@@ -191,7 +203,7 @@ impl Reader {
             self.postponed.push(number, PostponedTransaction { transaction, rows: postponed });
             return;
         }
-        let work = if transaction.is_empty() { Work::Nothing } else { Work::Rows { transaction, uses } };
+        let work = if transaction.is_empty() && uses.len() == n_own { Work::Nothing } else { Work::Rows { transaction, uses } };
         self.hand_over(Numbered { number, boundary, src_ts, work });
     }
 }

@@ -64,15 +64,14 @@ impl Reader {
     /// Computes the changes of postponed transactions, as far as the target's structures are known.
     ///
     /// # Errors
-    /// A row does not fit the target's new structure. The run ends at once, because nothing after the row could be
-    /// committed.
+    /// A row does not fit the target's new structure. From then on only earlier transactions are computed.
     pub(in crate::engine) fn complete_postponed(&mut self) -> Result<(), RunError> {
         if !std::mem::take(&mut self.may_complete) || self.postponed.is_empty() {
             return Ok(());
         }
-        let Self { catalog, running_ddls, questions, postponed, .. } = self;
+        let Self { catalog, running_ddls, questions, postponed, failed, .. } = self;
         let ready = postponed.take_ready(|number, routed| {
-            if running_ddls.change_before(number, &routed.uses) {
+            if failed.is_some_and(|failed| number > failed) || running_ddls.change_before(number, &routed.uses) {
                 return false;
             }
             let target = &routed.target;
@@ -89,7 +88,7 @@ impl Reader {
         });
         let mut last: Option<(PostponedRow, Arc<Mapping>)> = None;
         for (number, transaction) in ready {
-            self.complete(number, transaction, &mut last)?;
+            self.complete(number, transaction, &mut last).inspect_err(|_| self.failed = Some(number))?;
         }
         Ok(())
     }
@@ -106,10 +105,10 @@ impl Reader {
         let missing = postponed
             .rows
             .iter()
-            .map(|row| &row.routed.target)
-            .find(|target| matches!(self.catalog.target(target), TargetKnowledge::Known(None)));
-        if let Some(table) = missing {
-            return Err(RunError::at(&Error::TargetMissing { table: table.clone() }, span));
+            .map(|row| &row.routed)
+            .find(|routed| matches!(self.catalog.target(&routed.target), TargetKnowledge::Known(None)));
+        if let Some(routed) = missing {
+            return Err(RunError::at(&Error::TargetMissing { table: routed.target.clone() }, span).about([routed.source.clone()]));
         }
         let transaction = postponed.complete(|row| match last {
             Some((known, mapping)) if known.has_structure_of(row) => Ok(Arc::clone(mapping)),
@@ -129,7 +128,7 @@ impl Reader {
                 postponed_row::Error::Decode(cause) => Error::Decode(cause),
                 postponed_row::Error::Map(source) => Error::Map { table: routed.source.clone(), source },
             };
-            RunError::at(&error, span)
+            RunError::at(&error, span).about([routed.source.clone()])
         })?;
         self.reads.push_back(Read::Completed { number, transaction });
         Ok(())

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, TableMap};
 use dm_checkpoint::replay::Written;
+use dm_fence::SequenceNumber;
 use dm_model::{KnownFault, TableName, UnixMillis};
 use dm_rules::{EventName, event_filter::FilterDecision};
 
@@ -73,14 +74,8 @@ impl Reader {
         let flow = match table {
             Ok(table) => {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
-                match self.keeps(&source, rows.kind)? {
-                    Some(routed) => self.kept_rows(rows, &table, &routed, src_ts)?,
-                    None => {
-                        let n_rows = self.count_only(rows, &table, src_ts)?;
-                        self.counters.n_rows_filtered += n_rows;
-                        Flow::Done
-                    }
-                }
+                self.check_table_order(&source)?;
+                self.table_rows(rows, &table, &source, src_ts).map_err(|error| error.about([source]))?
             }
             // The map of an ignored table could not be read.
             Err(_) if self.has_unreadable_map => {
@@ -93,6 +88,30 @@ impl Reader {
             self.tables.statement_end();
         }
         Ok(flow)
+    }
+
+    fn table_rows(
+        &mut self,
+        rows: &Rows<'_>,
+        table: &Arc<dm_binlog::Table>,
+        source: &TableName,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Flow, RunError> {
+        let is_elsewhere = |number| !self.away.applies(source, number);
+        if is_elsewhere(self.intake.current()) && (!self.has_table(source) || self.slices_of(rows, table).all(is_elsewhere)) {
+            self.away.pass(source);
+            self.count_only(rows, table, src_ts)?;
+        } else if let Some(routed) = self.keeps(source, rows.kind)? {
+            return self.kept_rows(rows, table, &routed, src_ts);
+        } else {
+            self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
+        }
+        Ok(Flow::Done)
+    }
+
+    /// Whether the table's changes in this transaction need not be applied, or not by this stream.
+    fn is_done(&self, table: &TableName, transaction: SequenceNumber) -> bool {
+        self.numbering.is_known(transaction) || !self.away.applies(table, transaction)
     }
 
     /// Block-allow list, then event filter, then route. `None`: not replicated.
@@ -122,7 +141,8 @@ impl Reader {
         routed: &Arc<Routed>,
         src_ts: Option<UnixMillis>,
     ) -> Result<Flow, RunError> {
-        if self.numbering.is_known(self.intake.current()) && self.ends_in_known_transactions(rows, table) {
+        let is_done = |number| self.is_done(&routed.source, number);
+        if is_done(self.intake.current()) && self.slices_of(rows, table).all(is_done) {
             self.count_only(rows, table, src_ts)?;
             return Ok(Flow::Done);
         }
@@ -172,7 +192,7 @@ impl Reader {
             let n_bytes = n_left.saturating_sub(reader.remaining_bytes());
             n_left = reader.remaining_bytes();
             self.count_one(n_bytes as u64, src_ts)?;
-            if self.numbering.is_known(self.intake.current()) {
+            if self.is_done(&routed.source, self.intake.current()) {
                 continue;
             }
             // MariaDB's hashes of long keys come after the columns.
@@ -296,14 +316,14 @@ impl Reader {
         Ok(sizes.len() as u64)
     }
 
-    /// True when no row of the event belongs to a transaction that still has to be applied.
-    fn ends_in_known_transactions(&self, rows: &Rows<'_>, table: &dm_binlog::Table) -> bool {
+    /// The numbers of the slices that the rows of the event belong to.
+    fn slices_of(&self, rows: &Rows<'_>, table: &dm_binlog::Table) -> impl Iterator<Item = SequenceNumber> {
         let mut preview = self.intake.preview();
         for n_bytes in readable(rows, table) {
             preview.count_row(n_bytes);
         }
         let current = self.intake.current().0;
-        (0..=preview.n_cuts).all(|n| self.numbering.is_known(dm_fence::SequenceNumber(current + n)))
+        (current..=current + preview.n_cuts).map(SequenceNumber)
     }
 
     fn way(&mut self, table: &Arc<dm_binlog::Table>, routed: &Routed) -> Result<Need<Way>, RunError> {
@@ -342,7 +362,7 @@ impl Reader {
         mapping.map(Need::Here).map_err(|error| self.error(&error))
     }
 
-    pub(super) fn target_structure(&mut self, table: &TableName) -> Need<Option<Arc<dm_ddl::table::Table>>> {
+    pub(in crate::engine) fn target_structure(&mut self, table: &TableName) -> Need<Option<Arc<dm_ddl::table::Table>>> {
         match self.catalog.target(table) {
             TargetKnowledge::Known(structure) => Need::Here(structure),
             TargetKnowledge::Asked => Need::Wait(Blocked::TargetStructure(table.clone())),

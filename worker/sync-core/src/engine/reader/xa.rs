@@ -5,13 +5,14 @@
 use std::sync::Arc;
 
 use dm_binlog::{EventType, Header, Rows, TableMap};
+use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{TableName, UnixMillis};
 
-use super::{Error, Reader, RunError, backlog::Raw, events::Flow};
+use super::{Blocked, Command, Error, Reader, RunError, backlog::Raw, events::Flow};
 use crate::{
     catalog::Route,
     stream::source_time,
-    xa::{PreparedTransactions, StoredEvents, Xid},
+    xa::{ArchivedEvents, PreparedTransactions, StoredEvents, Xid},
 };
 
 impl Reader {
@@ -60,7 +61,7 @@ impl Reader {
     /// The rows before take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let events = std::mem::take(self.intake.kept());
-        if !self.numbering.is_known(self.intake.current()) {
+        if self.away.stream() == StreamId::MAIN && !self.numbering.is_known(self.intake.current()) {
             self.xa = Some(StoredEvents::Store { xid, events: events.into() });
         }
         self.end_transaction(src_ts)
@@ -81,17 +82,47 @@ impl Reader {
         if self.numbering.is_known(self.intake.current()) {
             return self.skipped_statement(header);
         }
-        let Some(events) = self.prepared.get(&xid).map(Arc::clone) else {
-            let place = self.overlap.enter(&self.stream.place());
-            let is_in_copy = place.is_ok_and(|place| self.overlap.holds_everything(place));
-            return if is_in_copy {
-                self.skipped_statement(header)
-            } else {
-                Err(self.ddl_error(&Error::XaUnknown { xid }, sql))
-            };
-        };
+        if self.away.stream() != StreamId::MAIN {
+            return self.commit_archived(xid, sql, header);
+        }
+        let Some(events) = self.prepared.get(&xid).map(Arc::clone) else { return self.commit_unknown(xid, sql, header) };
+        if self.away.is_in_use() {
+            let archived = ArchivedEvents { number: self.intake.current(), xid: xid.clone(), events: Arc::clone(&events) };
+            self.to_archive = Some(Box::new(archived));
+        }
         self.xa = Some(StoredEvents::Delete { xid });
         Ok(self.replay(events.to_vec(), header))
+    }
+
+    /// A catch-up stream takes the events from the main stream.
+    fn commit_archived(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
+        let number = self.intake.current();
+        if !self.away.tables().any(|table| self.away.applies(table, number)) {
+            self.away.pass_all();
+            return self.skipped_statement(header);
+        }
+        match self.from_archive.take().filter(|(answered, _)| *answered == number) {
+            Some((_, Some(events))) => Ok(self.replay(events, header)),
+            Some((_, None)) => self.commit_unknown(xid, sql, header),
+            None => {
+                self.ask(Command::ReadArchived { number, xid });
+                Ok(Flow::Wait(Blocked::Archived))
+            }
+        }
+    }
+
+    pub(in crate::engine) fn archived(&mut self, number: SequenceNumber, events: Option<Vec<u8>>) {
+        self.from_archive = Some((number, events));
+    }
+
+    /// Its PREPARE was never read.
+    fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
+        let place = self.overlap.enter(&self.stream.place());
+        if place.is_ok_and(|place| self.overlap.holds_everything(place)) {
+            self.skipped_statement(header)
+        } else {
+            Err(self.ddl_error(&Error::XaUnknown { xid }, sql))
+        }
     }
 
     /// `XA ROLLBACK`: what was prepared never takes effect.

@@ -8,21 +8,21 @@
 use dm_ddl::{Statement, statement::Body};
 use dm_model::TableName;
 
-use crate::engine::{Config, Start};
+use crate::config::{Config, Start};
 
 /// How the source spells names in rows events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::engine) struct Spelling {
+pub struct Spelling {
     case_sensitive: bool,
 }
 
 impl Spelling {
-    pub(in crate::engine) fn new(config: &Config) -> Self {
+    pub fn new(config: &Config) -> Self {
         Self { case_sensitive: config.case_sensitive }
     }
 
     /// The name under which the source logs rows.
-    pub(in crate::engine) fn of(self, name: &str) -> String {
+    pub fn of(self, name: &str) -> String {
         if self.case_sensitive {
             return name.to_owned();
         }
@@ -30,12 +30,12 @@ impl Spelling {
         name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
     }
 
-    pub(in crate::engine) fn of_table(self, name: &TableName) -> TableName {
+    pub fn of_table(self, name: &TableName) -> TableName {
         TableName::new(self.of(&name.schema), self.of(&name.table))
     }
 
     /// Corrects all names of databases and tables in a statement; its text changes when it is split.
-    pub(in crate::engine) fn correct(self, statement: &mut Statement) {
+    pub fn correct(self, statement: &mut Statement) {
         for name in &mut statement.tables {
             name.schema = name.schema.as_deref().map(|schema| self.of(schema));
             name.table = self.of(&name.table);
@@ -46,7 +46,7 @@ impl Spelling {
     }
 
     /// Corrects what was stored under the names of the source's catalogue.
-    pub(in crate::engine) fn correct_start(self, start: &mut Start) {
+    pub fn correct_start(self, start: &mut Start) {
         for entry in &mut start.structures {
             entry.table = self.of_table(&entry.table);
         }

@@ -1,0 +1,239 @@
+//! Decides which stream of a subtask applies which table (shard-merge.md, "Streams").
+//!
+//! It knows what is committed in the target's meta tables. Its methods return the rows that have to be written; the
+//! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's
+//! row may be written here while streams run: the row of any other table belongs to its stream.
+
+mod lock;
+mod refusal;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::table::Table;
+use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
+use dm_model::{TableName, UnixMillis};
+use dm_shard::MergedTable;
+
+use self::refusal::Retries;
+pub use self::{
+    lock::{LockChanges, execution_number},
+    refusal::{Reaction, RefusalKind},
+};
+use crate::{
+    batch::Metadata,
+    catalog::is_replicated,
+    engine::{Config, Held},
+    family::Families,
+    spelling::Spelling,
+    table_stream::{TableState, TableStream},
+};
+
+/// See the module.
+#[derive(Debug)]
+pub struct Coordinator {
+    config: Arc<Config>,
+    rows: BTreeMap<TableName, TableStream>,
+    /// The newest stored structure of each table; `None` when it is gone.
+    structures: BTreeMap<TableName, (SequenceNumber, Option<Arc<Table>>)>,
+    merged: BTreeMap<TableName, MergedTable>,
+    /// Of merged targets, as the leader has last told them.
+    versions: BTreeMap<TableName, u64>,
+    /// What the lock says that tables wait for.
+    waits: BTreeMap<TableName, String>,
+    retries: BTreeMap<TableName, Retries>,
+    /// Counts the commits that it was told.
+    revision: u64,
+}
+
+/// A catch-up stream that can begin.
+#[derive(Debug)]
+pub struct CatchUp {
+    pub start: ReadPoint,
+    pub rows: Vec<TableStream>,
+    /// See [`StreamRole::combines`](crate::engine::StreamRole::combines).
+    pub combines: bool,
+}
+
+impl Coordinator {
+    pub fn new(config: Arc<Config>, stored: Metadata, merged: Vec<MergedTable>) -> Self {
+        let mut coordinator = Self {
+            config,
+            rows: BTreeMap::new(),
+            structures: BTreeMap::new(),
+            versions: merged.iter().map(|it| (it.target.clone(), 0)).collect(),
+            merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
+            waits: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            revision: 0,
+        };
+        coordinator.committed(stored);
+        coordinator
+    }
+
+    /// Takes what was committed. Rows must come in the order of their commits; structures may come in any.
+    pub fn committed(&mut self, metadata: Metadata) {
+        self.revision += 1;
+        for entry in metadata.structures.into_iter().filter(|entry| !entry.table.table.is_empty()) {
+            let known = self.structures.entry(Spelling::new(&self.config).of_table(&entry.table)).or_default();
+            if entry.from_sequence_number >= known.0 {
+                *known = (entry.from_sequence_number, entry.structure);
+            }
+        }
+        for row in metadata.suspended {
+            self.waits.remove(&row.table);
+            if !row.is_away() {
+                self.retries.remove(&row.table);
+            }
+            self.rows.insert(row.table.clone(), row);
+        }
+    }
+
+    /// Another number after every commit.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = &TableStream> {
+        self.rows.values()
+    }
+
+    pub fn row(&self, table: &TableName) -> Option<&TableStream> {
+        self.rows.get(table)
+    }
+
+    /// `None` while the table is suspended.
+    pub fn stream_of(&self, table: &TableName) -> Option<StreamId> {
+        self.rows.get(table).map_or(Some(StreamId::MAIN), TableStream::stream)
+    }
+
+    /// The rows that name this stream.
+    pub fn tables_of(&self, stream: StreamId) -> impl Iterator<Item = &TableStream> {
+        self.rows().filter(move |row| row.stream() == Some(stream))
+    }
+
+    /// `None` when the table is not replicated.
+    pub fn target_of(&self, table: &TableName) -> Option<TableName> {
+        let routed = self.config.router.route_table(table, self.config.source.as_str()).ok()?;
+        is_replicated(&self.config, table).then_some(routed.table)
+    }
+
+    fn existing(&self) -> impl Iterator<Item = (&TableName, &Table)> {
+        self.structures.iter().filter_map(|(table, (_, structure))| Some((table, structure.as_deref()?)))
+    }
+
+    /// These tables and all that foreign keys keep in one stream with them.
+    pub fn family(&self, tables: &[TableName]) -> BTreeSet<TableName> {
+        self.families().of(tables)
+    }
+
+    fn families(&self) -> Families {
+        let (config, merged) = (&self.config, self.merged_targets());
+        // Cascades are only applied to shards whose rows have extracted columns.
+        let is_connected = |(table, _): &(&TableName, &Table)| {
+            let routed = config.router.route_table(table, config.source.as_str());
+            config.parent_keys || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
+        };
+        Families::by_foreign_keys(config, self.existing().filter(is_connected))
+    }
+
+    /// The rows that take these tables and their families out of their streams, ready to go on. Tables that are suspended
+    /// keep their rows. `closed` has what each of these streams has committed; none may commit any more.
+    pub fn suspended(&self, tables: &[TableName], closed: &BTreeMap<StreamId, Resume>, now: UnixMillis) -> Vec<TableStream> {
+        let families = self.families();
+        let suspend = |table: TableName| {
+            let old = self.rows.get(&table);
+            let Some(stream) = self.stream_of(&table) else { return old.cloned() };
+            let mut progress = TableProgress::of_stream(closed.get(&stream)?);
+            if let Some(old) = old {
+                progress = progress.union(&old.progress);
+            }
+            let since = old.filter(|old| old.is_away()).map_or(now, |old| old.reason.since);
+            let mut row = TableStream::new(table, progress, TableState::Ready, since);
+            row.reason.partners = families.neighbours(&row.table).to_vec();
+            Some(row)
+        };
+        families.of(tables).into_iter().filter_map(suspend).collect()
+    }
+
+    /// Gives all tables that are ready, with their partners, to a stream that has no table.
+    pub fn catch_up(&self, stream: StreamId, now: UnixMillis) -> Option<CatchUp> {
+        let is_ready = |table: &TableName| self.rows.get(table).is_some_and(|row| self.is_ready(row, now));
+        let pairs = || self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)));
+        // A partner in the main stream is only missed by a DDL that names it.
+        let binds = |(row, partner): &(&TableStream, &TableName)| {
+            row.reason.state == TableState::AtJointDdl || self.stream_of(partner) != Some(StreamId::MAIN)
+        };
+        let bound = || pairs().filter(binds).map(|(row, partner)| (&row.table, partner));
+        let families = Families::new(bound().map(|(table, partner)| (table.clone(), partner.clone())));
+        let held = families.of(bound().flat_map(<[_; 2]>::from).filter(|table| !is_ready(table)));
+        let ready: Vec<&TableStream> = self.rows().filter(|row| self.is_ready(row, now) && !held.contains(&row.table)).collect();
+        let applied = |row: &&TableStream| {
+            TableStream::new(row.table.clone(), row.progress.clone(), TableState::Applied(stream), row.reason.since)
+        };
+        Some(CatchUp {
+            start: ready.iter().map(|row| &row.progress.start).min_by_key(|start| start.number)?.clone(),
+            rows: ready.iter().map(applied).collect(),
+            combines: ready.iter().any(|row| matches!(row.reason.state, TableState::DuplicateKey(_))),
+        })
+    }
+
+    fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
+        !row.reason.is_paused
+            && match row.reason.state {
+                TableState::Ready | TableState::AtJointDdl => true,
+                TableState::DuplicateKey(_) => self.retries.get(&row.table).is_none_or(|it| it.is_due(now)),
+                TableState::Applied(_)
+                | TableState::AtShardDdl(_)
+                | TableState::Refused(_)
+                | TableState::SetAside(_)
+                | TableState::Copy { .. } => false,
+            }
+    }
+
+    /// Tables that would wait for ever at a DDL: the main stream has passed it, and applies one of its tables. That one
+    /// was copied again in between.
+    pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
+        let is_passed = |row: &&TableStream| row.reason.state == TableState::AtJointDdl && row.progress.since <= main_watermark;
+        let set_aside = |row: &TableStream| {
+            let partner = row.reason.partners.iter().find(|it| self.stream_of(it) == Some(StreamId::MAIN))?;
+            let why = format!("its next DDL needs {partner} as it was then, but that table was copied later");
+            Some(row.clone().with_state(TableState::SetAside(why)))
+        };
+        self.rows().filter(is_passed).filter_map(set_aside).collect()
+    }
+
+    /// The rows that give a catch-up stream's tables back. `None` unless both streams stand at the same place, and the
+    /// next transaction is new to both and to all tables.
+    pub fn returned(&self, stream: StreamId, main: &Held, catch_up: &Held) -> Option<Vec<TableStream>> {
+        let (here, there) = (&main.point, &catch_up.point);
+        let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
+        let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
+        let mut committed = self.tables_of(stream).map(|row| row.progress.last()).chain([main.resumed, catch_up.resumed]);
+        let back = |row: &TableStream| {
+            let state = TableState::Applied(StreamId::MAIN);
+            TableStream::new(row.table.clone(), TableProgress::at(here.clone()), state, row.reason.since)
+        };
+        (is_same_place && committed.all(|last| last <= here.number)).then(|| self.tables_of(stream).map(back).collect())
+    }
+
+    /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.
+    pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
+        let n_before = self.rows.len();
+        self.rows.retain(|_, row| row.is_away() || row.progress.last() > main_watermark);
+        self.rows.len() < n_before
+    }
+
+    /// The row after `table resume`.
+    pub fn resumed(&mut self, table: &TableName) -> Option<TableStream> {
+        self.retries.remove(table);
+        let mut row = self.rows.get(table).filter(|row| row.stream().is_none())?.clone();
+        row.reason.is_paused = false;
+        if matches!(row.reason.state, TableState::Refused(_)) {
+            row.reason.state = TableState::Ready;
+        }
+        Some(row)
+    }
+}

@@ -1,0 +1,162 @@
+//! The worker's side of the shard-DDL lock: what it reports, and what an answer changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::Table;
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+use dm_rules::route::Way;
+use dm_shard::{Announcement, Answer, Execution, Member, MemberState, MergedTable, Report, StructureId, Verdict};
+
+use super::Coordinator;
+use crate::{
+    ddl_session::DdlSession,
+    keys::ddl_key,
+    table_stream::{TableState, TableStream},
+};
+
+/// What has to be done because of an answer.
+#[derive(Debug, Default)]
+pub struct LockChanges {
+    /// Rows of tables that have passed their DDL.
+    pub passed: Vec<TableStream>,
+    pub set_aside: BTreeMap<TableName, String>,
+    /// To be stored before anything is executed.
+    pub merged: Vec<MergedTable>,
+    /// They may be running already.
+    pub to_execute: Vec<Execution>,
+    /// Targets whose structure the streams have to read again.
+    pub changed: Vec<TableName>,
+}
+
+/// The number under which the intents of executions on a target are stored. No transaction ever has it.
+pub fn execution_number(target: &TableName) -> SequenceNumber {
+    SequenceNumber((ddl_key(target) >> 2) | (1 << 62))
+}
+
+impl Coordinator {
+    /// The caller sets the version.
+    pub fn report(&self) -> Report {
+        let mut report = Report { merged_tables: self.merged.values().cloned().collect(), ..Report::default() };
+        // Shards have few structures, and it is cheaper to compare than to hash them.
+        let mut recent: Vec<(&Table, StructureId)> = Vec::new();
+        for (table, structure) in self.existing() {
+            let Some(target) = self.target_of(table) else { continue };
+            let mut id = |structure| identify(structure, &mut recent, &mut report.structures);
+            let (structure, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
+                Some((TableState::AtShardDdl(ddl), since)) => {
+                    let announcement = Announcement {
+                        number: ddl.number.0,
+                        statements: ddl.statements.clone(),
+                        sql_mode: ddl.session.sql_mode.unwrap_or_default(),
+                        after: id(&ddl.after),
+                        since,
+                    };
+                    (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
+                }
+                Some((TableState::SetAside(_) | TableState::Copy { .. }, _)) => (Some(id(structure)), MemberState::SetAside),
+                Some(_) | None => (Some(id(structure)), MemberState::Active),
+            };
+            report.members.push(Member { table: table.clone(), target, structure, state });
+        }
+        report
+    }
+
+    /// Whether the next answer is needed soon.
+    pub fn waits_for_lock(&self) -> bool {
+        self.rows().any(|row| matches!(row.reason.state, TableState::AtShardDdl(_)))
+            || self.merged.values().any(|merged| merged.executing.is_some())
+    }
+
+    /// What the lock has said that a table waits for.
+    pub fn waits_for(&self, table: &TableName) -> Option<&str> {
+        self.waits.get(table).map(String::as_str)
+    }
+
+    /// An answer may come twice, or after the table has moved on. Then it changes nothing.
+    pub fn on_answer(&mut self, answer: Answer) -> LockChanges {
+        let mut changes = LockChanges::default();
+        for (target, version) in answer.versions {
+            if self.versions.insert(target.clone(), version) != Some(version) {
+                self.retries.clear();
+                changes.changed.push(target);
+            }
+        }
+        for (table, verdict) in answer.verdicts {
+            let row = self.rows.get(&table);
+            match (verdict, row.map(|row| &row.reason.state)) {
+                (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
+                    changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
+                }
+                (Verdict::Skip { .. }, _) | (Verdict::SetAside { .. }, Some(TableState::SetAside(_) | TableState::Copy { .. })) => {}
+                (Verdict::SetAside { reason }, _) => drop(changes.set_aside.insert(table, reason)),
+                (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
+            }
+        }
+        let is_unwanted = |merged: &&MergedTable| {
+            let is_over = |it: &Execution| merged.refusal.is_some() || self.versions.get(&it.target) >= Some(&it.record.version);
+            merged.executing.as_ref().is_some_and(is_over) && answer.executions.iter().all(|it| it.target != merged.target)
+        };
+        let unwanted = self.merged.values().filter(is_unwanted);
+        changes.merged.extend(unwanted.map(|it| MergedTable { executing: None, refusal: None, ..it.clone() }));
+        answer.executions.into_iter().for_each(|execution| self.accept(execution, &mut changes));
+        changes
+    }
+
+    fn accept(&self, execution: Execution, changes: &mut LockChanges) {
+        let known = self.merged.get(&execution.target);
+        let record = known.and_then(|known| known.record.clone());
+        let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
+        let is_done = record.as_ref().is_some_and(|record| record.version >= execution.record.version);
+        if is_done || (is_same && known.is_some_and(|known| known.refusal.is_some())) {
+            return;
+        }
+        if !is_same {
+            let target = execution.target.clone();
+            changes.merged.push(MergedTable { target, record, executing: Some(execution.clone()), refusal: None });
+        }
+        changes.to_execute.push(execution);
+    }
+
+    /// What has to be stored when an execution is over. `refusal` is the target's error.
+    pub fn executed(&self, execution: Execution, refusal: Option<String>) -> MergedTable {
+        let target = execution.target.clone();
+        if refusal.is_none() {
+            return MergedTable { target, record: Some(execution.record), executing: None, refusal };
+        }
+        let record = self.merged.get(&target).and_then(|known| known.record.clone());
+        MergedTable { target, record, executing: Some(execution), refusal }
+    }
+
+    pub fn merged_committed(&mut self, merged: MergedTable) {
+        self.revision += 1;
+        self.merged.insert(merged.target.clone(), merged);
+    }
+
+    /// The session in which the statements run.
+    pub fn session_of(&self, execution: &Execution) -> DdlSession {
+        let state = execution.member.as_ref().and_then(|member| self.rows.get(member)).map(|row| &row.reason.state);
+        let session = if let Some(TableState::AtShardDdl(ddl)) = state { ddl.session.clone() } else { DdlSession::default() };
+        DdlSession { sql_mode: Some(execution.sql_mode), ..session }
+    }
+
+    /// Targets that have, or had, several source tables.
+    pub fn merged_targets(&self) -> BTreeSet<TableName> {
+        let (merges, mut seen) = (&self.config.merges, BTreeSet::new());
+        let targets = self.existing().filter_map(|(table, _)| self.target_of(table));
+        let shared = targets.filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Way::Route);
+        shared.chain(self.versions.keys().chain(&merges.targets).cloned()).collect()
+    }
+}
+
+/// The id of a structure, which is added to `all`.
+fn identify<'a>(structure: &'a Table, recent: &mut Vec<(&'a Table, StructureId)>, all: &mut BTreeMap<StructureId, Table>) -> StructureId {
+    const N_RECENT: usize = 4;
+    if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == structure) {
+        return id.clone();
+    }
+    let id = structure.hash();
+    all.entry(id.clone()).or_insert_with(|| structure.clone());
+    recent.push((structure, id.clone()));
+    id
+}

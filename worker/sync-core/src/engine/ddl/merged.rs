@@ -1,0 +1,175 @@
+//! DDL of a source table that shares its target with others.
+//!
+//! The first shard creates the target, and no shard drops or empties it. Every other change goes to the shard-DDL lock,
+//! or stops a task that has none.
+
+use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
+use dm_fence::DdlEffect;
+use dm_model::{KnownFault, TableName, name::quote_identifier};
+use dm_shard::Execution;
+
+use super::{
+    Part,
+    decision::{Decision, Judge, ShardChange},
+    rules::{effect, ignorable},
+};
+use crate::{
+    catalog::TargetKnowledge,
+    changed_tables::changed_tables,
+    engine::{Config, Error},
+    literal::text::push_quoted,
+    sharing::TargetObject,
+};
+
+/// One statement of an [`Execution`], in the target's dialect.
+#[derive(Debug, Clone)]
+pub struct MergedStep {
+    pub sql: String,
+    pub effect: DdlEffect,
+    pub zone_use: ZoneUse,
+    pub ignorable: &'static [u16],
+}
+
+/// Translates what the lock has decided. Also returns the warnings of the translation.
+pub fn merged_steps(config: &Config, execution: &Execution) -> Result<(Vec<MergedStep>, Vec<String>), Error> {
+    let target = &execution.target;
+    let sql_mode = SqlMode(execution.sql_mode);
+    let context = ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
+    let mut tracker = Tracker::new(true);
+    tracker.put(target.clone(), execution.from.clone());
+    let (mut steps, mut warnings) = (Vec::new(), Vec::new());
+    for sql in &execution.statements {
+        for piece in dm_ddl::split(&dm_ddl::parse(sql, &context)?, &target.schema)? {
+            let subject = Subject { before: tracker.table(target), schema: None, target: Some(target) };
+            let translation = config.translator.translate(&piece, subject)?;
+            warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
+            steps.extend(translation.steps.iter().map(|step| MergedStep {
+                sql: step.piece.rename(&TableName::clone) + if step.piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
+                effect: effect(&step.piece),
+                zone_use: step.piece.zone_use(),
+                ignorable: ignorable(&step.piece),
+            }));
+            tracker.apply(&piece);
+        }
+    }
+    Ok((steps, warnings))
+}
+
+impl Judge<'_> {
+    /// What this stream executes for a piece that the rules have kept. `named`: the tables that its statement changes.
+    pub(super) fn parts_of(&self, piece: &Piece, named: &[TableName], decision: &mut Decision) -> Result<Vec<Part>, Error> {
+        if let Some(schema) = piece.database()
+            && piece.kind() != StatementKind::CreateDatabase
+            && self.is_schema_shared(schema)?
+        {
+            return Ok(Vec::new());
+        }
+        for table in changed_tables(piece) {
+            let Some(target) = self.target_of(&table)? else { continue };
+            if !self.is_shared(&table, &target, named)? {
+                continue;
+            }
+            let is_sharded = self.config.merges.is_sharded;
+            let has_target = matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
+            match piece.kind() {
+                StatementKind::CreateTable if !is_sharded || !has_target => break,
+                StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, decision)),
+                StatementKind::DropTable | StatementKind::TruncateTable => {}
+                _ if is_sharded => self.for_lock(piece, table, decision)?,
+                _ => return Err(Error::Merged { table, target }),
+            }
+            return Ok(Vec::new());
+        }
+        self.translated(piece, &mut decision.warnings)
+    }
+
+    fn for_lock(&self, piece: &Piece, table: TableName, decision: &mut Decision) -> Result<(), Error> {
+        let refusal = |why| Error::ShardDdl { table: table.clone(), why };
+        if self.structures.is_followed() {
+            return Ok(());
+        }
+        if changed_tables(piece).len() > 1 {
+            return Err(refusal("it moves rows or names between tables"));
+        }
+        let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.structures.table(&table));
+        let mut tracker = Tracker::new(true);
+        for (_, name) in piece.tables() {
+            if let Some(structure) = decision.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name)) {
+                tracker.put(name, structure.clone());
+            }
+        }
+        tracker.apply(piece);
+        let after = tracker.table(&table).ok_or_else(|| refusal("the table's structure afterwards is not known"))?.clone();
+        if is_new && before == Some(&after) {
+            // CREATE TABLE IF NOT EXISTS has found the table.
+            return Ok(());
+        }
+        let first = ShardChange { statements: Vec::new(), before: before.filter(|_| !is_new).cloned(), after: after.clone() };
+        let change = decision.shards.entry(table).or_insert(first);
+        change.after = after;
+        if !is_new {
+            change.statements.push(self.routed(piece)?.sql);
+        }
+        Ok(())
+    }
+
+    /// Only extracted columns tell which rows of the target are the shard's.
+    fn truncate_shard(&self, table: &TableName, target: TableName, decision: &mut Decision) -> Vec<Part> {
+        let Config { router, source, merges, .. } = self.config;
+        let mark = |table: &TableName| {
+            let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
+            Some(routed.extracted).filter(|columns| !columns.is_empty())
+        };
+        let has_others = self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
+        let is_own = |own: &Vec<(String, String)>| {
+            let is_like = |other: Vec<(String, String)>| other.iter().zip(own).all(|(a, b)| a.1.eq_ignore_ascii_case(&b.1));
+            (!has_others || router.extracts_source(table))
+                && !self.structures.names().filter(|other| *other != table).filter_map(mark).any(is_like)
+        };
+        let Some(own) = mark(table).filter(is_own) else {
+            decision.warnings.push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
+            return Vec::new();
+        };
+        let condition = |(column, value): &(String, String)| {
+            let mut literal = Vec::new();
+            push_quoted(&mut literal, value);
+            format!("{} = {}", quote_identifier(column), String::from_utf8_lossy(&literal))
+        };
+        let conditions: Vec<String> = own.iter().map(condition).collect();
+        vec![Part {
+            sql: format!("DELETE FROM {target} WHERE {}; COMMIT", conditions.join(" AND ")),
+            targets: vec![target],
+            target_schemas: Vec::new(),
+            effect: DdlEffect::Repeatable,
+            zone_use: ZoneUse::Nothing,
+            ignorable: &[],
+            if_unsupported: None,
+        }]
+    }
+
+    fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
+        let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
+        let merges = &self.config.merges;
+        Ok(self.sharing.with_others(&merges.others, &TargetObject::Schema(target.clone()))
+            || merges.targets.iter().any(|table| table.schema == target)
+            || self.catalog.is_schema_shared(schema, &target))
+    }
+
+    fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
+        let merges = &self.config.merges;
+        if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
+            || merges.targets.contains(target)
+            || self.overlap.is_merged(target)
+            || self.catalog.is_shared(table, target)
+            || KnownFault::AllTargetsShared.is_back()
+        {
+            return Ok(true);
+        }
+        for other in named.iter().filter(|other| *other != table) {
+            if self.target_of(other)?.as_ref() == Some(target) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

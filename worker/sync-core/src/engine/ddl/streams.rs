@@ -1,0 +1,213 @@
+//! Which stream executes a DDL, and which tables leave their stream at it.
+//!
+//! A DDL of several tables is never split. A stream that has only some of them suspends these, and all go on together.
+//! Every stream follows the DDL of schemas, and only the main stream executes it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::{Piece, StatementKind, Treatment, statement::TableRole, tracker::Tracker};
+use dm_fence::StreamId;
+use dm_model::{TableName, UnixMillis};
+use dm_rules::online_ddl::TableKind;
+
+use super::{
+    Blocked, DdlEvent, Flow, Need, Reader, RunError, Work,
+    decision::{Decision, ShardChange},
+    translation,
+};
+use crate::{
+    batch::Metadata,
+    catalog::{Route, is_replicated},
+    engine::Error,
+    family::connects,
+    graph::Access,
+    spelling::Spelling,
+    table_stream::{Owner, ShardDdl, TableState, TableStream},
+    transaction::Transaction,
+};
+
+/// What a DDL is about.
+#[derive(Debug, Default)]
+pub(super) struct Named {
+    /// Replicated tables and those of online schema change tools. It includes the parents of new foreign keys.
+    pub(super) tables: Vec<TableName>,
+    /// These parents.
+    parents: Vec<TableName>,
+    schema: Option<(StatementKind, String)>,
+}
+
+impl Reader {
+    pub(super) fn named_tables(&self, event: &DdlEvent<'_>) -> Named {
+        let mut named = Named::default();
+        for piece in pieces(event) {
+            named.schema = piece.database().map(|schema| (piece.kind(), schema.to_owned()));
+            named.tables.extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
+            let Some(child) = piece.target().filter(|child| self.is_followed(child)) else { continue };
+            let mut created = Tracker::new(true);
+            created.apply(&piece);
+            let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
+            let keys = of_create.chain(piece.added_foreign_keys()).filter(|key| connects(&self.config, key));
+            named.parents.extend(keys.map(|key| Spelling::new(&self.config).of_table(&key.parent(&child))));
+        }
+        named.parents.retain(|parent| is_replicated(&self.config, parent) && !named.tables.contains(parent));
+        named.tables.retain(|table| self.is_followed(table));
+        named.tables.extend(named.parents.iter().cloned());
+        named.tables.sort();
+        named.tables.dedup();
+        named
+    }
+
+    fn is_followed(&self, table: &TableName) -> bool {
+        let rules = &self.config.block_allow;
+        let is_tool = self.config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
+        rules.allows_table(table) || (is_tool && rules.allows_schema(&table.schema))
+    }
+
+    /// `None`: this stream has to decide the DDL.
+    pub(super) fn leave_to_other_stream(&mut self, named: &Named, src_ts: Option<UnixMillis>) -> Result<Option<Flow>, RunError> {
+        let number = self.intake.current();
+        if !self.away.is_in_use() {
+            return Ok(None);
+        }
+        let is_committed = self.numbering.was_committed(number);
+        if !is_committed {
+            self.structures.expect_result();
+        }
+        if named.schema.is_some() || (named.tables.is_empty() && self.away.stream() == StreamId::MAIN) {
+            self.away.pass_all();
+            return Ok(None);
+        }
+        let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
+        for table in &named.tables {
+            self.check_table_order(table)?;
+            self.away.pass(table);
+            match self.away.owner(table, number) {
+                Owner::This => own.push(table.clone()),
+                Owner::Other => is_split = true,
+                Owner::Nobody => copied = Some(table.clone()),
+            }
+        }
+        let mut suspended = Vec::new();
+        if own.is_empty() || (is_committed && own.len() < named.tables.len()) {
+            // Nothing of it is left for this stream.
+        } else if let Some(table) = copied {
+            // The tables of a tool and mere parents lose nothing if the statement is left out.
+            if own.iter().any(|it| is_replicated(&self.config, it) && !named.parents.contains(it)) {
+                return Err(self.error(&Error::CopiedLater { table }).about(own));
+            }
+        } else if is_split {
+            let family = match self.family(&own)? {
+                Need::Here(family) => family,
+                Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
+            };
+            // The first row names all partners, each further one the table before it.
+            let mut partners = named.tables.clone();
+            for table in family {
+                if self.has_table(&table) {
+                    let mut row = self.suspend(table.clone(), number, TableState::AtJointDdl, src_ts);
+                    row.reason.partners = std::mem::replace(&mut partners, vec![table]);
+                    suspended.push(row);
+                }
+            }
+        } else {
+            return Ok(None);
+        }
+        self.end_without_statement(Metadata { structures: Vec::new(), suspended }, src_ts);
+        Ok(Some(Flow::Done))
+    }
+
+    /// The first shard creates the target. Later ones have to ask the lock.
+    pub(super) fn unknown_target_of_new_shard(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
+        if !self.config.merges.is_sharded {
+            return None;
+        }
+        let created = pieces(event).iter().find(|piece| piece.kind() == StatementKind::CreateTable)?.target()?;
+        let target = self.catalog.target_of(&self.config, &created).ok()??;
+        match self.target_structure(&target) {
+            Need::Here(_) => None,
+            Need::Wait(blocked) => Some(blocked),
+        }
+    }
+
+    /// The tables that are suspended after this DDL. Takes out of the decision what another stream executes.
+    pub(super) fn leaving_tables(&mut self, named: &Named, decision: &mut Decision) -> Result<Need<BTreeSet<TableName>>, RunError> {
+        let number = self.intake.current();
+        if self.numbering.was_committed(number) {
+            return Ok(Need::Here(BTreeSet::new()));
+        }
+        if let Some((kind, schema)) = &named.schema {
+            if self.away.stream() != StreamId::MAIN {
+                decision.parts.clear();
+            }
+            let is_dropped = *kind == StatementKind::DropDatabase && !decision.parts.is_empty();
+            let away = self.away.tables().find(|it| it.schema == *schema && self.away.owner(it, number) == Owner::Other);
+            if let Some(table) = away.filter(|_| is_dropped) {
+                return Ok(Need::Wait(Blocked::TableAway(table.clone())));
+            }
+        }
+        let mut tables: Vec<TableName> = decision.shards.keys().cloned().collect();
+        let Some(first) = tables.first() else { return Ok(Need::Here(BTreeSet::new())) };
+        // Cascades are only applied to shards whose rows have extracted columns.
+        let is_marked = matches!(self.catalog.route(&self.config, first), Ok(Route::To(it)) if !it.extracted.is_empty());
+        if is_marked || self.config.parent_keys {
+            tables.extend(named.parents.iter().cloned());
+        }
+        self.family(&tables)
+    }
+
+    /// The shards wait for the lock, and the other tables for them.
+    pub(super) fn suspend_shards(
+        &mut self,
+        mut leaving: BTreeSet<TableName>,
+        mut shards: BTreeMap<TableName, ShardChange>,
+        event: &DdlEvent<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Vec<TableStream> {
+        leaving.retain(|table| self.has_table(table));
+        let (number, first) = (self.intake.current(), shards.keys().next().cloned());
+        let suspend = |table: TableName| {
+            let state = shards.remove(&table).map_or(TableState::Ready, |ShardChange { statements, before, after }| {
+                let session = translation::session(event);
+                TableState::AtShardDdl(Arc::new(ShardDdl { number, statements, session, before, after }))
+            });
+            let mut row = self.suspend(table, number.next(), state, src_ts);
+            row.reason.partners.extend(first.clone().filter(|first| *first != row.table));
+            row
+        };
+        leaving.into_iter().map(suspend).collect()
+    }
+
+    /// Numbers a DDL for which this stream executes nothing. Its metadata is committed like rows, after all earlier
+    /// changes of its tables.
+    pub(super) fn end_without_statement(&mut self, metadata: Metadata, src_ts: Option<UnixMillis>) {
+        let tables = metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
+        let mut uses: BTreeSet<_> = tables.map(|table| (self.resource_of(table), Access::Exclusive)).collect();
+        uses.extend(self.away.uses());
+        self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());
+        if uses.is_empty() || self.numbering.was_committed(self.intake.current()) {
+            return self.end_ddl(Work::Nothing, src_ts);
+        }
+        let transaction = Transaction {
+            changes: Vec::new(),
+            n_bytes: 0,
+            safe: false,
+            start: self.stream.transaction_start().clone(),
+            end: self.stream.event_end().clone(),
+            gtid: self.stream.place().gtid.cloned(),
+            src_ts,
+            xa: None,
+            archived: None,
+            metadata: Some(Box::new(metadata)),
+        };
+        self.end_ddl(Work::Rows { transaction, uses: uses.into_iter().collect() }, src_ts);
+    }
+}
+
+/// None for a statement that cannot be read: it stops the run by itself.
+fn pieces(event: &DdlEvent<'_>) -> Vec<Piece> {
+    let statement = event.parsed.as_ref().ok().filter(|statement| statement.treatment() == Treatment::Ddl);
+    statement.and_then(|statement| event.pieces(statement).ok()).unwrap_or_default()
+}

@@ -1,0 +1,176 @@
+//! Which tables this stream applies, how it passes the others, and how tables leave it and come back.
+//!
+//! The reader leaves out a table's changes as soon as it has read the DDL that suspends it. Until that is committed,
+//! every transaction that lacks such a change waits for it. Otherwise a successor could find the transaction committed
+//! and the table not suspended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
+use dm_model::{TableName, UnixMillis};
+
+use super::{Error, Reader, RunError};
+use crate::{
+    batch::StoredStructure,
+    config::StreamRole,
+    graph::{Access, Resource},
+    table_stream::{Owner, TableState, TableStream},
+};
+
+/// The rows of `dm_table_stream` as of the transaction that is being read.
+#[derive(Debug)]
+pub(in crate::engine) struct AwayTables {
+    stream: StreamId,
+    rows: BTreeMap<TableName, TableStream>,
+    /// Tables whose suspension is not committed, with the resource that it uses.
+    unsaved: BTreeMap<TableName, Resource>,
+    /// Those of them that the source transaction being read has changed.
+    waits_for: BTreeSet<Resource>,
+    /// A row's numbers were counted in the log of another server.
+    has_other_order: bool,
+}
+
+impl AwayTables {
+    pub(super) fn new(role: StreamRole) -> Self {
+        let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
+        Self { stream: role.stream, rows, unsaved: BTreeMap::new(), waits_for: BTreeSet::new(), has_other_order: false }
+    }
+
+    pub(in crate::engine) fn stream(&self) -> StreamId {
+        self.stream
+    }
+
+    /// False when this stream applies every table.
+    pub(in crate::engine) fn is_in_use(&self) -> bool {
+        !self.rows.is_empty() || self.stream != StreamId::MAIN
+    }
+
+    pub(in crate::engine) fn owner(&self, table: &TableName, transaction: SequenceNumber) -> Owner {
+        Owner::of(self.rows.get(table), self.stream, transaction)
+    }
+
+    pub(in crate::engine) fn applies(&self, table: &TableName, transaction: SequenceNumber) -> bool {
+        self.owner(table, transaction) == Owner::This
+    }
+
+    /// The tables with a row.
+    pub(in crate::engine) fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.rows.keys()
+    }
+
+    /// A change of the table is left out.
+    pub(in crate::engine) fn pass(&mut self, table: &TableName) {
+        self.waits_for.extend(self.unsaved.get(table));
+    }
+
+    /// A transaction is left out of which it is not known which tables it changes.
+    pub(in crate::engine) fn pass_all(&mut self) {
+        self.waits_for.extend(self.unsaved.values());
+    }
+
+    /// What the transaction has to wait for because of the changes that were left out.
+    pub(in crate::engine) fn uses(&self) -> impl Iterator<Item = (Resource, Access)> {
+        self.waits_for.iter().map(|resource| (*resource, Access::Shared))
+    }
+
+    pub(super) fn end_transaction(&mut self) {
+        self.waits_for.clear();
+    }
+
+    pub(in crate::engine) fn saved(&mut self, table: &TableName) {
+        self.unsaved.remove(table);
+    }
+
+    pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
+        self.rows.retain(|_, row| row.is_away() || row.progress.last() > low_watermark);
+    }
+
+    pub(super) fn set_server(&mut self, uuid: &str) {
+        let mut own = self.rows.values().filter(|row| row.stream() == Some(self.stream));
+        self.has_other_order |= own.any(|row| !["", uuid].contains(&row.progress.start.source_uuid.as_str()));
+    }
+}
+
+impl Reader {
+    pub(in crate::engine) fn last_read(&self) -> SequenceNumber {
+        SequenceNumber(self.intake.transaction_first().0.saturating_sub(1))
+    }
+
+    pub(in crate::engine) fn is_between_transactions(&self) -> bool {
+        self.stream.transaction().is_none() && !self.numbering.is_handed_over(self.intake.current())
+    }
+
+    /// The place before the source transaction that is being read.
+    pub(in crate::engine) fn read_point(&self) -> ReadPoint {
+        let source_uuid = self.stream.server_uuid().to_owned();
+        ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
+    }
+
+    /// What orders the transactions of a source table.
+    pub(in crate::engine) fn resource_of(&mut self, table: &TableName) -> Resource {
+        let target = self.catalog.target_of(&self.config, table).ok().flatten();
+        self.catalog.table_resource(target.as_ref().unwrap_or(table))
+    }
+
+    /// Refuses a change of a table if its number and its GTID disagree on whether it is committed.
+    pub(in crate::engine) fn check_table_order(&self, table: &TableName) -> Result<(), RunError> {
+        let (away, transaction) = (&self.away, self.intake.current());
+        let row = away.rows.get(table).filter(|row| away.has_other_order && row.stream() == Some(away.stream));
+        match row.zip(self.stream.place().gtid) {
+            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => Err(self.error(&Error::OtherOrder { transaction })),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The table leaves this stream before transaction `since`: the DDL that is being read, or the one after it.
+    pub(in crate::engine) fn suspend(
+        &mut self,
+        table: TableName,
+        since: SequenceNumber,
+        state: TableState,
+        src_ts: Option<UnixMillis>,
+    ) -> TableStream {
+        let mut progress = TableProgress { since, ..TableProgress::at(self.read_point()) };
+        if since > self.intake.current() {
+            progress.gtids = self.stream.span().end.gtid;
+        }
+        progress = progress.union(&self.numbering.committed());
+        if let Some(old) = self.away.rows.get(&table) {
+            progress = progress.union(&old.progress);
+        }
+        let resource = self.resource_of(&table);
+        self.away.unsaved.insert(table.clone(), resource);
+        let row = TableStream::new(table.clone(), progress, state, src_ts.unwrap_or_default());
+        self.away.rows.insert(table, row.clone());
+        row
+    }
+
+    /// Whether the table's row names this stream, also if its changes in this transaction are committed.
+    pub(in crate::engine) fn has_table(&self, table: &TableName) -> bool {
+        self.away.applies(table, SequenceNumber(u64::MAX))
+    }
+
+    /// The structures of the tables whose rows name this stream, as of the last transaction that was read.
+    pub(in crate::engine) fn own_structures(&mut self) -> Vec<StoredStructure> {
+        let number = self.last_read();
+        for table in self.structures.begin(number) {
+            self.catalog.source_changed(&table);
+        }
+        self.away.tables().filter(|table| self.has_table(table)).map(|it| self.structures.entry(it, number)).collect()
+    }
+
+    /// The tables are back. Their stream may have changed them on both sides.
+    pub(in crate::engine) fn take_back(&mut self, tables: Vec<StoredStructure>) {
+        self.take_stored_structures();
+        let mut targets = BTreeSet::new();
+        for entry in tables {
+            self.away.rows.remove(&entry.table);
+            self.catalog.source_changed(&entry.table);
+            targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
+            self.structures.forget(&entry.table);
+            self.structures.set(entry);
+        }
+        targets.iter().for_each(|target| self.catalog.target_changed(target));
+        self.may_complete = true;
+    }
+}

@@ -1,0 +1,52 @@
+//! Tables that are connected with each other, for example by foreign keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::{ForeignKey, Table};
+use dm_model::TableName;
+
+use crate::{catalog::is_replicated, config::Config, spelling::Spelling};
+
+/// Connections between tables. They have no direction.
+#[derive(Debug, Default)]
+pub(crate) struct Families(BTreeMap<TableName, Vec<TableName>>);
+
+impl Families {
+    pub(crate) fn new(pairs: impl IntoIterator<Item = (TableName, TableName)>) -> Self {
+        let mut neighbours: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
+        for (one, other) in pairs {
+            neighbours.entry(one.clone()).or_default().push(other.clone());
+            neighbours.entry(other).or_default().push(one);
+        }
+        Self(neighbours)
+    }
+
+    /// Replicated tables whose changes have to reach the target in the source's order.
+    pub(crate) fn by_foreign_keys<'a>(config: &Config, tables: impl Iterator<Item = (&'a TableName, &'a Table)>) -> Self {
+        let pairs = tables.flat_map(|(child, structure)| {
+            let keys = structure.foreign_keys.iter().filter(|key| connects(config, key));
+            keys.map(move |key| (child.clone(), Spelling::new(config).of_table(&key.parent(child))))
+        });
+        Self::new(pairs.filter(|(child, parent)| is_replicated(config, child) && is_replicated(config, parent)))
+    }
+
+    pub(crate) fn neighbours(&self, table: &TableName) -> &[TableName] {
+        self.0.get(table).map_or(&[], Vec::as_slice)
+    }
+
+    /// These tables and all that are connected with them, directly or through others.
+    pub(crate) fn of<'a>(&'a self, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
+        let (mut family, mut left) = (BTreeSet::new(), Vec::from_iter(tables));
+        while let Some(table) = left.pop() {
+            if family.insert(table.clone()) {
+                left.extend(self.neighbours(table));
+            }
+        }
+        family
+    }
+}
+
+/// Whether the target checks the key, or replication applies its cascades.
+pub(crate) fn connects(config: &Config, key: &ForeignKey) -> bool {
+    config.parent_keys || (config.cascades && key.changes_rows())
+}

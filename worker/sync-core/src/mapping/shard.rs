@@ -1,0 +1,67 @@
+//! The mapping of a shard, whose target may be ahead of it or behind it while a DDL is rolled out.
+
+use std::sync::Arc;
+
+use dm_ddl::table::{self, DataType, Index, IndexKind};
+use dm_model::name::quote_identifier;
+
+use super::{Column, Error, From, Mapping, RowKeys, Spec, index_columns, plan};
+
+impl Mapping {
+    pub fn of_shard(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
+        let built = Self::build(spec)?;
+        let mut mapping = Arc::into_inner(built).expect("invariant: a mapping that was just built is not shared");
+        let is_missing = |column: &Column| mapping.columns.iter().all(|written| written.quoted != column.quoted);
+        let filled: Vec<Column> = spec.target_structure.columns.iter().filter_map(filled).filter(is_missing).collect();
+        mapping.n_filled = filled.len();
+        mapping.columns.extend(filled);
+        mapping.is_shard = true;
+
+        // Another stream may add the shard's unique keys to the target at any time. They order the changes, but only
+        // the target's own keys can find a row.
+        let mut target = spec.target_structure.clone();
+        let may_come = |key: &&Index| {
+            let has_columns = index_columns(key).into_iter().flatten().all(|name| spec.target_structure.column(name).is_some());
+            key.kind == IndexKind::Unique && has_columns && spec.target_structure.unique_keys().all(|it| it.parts != key.parts)
+        };
+        target.indexes.extend(spec.source_structure.indexes.iter().filter(may_come).cloned());
+        let spec = &Spec { target_structure: &target, ..*spec };
+        mapping.keys = RowKeys::new(spec);
+        mapping.key_columns = plan::key_columns(spec);
+        mapping.upsertable = plan::upsertable(&target, &mapping.columns, &mapping.unique_keys);
+        mapping.replaceable &= mapping.upsertable;
+        Ok(Arc::new(mapping))
+    }
+
+    /// A row with one of its keys may belong to another source table.
+    pub(crate) fn is_shard(&self) -> bool {
+        self.is_shard
+    }
+}
+
+/// How a column is written that needs a value and gets none from the shard.
+fn filled(column: &table::Column) -> Option<Column> {
+    if column.nullable || column.default.is_some() || column.generated.is_some() || column.auto_increment {
+        return None;
+    }
+    let from = From::Constant { literal: implicit_default(&column.data_type)?.into() };
+    Some(Column { quoted: quote_identifier(&column.name), from, json: false, collated: false })
+}
+
+/// The value that a server gives to existing rows when such a column is added.
+fn implicit_default(data_type: &DataType) -> Option<&'static str> {
+    use DataType as T;
+    Some(match data_type {
+        T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt | T::Float | T::Double | T::Decimal { .. } | T::Bit { .. } | T::Year => "0",
+        T::Date | T::DateTime { .. } | T::Timestamp { .. } => "'0000-00-00'",
+        T::Time { .. } => "'00:00:00'",
+        T::Char { .. } | T::VarChar { .. } | T::Binary { .. } | T::VarBinary { .. } | T::Set { .. } => "''",
+        T::TinyText | T::Text | T::MediumText | T::LongText | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => "''",
+        T::Enum { .. } => "1",
+        T::Json => "'null'",
+        T::Uuid => "'00000000-0000-0000-0000-000000000000'",
+        T::Inet4 => "'0.0.0.0'",
+        T::Inet6 => "'::'",
+        T::Geometry { .. } | T::Vector { .. } | T::Other { .. } => return None,
+    })
+}

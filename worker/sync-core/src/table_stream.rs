@@ -1,0 +1,105 @@
+//! A table that is away from the main stream: one row of `dm_table_stream` (shard-merge.md, "Streams").
+
+use std::sync::Arc;
+
+use dm_ddl::table::Table;
+use dm_fence::{SequenceNumber, StreamId, TableProgress};
+use dm_model::{TableName, UnixMillis, error::Report};
+use serde::{Deserialize, Serialize};
+
+use crate::ddl_session::DdlSession;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableStream {
+    /// The source table.
+    pub table: TableName,
+    pub progress: TableProgress,
+    pub reason: AwayReason,
+}
+
+/// Why a table is away, and what it waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwayReason {
+    pub state: TableState,
+    /// An operator has suspended it. It gets no stream, whatever its state is.
+    pub is_paused: bool,
+    /// Tables that have to be in the same stream, because a foreign key or a DDL connects them with it.
+    pub partners: Vec<TableName>,
+    pub since: UnixMillis,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TableState {
+    /// This stream applies it. With the main stream, the table has returned and its row is removed soon.
+    Applied(StreamId),
+    /// It gets a catch-up stream when its partners are ready, too.
+    Ready,
+    /// As `Ready`. Its next DDL also names its partners, which were in other streams.
+    AtJointDdl,
+    /// It waits for the verdict of the shard-DDL lock.
+    AtShardDdl(Arc<ShardDdl>),
+    /// Another shard has a key that it inserts. The row may have moved between the shards, so it is tried again.
+    DuplicateKey(Box<Report>),
+    /// It waits for an operator.
+    Refused(Box<Report>),
+    /// It cannot go on from where it is. Only a new copy brings it back.
+    SetAside(String),
+    /// It has to be copied. `is_new`: the target has none of its rows.
+    Copy { is_new: bool },
+}
+
+/// A DDL of a merged table. The table's progress and its stored structure include it already.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardDdl {
+    pub number: SequenceNumber,
+    /// With the name of the target table. Empty for a new shard.
+    pub statements: Vec<String>,
+    pub session: DdlSession,
+    /// `None` for a new shard.
+    pub before: Option<Table>,
+    pub after: Table,
+}
+
+/// Who applies a table's changes in one transaction, as one stream sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    This,
+    /// They are committed already.
+    Nobody,
+    /// Another stream, now or later.
+    Other,
+}
+
+impl TableStream {
+    pub fn new(table: TableName, progress: TableProgress, state: TableState, since: UnixMillis) -> Self {
+        Self { table, progress, reason: AwayReason { state, is_paused: false, partners: Vec::new(), since } }
+    }
+
+    /// `None` while it is suspended.
+    pub fn stream(&self) -> Option<StreamId> {
+        if let TableState::Applied(stream) = self.reason.state { Some(stream) } else { None }
+    }
+
+    pub fn is_away(&self) -> bool {
+        self.stream() != Some(StreamId::MAIN)
+    }
+
+    #[must_use]
+    pub fn with_state(mut self, state: TableState) -> Self {
+        self.reason.state = state;
+        self
+    }
+}
+
+impl Owner {
+    /// The one rule of streams. `row` is the table's row, if it has one.
+    pub fn of(row: Option<&TableStream>, stream: StreamId, transaction: SequenceNumber) -> Self {
+        if row.is_some_and(|row| row.progress.contains(transaction)) {
+            Self::Nobody
+        } else if row.map_or(Some(StreamId::MAIN), TableStream::stream) == Some(stream) {
+            Self::This
+        } else {
+            Self::Other
+        }
+    }
+}
