@@ -42,7 +42,7 @@ pub const LAWS: &[Law] = &[
     law(
         "dm-sync-core",
         Pure,
-        &["dm-model", "dm-rules", "dm-ddl", "dm-checkpoint", "dm-expression", "dm-fence", "dm-binlog"],
+        &["dm-model", "dm-rules", "dm-ddl", "dm-checkpoint", "dm-expression", "dm-fence", "dm-shard", "dm-binlog"],
     ),
     law(
         "dm-master",

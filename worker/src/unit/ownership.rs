@@ -40,7 +40,10 @@ pub struct Ownership {
     pub others: OtherSources,
     pub source: Source,
     pub target: Arc<FenceTarget>,
+    /// With the progress rows of the main stream only.
     pub takeover: TakeoverReport,
+    /// Those of [`StreamId::CONTROL`]; none before a table first needs them.
+    pub control_rows: Vec<ProgressRow>,
     pub translator: Arc<Translator>,
     /// What a complete full copy has left in the target; `None` when there was none.
     pub copy: Option<FullCopy>,
@@ -84,12 +87,26 @@ impl Ownership {
             contents: Contents::Trusted,
         };
         let since = Instant::now();
-        let takeover = take_over(&target, options).await?;
+        let mut takeover = take_over(&target, options).await?;
+        let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
+        takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
         context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
         info!(resume = ?takeover.taken.resume, n_killed = takeover.taken.n_killed, "target taken over");
         let Resolved { config, rules, online_ddl, others } = resolved.clone();
         let context = context.clone();
-        Ok(Self { context, config, rules, online_ddl, others, source, target, takeover, translator, copy: None })
+        Ok(Self {
+            context,
+            config,
+            rules,
+            online_ddl,
+            others,
+            source,
+            target,
+            takeover,
+            control_rows,
+            translator,
+            copy: None,
+        })
     }
 
     /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and

@@ -31,7 +31,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
-    fence::{chunk, fact, outcome::OWNERSHIP_ENDED, structure},
+    fence::{chunk, fact, outcome::OWNERSHIP_ENDED, structure, table_stream},
 };
 use dm_sync_core::{
     chunk::{
@@ -93,6 +93,8 @@ struct Snapshot<'a> {
     is_doubtful: bool,
     /// Replication was started at another place since. So the copy does not tell which changes from there on are in it.
     is_left: bool,
+    /// Some tables are behind the main stream, perhaps before the snapshot positions.
+    has_away_tables: bool,
 }
 
 /// The server's estimates of what there is to copy, and the position of the view.
@@ -121,6 +123,7 @@ impl<'a> Snapshot<'a> {
             rows: ownership.takeover.taken.rows.clone(),
             is_doubtful: false,
             is_left: false,
+            has_away_tables: false,
         })
     }
 
@@ -170,6 +173,7 @@ impl<'a> Snapshot<'a> {
         let chunks = chunk::load(&mut conn, target).await?;
         let stored = structure::load(&mut conn, target).await?;
         let facts = fact::load(&mut conn, target).await?;
+        self.has_away_tables = !table_stream::is_empty(&mut conn, target).await?;
         // If the connection does not close, the server ends it.
         let _ = conn.disconnect().await;
         *locked(&self.ledger) = Ledger::new(chunks);
@@ -222,7 +226,7 @@ impl<'a> Snapshot<'a> {
         let is_fresh = resume.location.is_empty();
         let next =
             Place { server: &resume.source_uuid, read: &resume.location, end: &resume.location.position, gtid: None };
-        let is_passed = !is_fresh && timeline.is_passed(&next);
+        let is_passed = !is_fresh && !self.has_away_tables && timeline.is_passed(&next);
         let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
         let view = Meter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
         self.show(view);

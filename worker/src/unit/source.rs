@@ -12,8 +12,9 @@ pub mod log_error;
 pub mod start_time;
 
 use dm_config::SubtaskConfig;
+use dm_fence::StreamId;
 use dm_model::{
-    BinlogPosition, ClusterId, Flavor, GtidSet, Location,
+    BinlogPosition, ClusterId, Flavor, GtidSet, Location, SubtaskId,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
@@ -70,6 +71,23 @@ impl Source {
             charsets: charsets?,
             capabilities: capabilities?,
         })
+    }
+
+    /// The same server for another stream of the subtask, which needs ids of its own.
+    pub fn for_stream(&self, stream: StreamId, subtask: &SubtaskId) -> Self {
+        let mut source = self.clone();
+        if stream != StreamId::MAIN {
+            let ids = |uuid: &str| {
+                let name = format!("{uuid}/{stream}");
+                (
+                    log::server_id(self.server_id, &name, subtask, self.facts.server_id),
+                    log::replica_uuid(&name, subtask),
+                )
+            };
+            (source.server_id, source.replica_uuid) = ids(&self.replica_uuid);
+            (source.second_server_id, source.second_replica_uuid) = ids(&self.second_replica_uuid);
+        }
+        source
     }
 
     /// A connection for queries.

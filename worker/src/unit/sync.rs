@@ -1,10 +1,12 @@
 //! Replication: from the source's binlog to the appliers of the target.
 //!
 //! This is the shell around `dm_sync_core::engine::Engine`. [`start`] finds the start location, [`applier`] executes
-//! transactions, [`structures`] reads the structures of tables, and [`driver`] is the only `select!`. No rule about
+//! transactions, [`structures`] reads the structures of tables, and [`driver`] is the event loop of one stream.
+//! [`streams`] runs the main stream and those of tables that are behind. No rule about
 //! rows, tables, DDL or positions is decided here.
 
 mod applier;
+mod archive;
 mod cascade;
 mod config;
 mod divergence;
@@ -15,13 +17,14 @@ mod running_ddls;
 mod sharing;
 mod start;
 mod status;
+mod streams;
 mod structures;
 mod trailing_copy;
 
 use dm_model::{Stage, UnitKind};
 use tracing::info;
 
-use self::{driver::Driver, trailing_copy::TrailingCopy};
+use self::{streams::Streams, trailing_copy::TrailingCopy};
 use super::{
     end::{Leave, Stop, UnitEnd},
     ownership::Ownership,
@@ -45,8 +48,12 @@ pub async fn run(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, Leave
         copy = TrailingCopy::begin(&ownership, begin.copied.timeline.clone()) => copy?,
     };
     info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
-    let driver = Box::pin(Driver::new(ownership, begin, stop)).await?;
-    let ended = Box::pin(driver.run(&copy, stop)).await;
+    let streams = tokio::select! {
+        biased;
+        () = stop.requested() => return Ok(UnitEnd::Drained),
+        streams = Box::pin(Streams::new(ownership, begin, stop)) => streams?,
+    };
+    let ended = Box::pin(streams.run(&copy)).await;
     copy.end(&ended, stop).await;
     ended
 }

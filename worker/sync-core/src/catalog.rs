@@ -206,18 +206,20 @@ impl Catalog {
 
     /// True when another known source table has the same target.
     pub fn is_shared(&self, source: &TableName, target: &TableName) -> bool {
-        self.merged.contains(target) || self.routes.iter().any(|(other, route)| match route {
-            Route::Ignored => false,
-            Route::To(routed) => other != source && routed.target == *target,
-        })
+        self.merged.contains(target)
+            || self.routes.iter().any(|(other, route)| match route {
+                Route::Ignored => false,
+                Route::To(routed) => other != source && routed.target == *target,
+            })
     }
 
     /// True when a table of another known source schema has the same target schema.
     pub fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
-        self.merged.iter().any(|table| table.schema == target) || self.routes.values().any(|route| match route {
-            Route::Ignored => false,
-            Route::To(routed) => routed.source.schema != schema && routed.target.schema == target,
-        })
+        self.merged.iter().any(|table| table.schema == target)
+            || self.routes.values().any(|route| match route {
+                Route::Ignored => false,
+                Route::To(routed) => routed.source.schema != schema && routed.target.schema == target,
+            })
     }
 
     fn resource(&mut self, name: (String, Option<String>)) -> Resource {
@@ -226,7 +228,8 @@ impl Catalog {
     }
 }
 
-pub(crate) fn is_replicated(config: &Config, source: &TableName) -> bool {
+/// Whether the rows of a source table go to the target.
+pub fn is_replicated(config: &Config, source: &TableName) -> bool {
     config.block_allow.allows_table(source)
         && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
 }

@@ -141,7 +141,12 @@ impl Coordinator {
 
     /// The rows that take these tables and their families out of their streams, ready to go on. Tables that are suspended
     /// keep their rows. `closed` has what each of these streams has committed; none may commit any more.
-    pub fn suspended(&self, tables: &[TableName], closed: &BTreeMap<StreamId, Resume>, now: UnixMillis) -> Vec<TableStream> {
+    pub fn suspended(
+        &self,
+        tables: &[TableName],
+        closed: &BTreeMap<StreamId, Resume>,
+        now: UnixMillis,
+    ) -> Vec<TableStream> {
         let families = self.families();
         let suspend = |table: TableName| {
             let old = self.rows.get(&table);
@@ -169,7 +174,8 @@ impl Coordinator {
         let bound = || pairs().filter(binds).map(|(row, partner)| (&row.table, partner));
         let families = Families::new(bound().map(|(table, partner)| (table.clone(), partner.clone())));
         let held = families.of(bound().flat_map(<[_; 2]>::from).filter(|table| !is_ready(table)));
-        let ready: Vec<&TableStream> = self.rows().filter(|row| self.is_ready(row, now) && !held.contains(&row.table)).collect();
+        let ready: Vec<&TableStream> =
+            self.rows().filter(|row| self.is_ready(row, now) && !held.contains(&row.table)).collect();
         let applied = |row: &&TableStream| {
             TableStream::new(row.table.clone(), row.progress.clone(), TableState::Applied(stream), row.reason.since)
         };
@@ -196,7 +202,8 @@ impl Coordinator {
     /// Tables that would wait for ever at a DDL: the main stream has passed it, and applies one of its tables. That one
     /// was copied again in between.
     pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
-        let is_passed = |row: &&TableStream| row.reason.state == TableState::AtJointDdl && row.progress.since <= main_watermark;
+        let is_passed =
+            |row: &&TableStream| row.reason.state == TableState::AtJointDdl && row.progress.since <= main_watermark;
         let set_aside = |row: &TableStream| {
             let partner = row.reason.partners.iter().find(|it| self.stream_of(it) == Some(StreamId::MAIN))?;
             let why = format!("its next DDL needs {partner} as it was then, but that table was copied later");
@@ -211,7 +218,8 @@ impl Coordinator {
         let (here, there) = (&main.point, &catch_up.point);
         let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
         let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
-        let mut committed = self.tables_of(stream).map(|row| row.progress.last()).chain([main.resumed, catch_up.resumed]);
+        let mut committed =
+            self.tables_of(stream).map(|row| row.progress.last()).chain([main.resumed, catch_up.resumed]);
         let back = |row: &TableStream| {
             let state = TableState::Applied(StreamId::MAIN);
             TableStream::new(row.table.clone(), TableProgress::at(here.clone()), state, row.reason.since)

@@ -18,4 +18,3 @@ pub struct DdlSession {
     /// `explicit_defaults_for_timestamp`.
     pub timestamps: Timestamps,
 }
-

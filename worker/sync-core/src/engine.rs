@@ -34,13 +34,13 @@ use self::{
     committer::{Committer, IdleProgress},
     reader::{Reader, Server, Turn},
 };
-use crate::{spelling::Spelling, stored::Stored};
 pub use crate::{
     config::{Config, Limits, Merges, SourceCharsets, Start, StreamRole},
     stop::{Error, RunError, Span},
     views::Views,
     watermark::Reached,
 };
+use crate::{spelling::Spelling, stored::Stored};
 
 /// See the module.
 #[derive(Debug)]

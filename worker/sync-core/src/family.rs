@@ -22,7 +22,10 @@ impl Families {
     }
 
     /// Replicated tables whose changes have to reach the target in the source's order.
-    pub(crate) fn by_foreign_keys<'a>(config: &Config, tables: impl Iterator<Item = (&'a TableName, &'a Table)>) -> Self {
+    pub(crate) fn by_foreign_keys<'a>(
+        config: &Config,
+        tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
+    ) -> Self {
         let pairs = tables.flat_map(|(child, structure)| {
             let keys = structure.foreign_keys.iter().filter(|key| connects(config, key));
             keys.map(move |key| (child.clone(), Spelling::new(config).of_table(&key.parent(child))))

@@ -101,7 +101,9 @@ async fn write_rows(
     let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
     match replay::load(conn, target).await? {
-        Some(replay) if has_all_tables && replay.is_passed(&resume.location) => execute(conn, &replay::clear_sql(target)).await?,
+        Some(replay) if has_all_tables && replay.is_passed(&resume.location) => {
+            execute(conn, &replay::clear_sql(target)).await?
+        }
         Some(_) => is_ready = false,
         None => {}
     }

@@ -44,7 +44,10 @@ pub enum Fact {
     CopyLeft,
     BinlogFile(BinlogFileIdentity),
     /// The last command for a table that was executed, and the revision in which its subtask was created.
-    TableCommand { created: u64, id: u64 },
+    TableCommand {
+        created: u64,
+        id: u64,
+    },
 }
 
 /// Stores a fact.

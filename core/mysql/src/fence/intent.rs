@@ -87,7 +87,9 @@ pub fn detach(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNum
 /// Removes the intents of these transactions, except those of the main stream.
 pub fn remove(target: &FenceTarget, first: SequenceNumber, last: SequenceNumber) -> SqlWrite {
     let (table, condition) = (target.table(tables::INTENT), target.condition());
-    SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND stream <> 0 AND sequence_number BETWEEN {first} AND {last}"))
+    SqlWrite::new(format!(
+        "DELETE FROM {table} WHERE {condition} AND stream <> 0 AND sequence_number BETWEEN {first} AND {last}"
+    ))
 }
 
 /// How long ago a piece was announced, by the target's clock.

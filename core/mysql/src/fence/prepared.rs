@@ -81,8 +81,11 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<(String, 
 
 async fn select(conn: &mut Conn, target: &FenceTarget, which: &str) -> Result<Vec<(String, Vec<u8>)>> {
     const TABLE: &str = tables::PREPARED;
-    let sql =
-        format!("SELECT xid, events FROM {} WHERE {} AND {which} ORDER BY xid, piece", target.table(TABLE), target.condition());
+    let sql = format!(
+        "SELECT xid, events FROM {} WHERE {} AND {which} ORDER BY xid, piece",
+        target.table(TABLE),
+        target.condition()
+    );
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the prepared transactions"))?;
     let mut transactions: Vec<(String, Vec<u8>)> = Vec::new();
     for row in &rows {

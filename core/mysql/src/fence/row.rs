@@ -173,9 +173,17 @@ pub(crate) fn column<T: FromValue>(row: &Row, table: &'static str, at: usize, co
 }
 
 /// A column that holds JSON.
-pub(super) fn json_column<T: DeserializeOwned>(row: &Row, table: &'static str, at: usize, name: &'static str) -> Result<T> {
-    serde_json::from_str(&column::<String>(row, table, at, name)?)
-        .map_err(|error| Error::CorruptMeta { table, column: name, text: error.to_string() })
+pub(super) fn json_column<T: DeserializeOwned>(
+    row: &Row,
+    table: &'static str,
+    at: usize,
+    name: &'static str,
+) -> Result<T> {
+    serde_json::from_str(&column::<String>(row, table, at, name)?).map_err(|error| Error::CorruptMeta {
+        table,
+        column: name,
+        text: error.to_string(),
+    })
 }
 
 pub(super) fn json_literal(value: &impl Serialize) -> String {

@@ -11,7 +11,13 @@ use super::{
 use crate::Result;
 
 /// Creates or resets the rows of `n_appliers` appliers, so that the stream begins at `start`. Their versions go on.
-pub fn reset(target: &FenceTarget, stream: StreamId, n_appliers: u16, slicing: Slicing, start: &ReadPoint) -> Vec<SqlWrite> {
+pub fn reset(
+    target: &FenceTarget,
+    stream: StreamId,
+    n_appliers: u16,
+    slicing: Slicing,
+    start: &ReadPoint,
+) -> Vec<SqlWrite> {
     let reset_row = |applier| {
         let first = ProgressRow {
             low_watermark: start.number,
@@ -19,7 +25,8 @@ pub fn reset(target: &FenceTarget, stream: StreamId, n_appliers: u16, slicing: S
             source_uuid: start.source_uuid.clone(),
             ..ProgressRow::first(stream, applier, target.cluster_id.clone(), target.epoch, slicing)
         };
-        let set: String = row::assignments(&first.touch()).iter().map(|(name, value)| format!("{name} = {value}, ")).collect();
+        let set: String =
+            row::assignments(&first.touch()).iter().map(|(name, value)| format!("{name} = {value}, ")).collect();
         let insert = row::insert_sql(target, &first);
         SqlWrite::new(format!("{insert} ON DUPLICATE KEY UPDATE {set}row_version = row_version + 1, batch_crc = NULL"))
     };

@@ -45,7 +45,10 @@ pub fn clear(target: &FenceTarget) -> SqlWrite {
 }
 
 /// All rows of the subtask, each with its reason.
-pub async fn load<R: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<(TableName, TableProgress, R)>> {
+pub async fn load<R: DeserializeOwned>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<Vec<(TableName, TableProgress, R)>> {
     let read = |row: &Row| {
         Ok((name(row)?, json_column(row, TABLE_STREAM, 2, "progress")?, json_column(row, TABLE_STREAM, 3, "reason")?))
     };

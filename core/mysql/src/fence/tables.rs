@@ -103,8 +103,12 @@ const COLUMNS: [(&str, &str); 9] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 4] =
-    [(SESSION, "alias", "VARCHAR(64)"), (INTENT, "job_floor", "BIGINT UNSIGNED"), (INTENT, "sender", "VARCHAR(300)"), (FACT, "table_command", "VARCHAR(64)")];
+const ADDED_COLUMNS: [(&str, &str, &str); 4] = [
+    (SESSION, "alias", "VARCHAR(64)"),
+    (INTENT, "job_floor", "BIGINT UNSIGNED"),
+    (INTENT, "sender", "VARCHAR(300)"),
+    (FACT, "table_command", "VARCHAR(64)"),
+];
 
 /// Creates the schema and missing tables.
 ///

@@ -22,6 +22,7 @@ use dm_mysql::{
 };
 use dm_sync_core::{
     batch::{Batch, BatchId, DdlCommand, DdlSession, ObsoleteVersions, SkipDdl, StoredStructure},
+    coordinator::RefusalKind,
     engine::DdlOutcome,
     sqlgen::{Affected, Dml, spare_children},
     xa::StoredEvents,
@@ -44,6 +45,7 @@ use super::{
 /// How often one transaction is tried. With the pauses below that takes about two minutes. Then the subtask pauses, and
 /// the supervisor tries again with its own backoff.
 const TRIES: u32 = 70;
+const DUPLICATE_KEY: u16 = 1062;
 const WHERE_IS_THE_ROW: &str = "Values of rows are never in messages: the refused row is in the source's binlog between the two locations, which \
      `mysqlbinlog -vv` (`mariadb-binlog -vv`) shows with --start-position and --stop-position.";
 const REFUSED: &str = "RawCause has what the target said: mend that there, then `resume-task`.";
@@ -95,10 +97,20 @@ pub(super) enum What {
 pub(super) enum ApplierEnd {
     Fenced,
     TakeOverAgain(Report),
-    Failed { batch: Option<BatchId>, report: Report },
+    Failed {
+        batch: Option<BatchId>,
+        report: Report,
+    },
+    /// The target has refused a change of this source table.
+    Refused {
+        batch: BatchId,
+        report: Report,
+        table: TableName,
+        kind: RefusalKind,
+    },
 }
 
-/// What all appliers of a target ownership know.
+/// What all appliers of a stream know.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) target: Arc<FenceTarget>,
@@ -219,7 +231,7 @@ impl ApplierTask {
             // Fewer and larger statements write the same rows faster. But they may fail where the source's own
             // statements did not, because the source changed the rows one after the other. So an error counts only if
             // the rows are also refused when each change is a statement.
-            Err(NotCommitted::Refused(outcome)) => {
+            Err(NotCommitted::Refused { outcome, .. }) => {
                 warn!(error = %report_of(&outcome), "the target refused a batch: trying it row by row");
                 let written = batch.single_statements();
                 self.spent.n_statements += written.len();
@@ -227,13 +239,18 @@ impl ApplierTask {
             }
             done => done,
         };
-        done.map_err(|not| not.into_end(Some(batch.id)))?;
+        done.map_err(|not| not.into_end_of(&batch))?;
         Ok(What::Committed(batch.id))
     }
 
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
         let mut statements: Vec<SqlWrite> = structures::put(&self.shared.target, &batch.structures, &[]);
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
+        let target = &self.shared.target;
+        statements.extend(
+            batch.archived.iter().flat_map(|it| prepared::archive(target, it.number, it.xid.as_str(), &it.events)),
+        );
+        statements.extend(batch.suspended.iter().map(|row| structures::put_table(target, row)));
         let n_before = statements.len();
         let written = match &self.shared.foreign_key_checks {
             Some(on) => spare_children(written, on),
@@ -285,7 +302,10 @@ impl ApplierTask {
                     self.row.apply(&update, Some(batch_crc));
                     return Ok(affected);
                 }
-                refused @ ApplierOutcome::Data { .. } => return Err(NotCommitted::Refused(refused)),
+                outcome @ ApplierOutcome::Data { statement, .. } => {
+                    let sql = statements.get(statement).map(|it| it.sql.clone()).unwrap_or_default();
+                    return Err(NotCommitted::Refused { outcome, sql });
+                }
                 outcome => retry.after(outcome).await?,
             }
         }
@@ -373,7 +393,10 @@ impl ApplierTask {
 #[derive(Debug)]
 enum NotCommitted {
     /// The target has refused a statement because of its content, and has rolled the transaction back.
-    Refused(ApplierOutcome),
+    Refused {
+        outcome: ApplierOutcome,
+        sql: Vec<u8>,
+    },
     End(ApplierEnd),
 }
 
@@ -384,9 +407,26 @@ impl From<ApplierEnd> for NotCommitted {
 }
 
 impl NotCommitted {
+    /// Names the source table if a row is the cause.
+    fn into_end_of(self, batch: &Batch) -> ApplierEnd {
+        let cause = match &self {
+            Self::Refused { outcome: ApplierOutcome::Data { number: DUPLICATE_KEY, .. }, sql } => {
+                batch.source_of(sql).map(|table| (table, RefusalKind::DuplicateKey))
+            }
+            Self::Refused { sql, .. } => batch.source_of(sql).map(|table| (table, RefusalKind::Row)),
+            Self::End(_) => None,
+        };
+        match (self.into_end(Some(batch.id)), cause) {
+            (ApplierEnd::Failed { report, .. }, Some((table, kind))) => {
+                ApplierEnd::Refused { batch: batch.id, report, table: table.clone(), kind }
+            }
+            (end, _) => end,
+        }
+    }
+
     fn into_end(self, batch: Option<BatchId>) -> ApplierEnd {
         match self {
-            Self::Refused(outcome) => {
+            Self::Refused { outcome, .. } => {
                 let mut report = report_of(&outcome);
                 report.workaround = format!("{} {WHERE_IS_THE_ROW}", report.workaround);
                 ApplierEnd::Failed { batch, report }
@@ -457,12 +497,12 @@ fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
         target,
         effect: command.effect,
         position: command.start.clone(),
-        settings: settings(command, source_zone),
+        settings: settings(&command.session, command.zone_use, source_zone),
         ignorable: command.ignorable,
     }
 }
 
-fn log_translation(warnings: &[String]) {
+pub(super) fn log_translation(warnings: &[String]) {
     for difference in warnings {
         warn!(%difference, "DDL translated for the target");
     }
@@ -470,8 +510,7 @@ fn log_translation(warnings: &[String]) {
 
 /// The settings of the source's session, as session variables of the target. Collation numbers are not used: servers of
 /// another kind do not know them, and the text of the statement is in UTF-8 by now.
-fn settings(command: &DdlCommand, source_zone: &[String]) -> DdlSettings {
-    let session = &command.session;
+pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -> DdlSettings {
     // if the target cannot change this setting, it gets columns that hardly depend on it
     let is_explicit = if session.timestamps == Timestamps::Plain { "1" } else { "0" };
     let mut variables = vec![
@@ -484,7 +523,7 @@ fn settings(command: &DdlCommand, source_zone: &[String]) -> DdlSettings {
     }
     DdlSettings {
         default_schema: None,
-        time_zones: time_zones(session, command.zone_use, source_zone),
+        time_zones: time_zones(session, zone_use, source_zone),
         sql_mode: session.sql_mode.map(sql_mode_text),
         variables,
     }

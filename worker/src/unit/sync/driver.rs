@@ -1,55 +1,60 @@
-//! The event loop of replication: the only `select!` for stop, appliers, structures, operators, time and the source.
+//! The event loop of one stream: its `select!` for stop, appliers, structures, requests, time and the source.
 //!
 //! Passes every input to the engine and executes the engine's commands in order. Ends when the engine is drained or
-//! stops, or when an applier says that the target does not have what we remember. Before it ends, all appliers are
-//! closed, so that the next owner need not wait for them. An applier first finishes what it is working on, which may
-//! take hours for a DDL. Until then the error is shown; a kill ends the wait.
+//! stops, when an applier says that the target does not have what we remember, or when its handle is closed. It says so
+//! at once, and then closes all appliers, so that the next owner need not wait for them. An applier first finishes what
+//! it is working on, which may take hours for a DDL; a kill ends the wait.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+mod handle;
 
-use dm_fence::{ProgressRow, StreamId};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_fence::{Intent, ProgressRow, SequenceNumber, StreamId};
 use dm_model::{
-    GtidSet,
+    GtidSet, TableName,
     error::{Report, Retry},
 };
 use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_checks};
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
-    engine::{Command, Config, Engine, Input},
+    coordinator::RefusalKind,
+    engine::{Command, Config, Engine, Held, Input, Start},
     reconnect::{Cause, Next, Reconnects},
     sharing::TargetObject,
+    xa::Xid,
 };
 use tokio::{
-    sync::{mpsc, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep_until, timeout},
+    sync::{mpsc, oneshot},
+    time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
 use tracing::{info, warn};
 
+use self::handle::Request;
+pub(super) use self::handle::{Handle, StreamEnd, StreamEvent};
 use super::{
     applier::{ApplierEnd, ApplierTask, FromApplier, Job, Shared, What},
-    config,
+    archive,
     divergence::Teller,
     log_ahead::LogAhead,
     meter::Meter,
     running_ddls::RunningDdls,
     sharing,
-    start::Begin,
-    status::{self, Totals},
     structures::{self, Question, Side},
-    trailing_copy::TrailingCopy,
 };
-use crate::{
-    assignment::Assignment,
-    status::{Cell, Pause, UnitView},
-    unit::{
-        end::{Failure, Leave, Stop, UnitEnd},
-        ownership::Ownership,
-        source::{
-            gtid_check,
-            log::{self, FromSource},
-            log_end::{self, SourceEnd},
-            log_error,
-        },
+use crate::unit::{
+    end::{Failure, Leave, Stop, UnitEnd},
+    ownership::Ownership,
+    source::{
+        Source, gtid_check,
+        log::{self, FromSource},
+        log_error,
     },
 };
 
@@ -60,8 +65,6 @@ const ANSWER_QUEUE: usize = 256;
 /// Jobs that wait for an applier: the engine gives it one at a time.
 const JOB_QUEUE: usize = 2;
 const TICK: Duration = Duration::from_millis(250);
-/// If the appliers end within this time after an error, the error need not be shown earlier.
-const SOON: Duration = Duration::from_secs(2);
 
 /// What the loop has received.
 enum Turn {
@@ -70,17 +73,20 @@ enum Turn {
     Applier(FromApplier),
     Structure(structures::Answer),
     Sharing(sharing::Answer),
-    Desired,
+    Archive(Result<Input, Report>),
+    Request(Request),
     Tick,
     Reopen,
     Source(FromSource),
     SourceGone,
 }
 
-/// Replication of one target ownership.
+/// One run of one stream.
 #[derive(Debug)]
 pub(super) struct Driver {
-    ownership: Ownership,
+    ownership: Arc<Ownership>,
+    stream: StreamId,
+    source: Source,
     engine: Engine,
     tasks: Tasks,
     shared: Arc<Shared>,
@@ -98,47 +104,54 @@ pub(super) struct Driver {
     reconnects: Reconnects,
     /// GTIDs of the transactions that the target had above the watermark when this run began.
     above: Vec<GtidSet>,
-    source_end: watch::Receiver<SourceEnd>,
-    desired: watch::Receiver<Assignment>,
-    totals: Totals,
+    archive_questions: mpsc::UnboundedSender<(SequenceNumber, Xid)>,
+    archive_answers: mpsc::Receiver<Result<Input, Report>>,
+    requests: mpsc::UnboundedReceiver<Request>,
+    told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+    last_read: Arc<AtomicU64>,
+    wants_held: Option<oneshot::Sender<Held>>,
+    /// The tables that have caused the error which ends this run.
+    refused: Option<(Vec<TableName>, RefusalKind)>,
     meter: Meter,
     teller: Teller,
     ending: bool,
     drained: bool,
 }
 
+/// What a stream begins with.
+#[derive(Debug)]
+pub(super) struct Setup {
+    pub(super) config: Config,
+    pub(super) start: Start,
+    pub(super) intents: Vec<Intent>,
+    /// Names of the time zone that the source calls `SYSTEM`.
+    pub(super) source_zone: Vec<String>,
+}
+
 impl Driver {
-    pub(super) async fn new(ownership: Ownership, begin: Begin, stop: &Stop) -> Result<Self, Leave> {
-        let tasks = Tasks::new();
-        let above = begin.resume.committed_above_gtid.clone();
-        let config = config::engine(&ownership, begin.merges, begin.views)?;
-        let config = Config { replay: begin.replay, ..config };
-        let ahead = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
-        let engine = Engine::new(
-            config,
-            dm_sync_core::engine::Start {
-                resume: begin.resume,
-                rows: begin.rows.clone(),
-                structures: begin.structures,
-                copied: begin.copied,
-                children: begin.children,
-                prepared: begin.prepared,
-            },
-        );
-        let intents = ownership
-            .takeover
-            .taken
-            .intents
-            .iter()
-            .map(|intent| ((intent.transaction, intent.piece), intent.clone()))
-            .collect();
+    /// Runs a stream as a task. The last thing that it tells is its end.
+    pub(super) fn spawn(
+        ownership: Arc<Ownership>,
+        setup: Setup,
+        stop: &Stop,
+        told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+    ) -> Handle {
+        let Setup { config, start, intents, source_zone } = setup;
+        let (tasks, stream) = (Tasks::new(), start.role.stream);
+        let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
+        let above = start.resume.committed_above_gtid.clone();
+        let rows = start.rows.iter().map(|row| (row.applier, row.clone())).collect();
+        let source = ownership.source.for_stream(stream, &ownership.context.id);
+        let ahead = LogAhead::new(source.clone(), Arc::new(config.clone()));
+        let engine = Engine::new(config, start);
+        let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
         let shared = Arc::new(Shared {
             target: Arc::new(ownership.target.with_foreign_keys_as_configured()),
             intents,
             running_ddls: RunningDdls::default(),
-            source_zone: begin.source_zone,
+            source_zone,
             foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
-            kill: stop.kill.child_token(),
+            kill: stop.kill.clone(),
         });
         let (questions, asked) = mpsc::unbounded_channel();
         let (answers, structure_answers) = mpsc::channel(ANSWER_QUEUE);
@@ -147,17 +160,18 @@ impl Driver {
         let (sharing_questions, asked) = mpsc::unbounded_channel();
         let (answers, sharing_answers) = mpsc::channel(ANSWER_QUEUE);
         tasks.spawn("sharing", sharing::serve(Arc::clone(&ownership.target), asked, answers));
-        let (end_tx, source_end) = watch::channel(SourceEnd::default());
-        tasks.spawn(
-            "source-end",
-            log_end::follow(ownership.source.connector.clone(), ownership.source.facts.clone(), end_tx),
-        );
-        Ok(Self {
-            desired: ownership.context.desired.clone(),
+        let (archive_questions, asked) = mpsc::unbounded_channel();
+        let (answers, archive_answers) = mpsc::channel(ANSWER_QUEUE);
+        tasks.spawn("archive", archive::serve(Arc::clone(&ownership.target), asked, answers));
+        let (requests_tx, requests) = mpsc::unbounded_channel();
+        let (status, last_read) = (engine.status(), Arc::new(AtomicU64::new(engine.last_read().0)));
+        let driver = Self {
+            stream,
+            source,
             engine,
             tasks,
             shared,
-            rows: begin.rows.into_iter().map(|row| (row.applier, row)).collect(),
+            rows,
             appliers: BTreeMap::new(),
             applier_answers: mpsc::channel(ANSWER_QUEUE),
             questions,
@@ -168,36 +182,35 @@ impl Driver {
             reopen_at: Some(Instant::now()),
             reconnects: Reconnects::default(),
             above,
-            source_end,
-            totals: Totals::new(clock::monotonic_ms()),
+            archive_questions,
+            archive_answers,
+            requests,
+            told,
+            last_read: Arc::clone(&last_read),
+            wants_held: None,
+            refused: None,
             meter: Meter::new(Arc::clone(ownership.context.cell.metrics())),
             teller: Teller::default(),
             ending: false,
             drained: false,
             ownership,
-        })
+        };
+        let kill = stop.kill.clone();
+        let task = Tasks::new().spawn("stream", Box::pin(driver.run(stop)));
+        Handle::new(requests_tx, task, kill, last_read, status)
     }
 
-    /// Runs to the end of this target ownership.
-    pub(super) async fn run(mut self, copy: &TrailingCopy, stop: &Stop) -> Result<UnitEnd, Leave> {
-        let outcome = tokio::select! {
-            biased;
-            report = copy.follow() => Err(report.into()),
-            // cancel safe: it waits only between two turns
-            outcome = self.turn_until_end(stop) => outcome,
-        };
-        if matches!(outcome, Err(Leave::TakeOverAgain(_) | Leave::End(UnitEnd::Fenced))) {
-            self.shared.kill.cancel();
-        }
+    async fn run(mut self, stop: Stop) {
+        let outcome = self.turn_until_end(&stop).await;
         self.show();
-        let cell = self.ownership.context.cell.clone();
-        match &outcome {
-            Err(Leave::End(UnitEnd::Failed(failure))) => {
-                Box::pin(show_until(self.close(), &failure.report, &cell)).await
-            }
-            Ok(_) | Err(Leave::TakeOverAgain(_) | Leave::End(_)) => self.close().await,
-        }
-        outcome
+        let end = StreamEnd { outcome, refused: self.refused.take() };
+        self.tell(StreamEvent::Ended(Box::new(end)));
+        self.close().await;
+    }
+
+    fn tell(&self, event: StreamEvent) {
+        // if nobody listens, the handle is gone, and that ends this stream
+        let _ = self.told.send((self.stream, event));
     }
 
     async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, Leave> {
@@ -217,7 +230,12 @@ impl Driver {
                 Turn::Sharing(sharing::Answer { object, is_shared }) => {
                     self.feed(Input::Sharing { object, is_shared: is_shared.map_err(Failure::new)? })?;
                 }
-                Turn::Desired => self.on_desired()?,
+                Turn::Archive(answer) => self.feed(answer?)?,
+                Turn::Request(Request::Input(input)) => self.feed(*input)?,
+                Turn::Request(Request::ReadUntil { limit, held }) => {
+                    self.wants_held = Some(held);
+                    self.feed(Input::ReadUntil(Some(limit)))?;
+                }
                 Turn::Tick => {
                     self.feed(Input::Tick)?;
                     self.show();
@@ -234,6 +252,7 @@ impl Driver {
                 )?,
             }
             self.execute()?;
+            self.tell_if_held();
             if self.drained {
                 return Ok(UnitEnd::Drained);
             }
@@ -262,7 +281,8 @@ impl Driver {
             Some(from) = self.applier_answers.1.recv() => Turn::Applier(from),
             Some(answer) = self.structure_answers.recv() => Turn::Structure(answer),
             Some(answer) = self.sharing_answers.recv() => Turn::Sharing(answer),
-            Ok(()) = self.desired.changed() => Turn::Desired,
+            Some(answer) = self.archive_answers.recv() => Turn::Archive(answer),
+            request = self.requests.recv() => request.map_or(Turn::Kill, Turn::Request),
             _ = ticks.tick() => Turn::Tick,
             () = reopen, if !self.ending => Turn::Reopen,
             event = event => match event {
@@ -273,7 +293,17 @@ impl Driver {
     }
 
     fn feed(&mut self, input: Input) -> Result<(), Leave> {
-        self.engine.handle(clock::wall(), input).map_err(|stop| {
+        let handled = self.engine.handle(clock::wall(), input);
+        let committed = self.engine.take_committed();
+        if !committed.structures.is_empty() || !committed.suspended.is_empty() {
+            self.tell(StreamEvent::Committed(committed));
+        }
+        self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
+        handled.map_err(|stop| {
+            if !stop.tables.is_empty() {
+                self.refused =
+                    Some((stop.tables, if stop.ddl.is_some() { RefusalKind::Ddl } else { RefusalKind::Row }));
+            }
             let ddl_at = stop.ddl.is_some().then(|| stop.start.map(|start| start.position)).flatten();
             Failure { report: stop.report, ddl_at }.into()
         })
@@ -295,6 +325,10 @@ impl Driver {
             What::DdlDone { transaction, piece, outcome } => self.feed(Input::DdlDone { transaction, piece, outcome }),
             What::Ended(ApplierEnd::Fenced) => Err(Leave::End(UnitEnd::Fenced)),
             What::Ended(ApplierEnd::TakeOverAgain(report)) => Err(Leave::TakeOverAgain(report)),
+            What::Ended(ApplierEnd::Refused { batch, report, table, kind }) => {
+                self.refused = Some((vec![table], kind));
+                self.feed(Input::ApplierFailed { applier, batch: Some(batch), report })
+            }
             What::Ended(ApplierEnd::Failed { batch, report }) => {
                 self.feed(Input::ApplierFailed { applier, batch, report })
             }
@@ -311,9 +345,13 @@ impl Driver {
         })
     }
 
-    fn on_desired(&mut self) -> Result<(), Leave> {
-        let operators = config::operators(&self.desired.borrow_and_update().operators);
-        self.feed(Input::Operators(operators))
+    fn tell_if_held(&mut self) {
+        let Some(waiting) = self.wants_held.take() else { return };
+        match self.engine.held() {
+            // whoever asked may have given up
+            Some(held) => drop(waiting.send(held)),
+            None => self.wants_held = Some(waiting),
+        }
     }
 
     fn on_source(&mut self, from: FromSource) -> Result<(), Leave> {
@@ -359,7 +397,7 @@ impl Driver {
         self.reconnects.opened(clock::monotonic_ms());
         let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
         let from = self.engine.stream_location().clone();
-        let request = self.ownership.source.replicate_from(from, self.above.clone());
+        let request = self.source.replicate_from(from, self.above.clone());
         self.tasks.spawn("binlog", log::read(request, events_tx));
         self.events = Some(events);
     }
@@ -384,6 +422,7 @@ impl Driver {
                 }
                 Command::ReadTarget { table } => drop(self.questions.send(Question::Target { table })),
                 Command::ReadSharing { object } => drop(self.sharing_questions.send(object)),
+                Command::ReadArchived { number, xid } => drop(self.archive_questions.send((number, xid))),
                 Command::Report(_) => self.show(),
                 Command::Drained => self.drained = true,
             }
@@ -395,7 +434,7 @@ impl Driver {
         let resume = &self.ownership.takeover.taken.resume;
         let row = self.rows.get(&number).cloned().unwrap_or_else(|| {
             let target = &self.ownership.target;
-            ProgressRow::first(StreamId::MAIN, number, target.cluster_id.clone(), target.epoch, resume.slicing)
+            ProgressRow::first(self.stream, number, target.cluster_id.clone(), target.epoch, resume.slicing)
         });
         let applier = Applier::new(Arc::clone(&self.shared.target), row.stream, number, &self.ownership.takeover);
         let (jobs_tx, jobs) = mpsc::channel(JOB_QUEUE);
@@ -416,51 +455,17 @@ impl Driver {
         }
     }
 
-    /// Updates the status that users and the leader see.
-    fn show(&mut self) {
-        let status = self.engine.status();
-        let source = self.source_end.borrow().clone();
-        let used = config::used_up(&self.desired.borrow().operators, &status.reached.location.position);
-        let (now, monotonic_ms, totals) = (clock::wall(), clock::monotonic_ms(), &mut self.totals);
-        self.ownership.context.cell.update(|view| {
-            status::show(view, &status, &source, now, monotonic_ms, totals, self.meter.metrics());
-            if let UnitView::Sync(sync) = &mut view.unit_view {
-                sync.running_ddls = self.shared.running_ddls.texts();
-            }
-            view.consumed_operators = used;
-        });
+    fn show(&self) {
+        let (status, running_ddls) = (Box::new(self.engine.status()), self.shared.running_ddls.texts());
+        self.tell(StreamEvent::Status { status, running_ddls });
     }
 
     /// Waits until every task has ended. Appliers end when they have finished their present work, or when they are
     /// killed.
-    async fn close(self) {
-        let Self {
-            tasks,
-            appliers,
-            events,
-            questions,
-            applier_answers,
-            structure_answers,
-            sharing_questions,
-            sharing_answers,
-            source_end,
-            ..
-        } = self;
-        drop((appliers, events, questions, applier_answers, structure_answers, source_end));
-        drop((sharing_questions, sharing_answers));
+    async fn close(mut self) {
+        let tasks = std::mem::replace(&mut self.tasks, Tasks::new());
+        // they end when their channels close
+        drop(self);
         tasks.finish().await;
     }
-}
-
-/// Waits for the end of a run that has failed. If that takes long, the error is shown meanwhile. Afterwards the
-/// supervisor shows it.
-async fn show_until(closed: impl Future<Output = ()>, report: &Report, cell: &Cell) {
-    let mut closed = std::pin::pin!(closed);
-    if timeout(SOON, &mut closed).await.is_ok() {
-        return;
-    }
-    warn!(error = %report, "replication failed and ends when the statements in flight are through");
-    let resumes_at = (report.retry == Retry::Backoff).then(clock::wall);
-    cell.announce(|view| view.pause = Some(Pause::Error { report: report.clone(), resumes_at }));
-    closed.await;
 }

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use dm_checkpoint::replay::Replay;
-use dm_fence::{Progress, ProgressRow, Resume, StreamId, resume};
+use dm_config::task::OnRefused;
+use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
 use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
@@ -17,7 +18,7 @@ use dm_mysql::{
         SqlWrite,
         fact::{self, Fact},
         outcome::OWNERSHIP_ENDED,
-        prepared, structure,
+        prepared, stream, structure, table_stream,
     },
     foreign_keys,
     schema::{self, TableEntry},
@@ -27,6 +28,7 @@ use dm_sync_core::{
     batch::StoredStructure,
     engine::{Merges, Views},
     overlap_filter::Copied,
+    table_stream::TableStream,
     xa::Xid,
 };
 use mysql_async::prelude::Queryable;
@@ -68,6 +70,11 @@ pub(super) struct Begin {
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
     pub(super) views: Views,
+    /// The source's replicated tables as of now.
+    pub(super) replicated: Vec<TableName>,
+    pub(super) away: Vec<TableStream>,
+    /// Empty while no table can leave the main stream.
+    pub(super) control_rows: Vec<ProgressRow>,
 }
 
 /// What has to be in the progress rows before anything is read.
@@ -86,12 +93,13 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let copy = ownership.copy.take();
     let ownership = &*ownership;
     let target = &ownership.target;
-    let Tables { merges, targets, children, source_zone, views } = Tables::of_source(ownership).await?;
+    let Tables { merges, targets, children, source_zone, views, replicated } = Tables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let mut structures = structures::load(&mut conn, target).await?;
     let facts = fact::load(&mut conn, target).await?;
     let mut replay = replay::load(&mut conn, target).await?;
     let stored = prepared::load(&mut conn, target).await?;
+    let mut away = structures::load_tables(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
     if let Some(triggers) = triggers? {
@@ -108,6 +116,10 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     if matches!(first, First::Reset { forgets_structures: true, .. }) {
         structures.clear();
     }
+    for row in away.iter().filter(|row| is_reset && row.is_away()) {
+        warn!(table = %row.table, "the table was away from the main stream, and begins at the start time like all others");
+    }
+    away.retain(|_| !is_reset);
     let stored = if is_reset { Vec::new() } else { stored };
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
@@ -140,12 +152,51 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
         let progress = unchanged(row);
         write(ownership, row, progress, &[fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
+    let control_rows = control_rows(ownership, &mut rows).await?;
     if crate::fail_point::is_mutant(crate::fail_point::Mutant::ResumeWithoutCommittedAbove) {
         forget_committed_above(&mut rows, &mut resume);
     }
     crate::fail_point::pass("begin");
     let copied = copy.filter(|_| !leaves_copy).map(|copy| copy.copied).unwrap_or_default();
-    Ok(Begin { resume, rows, structures, copied, replay, prepared, merges, children, source_zone, views })
+    Ok(Begin {
+        resume,
+        rows,
+        structures,
+        copied,
+        replay,
+        prepared,
+        merges,
+        children,
+        source_zone,
+        views,
+        replicated,
+        away,
+        control_rows,
+    })
+}
+
+/// The rows of the control stream. They are created when a table may first leave the main stream.
+async fn control_rows(ownership: &Ownership, main_rows: &mut [ProgressRow]) -> Result<Vec<ProgressRow>, Leave> {
+    /// One moves tables. The others execute the DDL of that many merged tables at one time.
+    const N_APPLIERS: u16 = 4;
+    let Ownership { config, context, target, control_rows, .. } = ownership;
+    let is_needed = config.is_sharded()
+        || [config.on_refused_row, config.on_refused_ddl].contains(&OnRefused::Suspend)
+        || !context.desired.borrow().table_commands.is_empty();
+    let Some(row) = main_rows.first_mut().filter(|_| is_needed && control_rows.is_empty()) else {
+        return Ok(control_rows.clone());
+    };
+    let (progress, slicing) = (unchanged(row), row.slicing);
+    write(
+        ownership,
+        row,
+        progress,
+        &stream::reset(target, StreamId::CONTROL, N_APPLIERS, slicing, &ReadPoint::default()),
+    )
+    .await?;
+    let first =
+        |applier| ProgressRow::first(StreamId::CONTROL, applier, target.cluster_id.clone(), target.epoch, slicing);
+    Ok((0..N_APPLIERS).map(first).collect())
 }
 
 /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time once
@@ -259,6 +310,7 @@ async fn persist(
                     statements.extend(used.map(|fact| fact::put(&ownership.target, &fact)));
                     statements.extend(leaves_copy.then(|| fact::put(&ownership.target, &Fact::CopyLeft)));
                     statements.push(prepared::clear(&ownership.target));
+                    statements.push(table_stream::clear(&ownership.target));
                     statements.extend(forgets_structures.then(|| structure::clear(&ownership.target)));
                 }
                 let progress = Progress {
@@ -311,26 +363,28 @@ async fn write(
 }
 
 /// What follows from the tables that the source has now.
-struct Tables {
+pub(super) struct Tables {
+    replicated: Vec<TableName>,
     merges: Merges,
     /// Where their rows go.
     targets: BTreeSet<TableName>,
-    children: Vec<TableName>,
+    pub(super) children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
     source_zone: Vec<String>,
-    views: Views,
+    pub(super) views: Views,
 }
 
 impl Tables {
-    async fn of_source(ownership: &Ownership) -> Result<Self, Leave> {
+    pub(super) async fn of_source(ownership: &Ownership) -> Result<Self, Leave> {
         let mut conn = ownership.source.check_connection().await?;
         let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);
         let children =
             if ownership.applies_cascades() { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
-        let mut merges = Merges { others: ownership.others.clone(), ..Merges::default() };
-        let mut targets = BTreeSet::new();
+        let mut merges =
+            Merges { others: ownership.others.clone(), is_sharded: ownership.config.is_sharded(), ..Merges::default() };
+        let (mut targets, mut replicated) = (BTreeSet::new(), Vec::new());
         let is_replicated =
             |entry: &TableEntry| entry.is_table() && ownership.rules.block_allow.allows_table(&entry.name);
         let entries = entries?;
@@ -341,8 +395,9 @@ impl Tables {
             if !targets.insert(routed.table.clone()) {
                 merges.targets.insert(routed.table);
             }
+            replicated.push(entry.name);
         }
-        Ok(Self { merges, targets, children: children?, source_zone: source_zone?, views })
+        Ok(Self { replicated, merges, targets, children: children?, source_zone: source_zone?, views })
     }
 }
 

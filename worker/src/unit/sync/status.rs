@@ -225,6 +225,11 @@ fn blocked_text(blocked: &Blocked) -> String {
         Blocked::TargetStructure(table) => format!("the target's answer about the structure of {table}"),
         Blocked::OtherSources(_) => "the target's answer about tables of other sources".to_owned(),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
+        Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),
+        Blocked::TableAway(table) => {
+            format!("{table} to return to the main stream, because its schema is dropped next")
+        }
+        Blocked::OtherStream => "a catch-up stream to reach the same position".to_owned(),
         Blocked::Memory => "the target: as much as memory may hold is on its way".to_owned(),
         Blocked::TooFarAhead => "the target: too many transactions are in flight".to_owned(),
         Blocked::Ending => "the end of what was read, to stop there".to_owned(),

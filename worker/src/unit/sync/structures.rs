@@ -13,12 +13,13 @@ use dm_model::{
 };
 use dm_mysql::{
     Connector, Purpose,
-    fence::{FenceTarget, structure},
+    fence::{FenceTarget, SqlWrite, structure, table_stream},
     schema,
 };
 use dm_sync_core::{
     as_of::{LaterStatement, Whereabouts},
     batch::{ObsoleteVersions, StoredStructure},
+    table_stream::TableStream,
 };
 use mysql_async::Conn;
 use std::{sync::Arc, time::Duration};
@@ -158,17 +159,17 @@ async fn of_target(reader: &mut Reader, table: TableName) -> Answer {
 }
 
 #[derive(Debug)]
-struct Reader {
+pub(super) struct Reader {
     connector: Connector,
     conn: Option<Conn>,
 }
 
 impl Reader {
-    fn new(connector: Connector) -> Self {
+    pub(super) fn new(connector: Connector) -> Self {
         Self { connector: connector.for_purpose(Purpose::Check), conn: None }
     }
 
-    async fn read(&mut self, table: &TableName) -> Result<Option<Table>, Report> {
+    pub(super) async fn read(&mut self, table: &TableName) -> Result<Option<Table>, Report> {
         let mut tries = 0;
         let mut pauses = PAUSES;
         loop {
@@ -230,13 +231,23 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
         .collect()
 }
 
+/// All rows of `dm_table_stream`.
+pub(super) async fn load_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableStream>, Failure> {
+    let rows = table_stream::load(conn, target).await?;
+    Ok(rows.into_iter().map(|(table, progress, reason)| TableStream { table, progress, reason }).collect())
+}
+
+pub(super) fn put_table(target: &FenceTarget, row: &TableStream) -> SqlWrite {
+    table_stream::put(target, &row.table, row.stream(), &row.progress, &row.reason)
+}
+
 /// The statements that store some structures and delete others. They belong into the transaction that makes the change
 /// true.
 pub(super) fn put(
     target: &FenceTarget,
     structures: &[StoredStructure],
     obsolete: &[ObsoleteVersions],
-) -> Vec<dm_mysql::fence::SqlWrite> {
+) -> Vec<SqlWrite> {
     let mut statements = Vec::with_capacity(structures.len() + obsolete.len());
     for stored in structures {
         let row = structure::StructureRow {

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use dm_fence::{DdlEffect, DdlRun, FenceUpdate, Progress, ProgressRow};
+use dm_fence::{DdlEffect, DdlRun, FenceUpdate, Intent, Progress, ProgressRow};
 use dm_model::{
     BinlogPosition, Pauses, TableName,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{
-    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, SqlWrite},
+    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, RunningDdl, SqlWrite},
     workaround,
 };
 use tracing::warn;
@@ -41,10 +41,10 @@ pub struct Writer {
 }
 
 /// What kind of transaction it is.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 enum Work<'a> {
     Rows(&'a [SqlWrite]),
-    Ddl(&'a DdlPiece),
+    Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, tell: &'a (dyn Fn(RunningDdl) + Send + Sync) },
 }
 
 /// Why a transaction is not committed.
@@ -107,18 +107,28 @@ impl Writer {
             settings: DdlSettings::default(),
             ignorable: &[],
         };
+        self.ddl_piece(&piece, None, &|_| {}).await
+    }
+
+    /// Executes a DDL, or goes on with the intent that was `found` of it. `tell` is called while the target executes it.
+    pub async fn ddl_piece(
+        &mut self,
+        piece: &DdlPiece,
+        found: Option<&Intent>,
+        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+    ) -> Result<(), Refusal> {
         let update = self.row.touch();
-        self.attempt(&update, Work::Ddl(&piece)).await?;
+        self.attempt(&update, Work::Ddl { piece, found, tell }).await?;
         Ok(())
     }
 
     async fn attempt(&mut self, update: &FenceUpdate, work: Work<'_>) -> Result<Vec<u64>, Refusal> {
         let mut pauses = PAUSES;
-        let mut run = DdlRun::new(None);
+        let mut run = DdlRun::new(if let Work::Ddl { found, .. } = work { found.cloned() } else { None });
         for n_tries in 1.. {
             let outcome = match work {
                 Work::Rows(statements) => self.applier.execute(update, statements).await,
-                Work::Ddl(piece) => self.applier.execute_ddl(piece, &mut run, update, &[], &|_| {}).await,
+                Work::Ddl { piece, tell, .. } => self.applier.execute_ddl(piece, &mut run, update, &[], tell).await,
             };
             self.is_doubtful |= !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
             let ends = outcome.ends_ownership();

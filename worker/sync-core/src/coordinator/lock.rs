@@ -54,7 +54,9 @@ impl Coordinator {
                     };
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
-                Some((TableState::SetAside(_) | TableState::Copy { .. }, _)) => (Some(id(structure)), MemberState::SetAside),
+                Some((TableState::SetAside(_) | TableState::Copy { .. }, _)) => {
+                    (Some(id(structure)), MemberState::SetAside)
+                }
                 Some(_) | None => (Some(id(structure)), MemberState::Active),
             };
             report.members.push(Member { table: table.clone(), target, structure, state });
@@ -88,14 +90,17 @@ impl Coordinator {
                 (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
                     changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
                 }
-                (Verdict::Skip { .. }, _) | (Verdict::SetAside { .. }, Some(TableState::SetAside(_) | TableState::Copy { .. })) => {}
+                (Verdict::Skip { .. }, _)
+                | (Verdict::SetAside { .. }, Some(TableState::SetAside(_) | TableState::Copy { .. })) => {}
                 (Verdict::SetAside { reason }, _) => drop(changes.set_aside.insert(table, reason)),
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }
         }
         let is_unwanted = |merged: &&MergedTable| {
-            let is_over = |it: &Execution| merged.refusal.is_some() || self.versions.get(&it.target) >= Some(&it.record.version);
-            merged.executing.as_ref().is_some_and(is_over) && answer.executions.iter().all(|it| it.target != merged.target)
+            let is_over =
+                |it: &Execution| merged.refusal.is_some() || self.versions.get(&it.target) >= Some(&it.record.version);
+            merged.executing.as_ref().is_some_and(is_over)
+                && answer.executions.iter().all(|it| it.target != merged.target)
         };
         let unwanted = self.merged.values().filter(is_unwanted);
         changes.merged.extend(unwanted.map(|it| MergedTable { executing: None, refusal: None, ..it.clone() }));
@@ -136,7 +141,8 @@ impl Coordinator {
     /// The session in which the statements run.
     pub fn session_of(&self, execution: &Execution) -> DdlSession {
         let state = execution.member.as_ref().and_then(|member| self.rows.get(member)).map(|row| &row.reason.state);
-        let session = if let Some(TableState::AtShardDdl(ddl)) = state { ddl.session.clone() } else { DdlSession::default() };
+        let session =
+            if let Some(TableState::AtShardDdl(ddl)) = state { ddl.session.clone() } else { DdlSession::default() };
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 
@@ -144,13 +150,18 @@ impl Coordinator {
     pub fn merged_targets(&self) -> BTreeSet<TableName> {
         let (merges, mut seen) = (&self.config.merges, BTreeSet::new());
         let targets = self.existing().filter_map(|(table, _)| self.target_of(table));
-        let shared = targets.filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Way::Route);
+        let shared =
+            targets.filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Way::Route);
         shared.chain(self.versions.keys().chain(&merges.targets).cloned()).collect()
     }
 }
 
 /// The id of a structure, which is added to `all`.
-fn identify<'a>(structure: &'a Table, recent: &mut Vec<(&'a Table, StructureId)>, all: &mut BTreeMap<StructureId, Table>) -> StructureId {
+fn identify<'a>(
+    structure: &'a Table,
+    recent: &mut Vec<(&'a Table, StructureId)>,
+    all: &mut BTreeMap<StructureId, Table>,
+) -> StructureId {
     const N_RECENT: usize = 4;
     if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == structure) {
         return id.clone();

@@ -50,7 +50,8 @@ impl Coordinator {
         if !self.config.merges.is_sharded || !is_merged {
             return Reaction::AsConfigured;
         }
-        let retries = self.retries.entry(table.clone()).or_insert(Retries { n_restarts: 0, pauses: PAUSES, wait: (now, now) });
+        let retries =
+            self.retries.entry(table.clone()).or_insert(Retries { n_restarts: 0, pauses: PAUSES, wait: (now, now) });
         match kind {
             RefusalKind::DuplicateKey => {
                 let pause_ms = i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();

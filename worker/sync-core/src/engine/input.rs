@@ -5,7 +5,11 @@ use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, error::Report};
 
 use crate::as_of::LaterStatement;
-use crate::{batch::{BatchId, StoredStructure}, error_op::Operator, sharing::TargetObject};
+use crate::{
+    batch::{BatchId, StoredStructure},
+    error_op::Operator,
+    sharing::TargetObject,
+};
 
 #[derive(Debug, Clone)]
 pub enum Input {

@@ -99,7 +99,10 @@ impl Slow {
                     Command::ReadTarget { table } => {
                         inputs.push_back(Input::TargetTable { table, structure: Some(structure(CREATE)) });
                     }
-                    Command::ReadSharing { .. } | Command::ReadArchived { .. } | Command::Report(_) | Command::Drained => {}
+                    Command::ReadSharing { .. }
+                    | Command::ReadArchived { .. }
+                    | Command::Report(_)
+                    | Command::Drained => {}
                 }
             }
         }

@@ -197,7 +197,15 @@ impl<'a> World<'a> {
         let structures = self.target.structures.clone();
         let mut engine = Engine::new(
             config,
-            Start { resume, rows, structures, copied: held, children: Vec::new(), role: super::StreamRole::default(), prepared: Vec::new() },
+            Start {
+                resume,
+                rows,
+                structures,
+                copied: held,
+                children: Vec::new(),
+                role: super::StreamRole::default(),
+                prepared: Vec::new(),
+            },
         );
         let mut events = self.connect(&mut engine)?;
         let mut todo: Vec<Todo> = Vec::new();
@@ -412,6 +420,8 @@ fn note(command: Command) -> Option<Todo> {
         Command::ReadSource { table, from, .. } => Todo::Source(table, from.position),
         Command::ReadTarget { table } => Todo::Target(table),
         // no run has other sources here
-        Command::ReadSharing { .. } | Command::ReadArchived { .. } | Command::Report(_) | Command::Drained => return None,
+        Command::ReadSharing { .. } | Command::ReadArchived { .. } | Command::Report(_) | Command::Drained => {
+            return None;
+        }
     })
 }

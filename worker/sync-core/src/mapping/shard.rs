@@ -21,8 +21,11 @@ impl Mapping {
         // the target's own keys can find a row.
         let mut target = spec.target_structure.clone();
         let may_come = |key: &&Index| {
-            let has_columns = index_columns(key).into_iter().flatten().all(|name| spec.target_structure.column(name).is_some());
-            key.kind == IndexKind::Unique && has_columns && spec.target_structure.unique_keys().all(|it| it.parts != key.parts)
+            let has_columns =
+                index_columns(key).into_iter().flatten().all(|name| spec.target_structure.column(name).is_some());
+            key.kind == IndexKind::Unique
+                && has_columns
+                && spec.target_structure.unique_keys().all(|it| it.parts != key.parts)
         };
         target.indexes.extend(spec.source_structure.indexes.iter().filter(may_come).cloned());
         let spec = &Spec { target_structure: &target, ..*spec };
@@ -52,11 +55,22 @@ fn filled(column: &table::Column) -> Option<Column> {
 fn implicit_default(data_type: &DataType) -> Option<&'static str> {
     use DataType as T;
     Some(match data_type {
-        T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt | T::Float | T::Double | T::Decimal { .. } | T::Bit { .. } | T::Year => "0",
+        T::TinyInt
+        | T::SmallInt
+        | T::MediumInt
+        | T::Int
+        | T::BigInt
+        | T::Float
+        | T::Double
+        | T::Decimal { .. }
+        | T::Bit { .. }
+        | T::Year => "0",
         T::Date | T::DateTime { .. } | T::Timestamp { .. } => "'0000-00-00'",
         T::Time { .. } => "'00:00:00'",
         T::Char { .. } | T::VarChar { .. } | T::Binary { .. } | T::VarBinary { .. } | T::Set { .. } => "''",
-        T::TinyText | T::Text | T::MediumText | T::LongText | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => "''",
+        T::TinyText | T::Text | T::MediumText | T::LongText | T::TinyBlob | T::Blob | T::MediumBlob | T::LongBlob => {
+            "''"
+        }
         T::Enum { .. } => "1",
         T::Json => "'null'",
         T::Uuid => "'00000000-0000-0000-0000-000000000000'",

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{table::Table, Piece, StatementKind, Treatment, as_given, statement::Body};
+use dm_ddl::{Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
 use dm_fence::DdlEffect;
 use dm_model::TableName;
 
@@ -122,7 +122,8 @@ impl Judge<'_> {
                     Some(kept) => self.parts_of(&kept, &named, decision)?,
                     None => Vec::new(),
                 };
-                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && decision.shards.is_empty()) {
+                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && decision.shards.is_empty())
+                {
                     return Err(Error::Unreadable { charset });
                 }
                 decision.parts.extend(parts);

@@ -44,7 +44,8 @@ pub fn merged_steps(config: &Config, execution: &Execution) -> Result<(Vec<Merge
             let translation = config.translator.translate(&piece, subject)?;
             warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
             steps.extend(translation.steps.iter().map(|step| MergedStep {
-                sql: step.piece.rename(&TableName::clone) + if step.piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
+                sql: step.piece.rename(&TableName::clone)
+                    + if step.piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
                 effect: effect(&step.piece),
                 zone_use: step.piece.zone_use(),
                 ignorable: ignorable(&step.piece),
@@ -57,7 +58,12 @@ pub fn merged_steps(config: &Config, execution: &Execution) -> Result<(Vec<Merge
 
 impl Judge<'_> {
     /// What this stream executes for a piece that the rules have kept. `named`: the tables that its statement changes.
-    pub(super) fn parts_of(&self, piece: &Piece, named: &[TableName], decision: &mut Decision) -> Result<Vec<Part>, Error> {
+    pub(super) fn parts_of(
+        &self,
+        piece: &Piece,
+        named: &[TableName],
+        decision: &mut Decision,
+    ) -> Result<Vec<Part>, Error> {
         if let Some(schema) = piece.database()
             && piece.kind() != StatementKind::CreateDatabase
             && self.is_schema_shared(schema)?
@@ -94,17 +100,21 @@ impl Judge<'_> {
         let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.structures.table(&table));
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
-            if let Some(structure) = decision.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name)) {
+            if let Some(structure) =
+                decision.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name))
+            {
                 tracker.put(name, structure.clone());
             }
         }
         tracker.apply(piece);
-        let after = tracker.table(&table).ok_or_else(|| refusal("the table's structure afterwards is not known"))?.clone();
+        let after =
+            tracker.table(&table).ok_or_else(|| refusal("the table's structure afterwards is not known"))?.clone();
         if is_new && before == Some(&after) {
             // CREATE TABLE IF NOT EXISTS has found the table.
             return Ok(());
         }
-        let first = ShardChange { statements: Vec::new(), before: before.filter(|_| !is_new).cloned(), after: after.clone() };
+        let first =
+            ShardChange { statements: Vec::new(), before: before.filter(|_| !is_new).cloned(), after: after.clone() };
         let change = decision.shards.entry(table).or_insert(first);
         change.after = after;
         if !is_new {
@@ -122,12 +132,15 @@ impl Judge<'_> {
         };
         let has_others = self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
         let is_own = |own: &Vec<(String, String)>| {
-            let is_like = |other: Vec<(String, String)>| other.iter().zip(own).all(|(a, b)| a.1.eq_ignore_ascii_case(&b.1));
+            let is_like =
+                |other: Vec<(String, String)>| other.iter().zip(own).all(|(a, b)| a.1.eq_ignore_ascii_case(&b.1));
             (!has_others || router.extracts_source(table))
                 && !self.structures.names().filter(|other| *other != table).filter_map(mark).any(is_like)
         };
         let Some(own) = mark(table).filter(is_own) else {
-            decision.warnings.push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
+            decision
+                .warnings
+                .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
             return Vec::new();
         };
         let condition = |(column, value): &(String, String)| {

@@ -18,7 +18,10 @@ impl Reader {
             return None;
         }
         let pieces = event.pieces(statement).ok()?;
-        let mut objects = pieces.iter().filter(|piece| self.config.merges.is_sharded || !is_creation(piece)).flat_map(|piece| self.changes(piece));
+        let mut objects = pieces
+            .iter()
+            .filter(|piece| self.config.merges.is_sharded || !is_creation(piece))
+            .flat_map(|piece| self.changes(piece));
         let unknown = objects.find(|object| self.sharing.is_unknown(&self.config.merges.others, object))?;
         if self.sharing.ask(&unknown) {
             self.ask(Command::ReadSharing { object: unknown.clone() });

@@ -44,7 +44,9 @@ impl Reader {
         let mut named = Named::default();
         for piece in pieces(event) {
             named.schema = piece.database().map(|schema| (piece.kind(), schema.to_owned()));
-            named.tables.extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
+            named
+                .tables
+                .extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
             let Some(child) = piece.target().filter(|child| self.is_followed(child)) else { continue };
             let mut created = Tracker::new(true);
             created.apply(&piece);
@@ -67,7 +69,11 @@ impl Reader {
     }
 
     /// `None`: this stream has to decide the DDL.
-    pub(super) fn leave_to_other_stream(&mut self, named: &Named, src_ts: Option<UnixMillis>) -> Result<Option<Flow>, RunError> {
+    pub(super) fn leave_to_other_stream(
+        &mut self,
+        named: &Named,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Option<Flow>, RunError> {
         let number = self.intake.current();
         if !self.away.is_in_use() {
             return Ok(None);
@@ -133,7 +139,11 @@ impl Reader {
     }
 
     /// The tables that are suspended after this DDL. Takes out of the decision what another stream executes.
-    pub(super) fn leaving_tables(&mut self, named: &Named, decision: &mut Decision) -> Result<Need<BTreeSet<TableName>>, RunError> {
+    pub(super) fn leaving_tables(
+        &mut self,
+        named: &Named,
+        decision: &mut Decision,
+    ) -> Result<Need<BTreeSet<TableName>>, RunError> {
         let number = self.intake.current();
         if self.numbering.was_committed(number) {
             return Ok(Need::Here(BTreeSet::new()));
@@ -143,7 +153,8 @@ impl Reader {
                 decision.parts.clear();
             }
             let is_dropped = *kind == StatementKind::DropDatabase && !decision.parts.is_empty();
-            let away = self.away.tables().find(|it| it.schema == *schema && self.away.owner(it, number) == Owner::Other);
+            let away =
+                self.away.tables().find(|it| it.schema == *schema && self.away.owner(it, number) == Owner::Other);
             if let Some(table) = away.filter(|_| is_dropped) {
                 return Ok(Need::Wait(Blocked::TableAway(table.clone())));
             }
@@ -151,7 +162,8 @@ impl Reader {
         let mut tables: Vec<TableName> = decision.shards.keys().cloned().collect();
         let Some(first) = tables.first() else { return Ok(Need::Here(BTreeSet::new())) };
         // Cascades are only applied to shards whose rows have extracted columns.
-        let is_marked = matches!(self.catalog.route(&self.config, first), Ok(Route::To(it)) if !it.extracted.is_empty());
+        let is_marked =
+            matches!(self.catalog.route(&self.config, first), Ok(Route::To(it)) if !it.extracted.is_empty());
         if is_marked || self.config.parent_keys {
             tables.extend(named.parents.iter().cloned());
         }
@@ -183,7 +195,8 @@ impl Reader {
     /// Numbers a DDL for which this stream executes nothing. Its metadata is committed like rows, after all earlier
     /// changes of its tables.
     pub(super) fn end_without_statement(&mut self, metadata: Metadata, src_ts: Option<UnixMillis>) {
-        let tables = metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
+        let tables =
+            metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
         let mut uses: BTreeSet<_> = tables.map(|table| (self.resource_of(table), Access::Exclusive)).collect();
         uses.extend(self.away.uses());
         self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());

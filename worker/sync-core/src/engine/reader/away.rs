@@ -117,7 +117,9 @@ impl Reader {
         let (away, transaction) = (&self.away, self.intake.current());
         let row = away.rows.get(table).filter(|row| away.has_other_order && row.stream() == Some(away.stream));
         match row.zip(self.stream.place().gtid) {
-            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => Err(self.error(&Error::OtherOrder { transaction })),
+            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
+                Err(self.error(&Error::OtherOrder { transaction }))
+            }
             Some(_) | None => Ok(()),
         }
     }

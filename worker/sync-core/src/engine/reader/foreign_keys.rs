@@ -126,7 +126,8 @@ impl Reader {
         Ok(match self.without_unmarked_shards(links) {
             Need::Here(links) => {
                 let acting = links.iter().filter(|link| crate::catalog::is_replicated(&self.config, &link.parent));
-                self.foreign_keys.families = Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
+                self.foreign_keys.families =
+                    Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
                 self.foreign_keys.cascades = Arc::new(Cascades::new(links));
                 self.foreign_keys.version = Some(self.structures.version());
                 Need::Here(())

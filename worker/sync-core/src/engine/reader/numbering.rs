@@ -194,7 +194,18 @@ impl Reader {
             None => {}
         }
         let n_bytes = n_bytes + xa.as_ref().map_or(0, StoredEvents::n_bytes);
-        let transaction = Transaction { changes, n_bytes, safe, start, end, gtid, src_ts, xa, archived: self.to_archive.take(), metadata: None };
+        let transaction = Transaction {
+            changes,
+            n_bytes,
+            safe,
+            start,
+            end,
+            gtid,
+            src_ts,
+            xa,
+            archived: self.to_archive.take(),
+            metadata: None,
+        };
         if !postponed.is_empty() {
             let work = Work::Postponed { n_bytes, keys: transaction.keys(), uses };
             self.hand_over(Numbered { number, boundary, src_ts, work });
@@ -203,7 +214,11 @@ impl Reader {
             self.postponed.push(number, PostponedTransaction { transaction, rows: postponed });
             return;
         }
-        let work = if transaction.is_empty() && uses.len() == n_own { Work::Nothing } else { Work::Rows { transaction, uses } };
+        let work = if transaction.is_empty() && uses.len() == n_own {
+            Work::Nothing
+        } else {
+            Work::Rows { transaction, uses }
+        };
         self.hand_over(Numbered { number, boundary, src_ts, work });
     }
 }

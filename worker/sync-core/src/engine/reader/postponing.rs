@@ -108,7 +108,8 @@ impl Reader {
             .map(|row| &row.routed)
             .find(|routed| matches!(self.catalog.target(&routed.target), TargetKnowledge::Known(None)));
         if let Some(routed) = missing {
-            return Err(RunError::at(&Error::TargetMissing { table: routed.target.clone() }, span).about([routed.source.clone()]));
+            return Err(RunError::at(&Error::TargetMissing { table: routed.target.clone() }, span)
+                .about([routed.source.clone()]));
         }
         let transaction = postponed.complete(|row| match last {
             Some((known, mapping)) if known.has_structure_of(row) => Ok(Arc::clone(mapping)),

@@ -10,7 +10,7 @@ use dm_ddl::{CharsetDefaults, ParseContext, Piece, SqlMode, Statement, Statement
 use dm_model::{Flavor, TableName};
 use dm_rules::event_filter::FilterDecision;
 
-use super::{Config, Error, Reader, RunError, dml_target, events::Flow, Spelling};
+use super::{Config, Error, Reader, RunError, Spelling, dml_target, events::Flow};
 use crate::{
     batch::DdlSession,
     error_op::Instead,

@@ -98,7 +98,9 @@ impl Reader {
         src_ts: Option<UnixMillis>,
     ) -> Result<Flow, RunError> {
         let is_elsewhere = |number| !self.away.applies(source, number);
-        if is_elsewhere(self.intake.current()) && (!self.has_table(source) || self.slices_of(rows, table).all(is_elsewhere)) {
+        if is_elsewhere(self.intake.current())
+            && (!self.has_table(source) || self.slices_of(rows, table).all(is_elsewhere))
+        {
             self.away.pass(source);
             self.count_only(rows, table, src_ts)?;
         } else if let Some(routed) = self.keeps(source, rows.kind)? {

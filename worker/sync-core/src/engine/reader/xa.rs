@@ -85,9 +85,12 @@ impl Reader {
         if self.away.stream() != StreamId::MAIN {
             return self.commit_archived(xid, sql, header);
         }
-        let Some(events) = self.prepared.get(&xid).map(Arc::clone) else { return self.commit_unknown(xid, sql, header) };
+        let Some(events) = self.prepared.get(&xid).map(Arc::clone) else {
+            return self.commit_unknown(xid, sql, header);
+        };
         if self.away.is_in_use() {
-            let archived = ArchivedEvents { number: self.intake.current(), xid: xid.clone(), events: Arc::clone(&events) };
+            let archived =
+                ArchivedEvents { number: self.intake.current(), xid: xid.clone(), events: Arc::clone(&events) };
             self.to_archive = Some(Box::new(archived));
         }
         self.xa = Some(StoredEvents::Delete { xid });

@@ -1,0 +1,322 @@
+//! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind.
+//!
+//! This is the shell around `dm_sync_core::coordinator::Coordinator`. It starts and ends streams, writes what the
+//! coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait while
+//! this loop does. An error that cannot be limited to some tables ends all streams.
+
+mod catch_up;
+mod control;
+mod lock;
+mod members;
+mod suspension;
+mod view;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use dm_fence::StreamId;
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::fence::{SqlWrite, fact, merged_table};
+use dm_runtime::{Tasks, clock};
+use dm_sync_core::{
+    batch::Metadata,
+    coordinator::Coordinator,
+    engine::{Config, Input, Start, StreamRole},
+    overlap_filter::Copied,
+    table_stream::TableStream,
+};
+use futures::future::join_all;
+use tokio::{
+    sync::{mpsc, watch},
+    time::{sleep, timeout},
+};
+
+use self::{
+    catch_up::Round,
+    control::{Control, StoredStream},
+    lock::{LockEvent, LockWork},
+};
+use super::{
+    config::{self, BUG},
+    driver::{Driver, Handle, Setup, StreamEnd, StreamEvent},
+    start::{Begin, Tables},
+    status::Totals,
+    structures,
+    trailing_copy::TrailingCopy,
+};
+use crate::{
+    assignment::Assignment,
+    unit::{
+        end::{Leave, Stop, UnitEnd},
+        ownership::Ownership,
+        source::log_end::{self, SourceEnd},
+    },
+};
+
+/// The longest time between two steps: while tables are away, and while none is.
+const SHORT_STEP: Duration = Duration::from_millis(25);
+const LONG_STEP: Duration = Duration::from_secs(1);
+/// A stream that has to end gets this long to finish what it has sent.
+const GRACE: Duration = Duration::from_millis(300);
+
+/// Replication of one target ownership.
+pub(super) struct Streams {
+    ownership: Arc<Ownership>,
+    stop: Stop,
+    config: Arc<Config>,
+    copied: Copied,
+    /// The source's tables with foreign keys.
+    children: Vec<TableName>,
+    source_zone: Vec<String>,
+    core: Coordinator,
+    control: Control,
+    lock: LockWork,
+    /// What the main stream begins with, unless something has changed since.
+    first: Option<StoredStream>,
+    running: BTreeMap<StreamId, Handle>,
+    rounds: BTreeMap<StreamId, Round>,
+    ended: BTreeMap<StreamId, StreamEnd>,
+    drained: BTreeSet<StreamId>,
+    events_tx: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+    events: mpsc::UnboundedReceiver<(StreamId, StreamEvent)>,
+    desired: watch::Receiver<Assignment>,
+    /// The id of the last command for a table that is done.
+    last_command: Option<u64>,
+    source_end: watch::Receiver<SourceEnd>,
+    totals: Totals,
+    tasks: Tasks,
+}
+
+/// What the loop has waited for.
+enum Turn {
+    Stream(StreamId, StreamEvent),
+    Lock(LockEvent),
+    Desired,
+    Time,
+}
+
+impl Streams {
+    pub(super) async fn new(ownership: Ownership, mut begin: Begin, stop: &Stop) -> Result<Self, Leave> {
+        let ownership = Arc::new(ownership);
+        let config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
+        let config = Arc::new(Config { replay: begin.replay.take(), ..config });
+        let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
+        let (mut merged, mut last_command) = (Vec::new(), None);
+        if !begin.control_rows.is_empty() {
+            let (mut conn, target) = (control.connect().await?, &ownership.target);
+            merged = merged_table::load(&mut conn, target).await?;
+            last_command = fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
+            let _closed = conn.disconnect().await;
+            let learned = members::learn(&ownership, &config, &begin).await?;
+            control.write(&structures::put(target, &learned, &[])).await?;
+            begin.structures.extend(learned);
+        }
+        let Begin { resume, rows, structures, prepared, away, .. } = begin;
+        let stored = Metadata { structures: structures.clone(), suspended: away };
+        let intents = ownership.takeover.taken.intents.clone();
+        let (tasks, source) = (Tasks::new(), &ownership.source);
+        let (end_tx, source_end) = watch::channel(SourceEnd::default());
+        tasks.spawn("source-end", log_end::follow(source.connector.clone(), source.facts.clone(), end_tx));
+        let (events_tx, events) = mpsc::unbounded_channel();
+        Ok(Self {
+            stop: stop.clone(),
+            core: Coordinator::new(Arc::clone(&config), stored, merged),
+            config,
+            copied: begin.copied,
+            children: begin.children,
+            source_zone: begin.source_zone,
+            control,
+            lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
+            first: Some(StoredStream { resume, rows, structures, prepared, intents }),
+            running: BTreeMap::new(),
+            rounds: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            drained: BTreeSet::new(),
+            events_tx,
+            events,
+            desired: ownership.context.desired.clone(),
+            last_command,
+            source_end,
+            totals: Totals::new(clock::monotonic_ms()),
+            tasks,
+            ownership,
+        })
+    }
+
+    /// Runs to the end of this target ownership.
+    pub(super) async fn run(mut self, copy: &TrailingCopy) -> Result<UnitEnd, Leave> {
+        let kill = self.stop.kill.clone();
+        let outcome = tokio::select! {
+            biased;
+            () = kill.cancelled() => Ok(UnitEnd::Drained),
+            report = copy.follow() => Err(report.into()),
+            // if it is cancelled in a write, the next takeover finds the outcome
+            outcome = Box::pin(self.turn_until_end()) => outcome,
+        };
+        let cell = self.ownership.context.cell.clone();
+        match &outcome {
+            Err(Leave::End(UnitEnd::Failed(failure))) => {
+                Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
+            }
+            Err(Leave::TakeOverAgain(_) | Leave::End(_)) => {
+                self.running.values().for_each(Handle::kill);
+                Box::pin(self.close()).await;
+            }
+            Ok(_) => Box::pin(self.close()).await,
+        }
+        outcome
+    }
+
+    async fn turn_until_end(&mut self) -> Result<UnitEnd, Leave> {
+        loop {
+            self.note_ends()?;
+            while let Some((stream, end)) = self.ended.pop_first() {
+                self.on_end(stream, end).await?;
+            }
+            if !self.stop.is_requested() {
+                Box::pin(self.step()).await?;
+            } else if self.running.keys().all(|stream| self.drained.contains(stream)) {
+                return Ok(UnitEnd::Drained);
+            }
+            let step = if self.core.rows().any(TableStream::is_away) { SHORT_STEP } else { LONG_STEP };
+            // every branch is cancel safe
+            let turn = tokio::select! {
+                biased;
+                event = self.lock.next() => Turn::Lock(event),
+                Ok(()) = self.desired.changed() => Turn::Desired,
+                Some((stream, event)) = self.events.recv() => Turn::Stream(stream, event),
+                () = sleep(step) => Turn::Time,
+            };
+            match turn {
+                Turn::Stream(stream, event) => self.note(stream, event),
+                Turn::Lock(event) => Box::pin(self.on_lock(event)).await?,
+                Turn::Desired => self.feed_all(&Input::Operators(config::operators(&self.desired.borrow().operators))),
+                Turn::Time => {}
+            }
+        }
+    }
+
+    /// Does what is due.
+    async fn step(&mut self) -> Result<(), Leave> {
+        // Commands come first: the main stream must not read a table that has to be copied.
+        self.obey_commands().await?;
+        if !self.running.contains_key(&StreamId::MAIN) {
+            self.open_main().await?;
+        }
+        for stream in StreamId::CATCH_UP {
+            self.steer(stream).await?;
+        }
+        self.clean_up().await?;
+        self.ask_lock();
+        self.control.keep_alive().await;
+        Ok(())
+    }
+
+    async fn open_main(&mut self) -> Result<(), Leave> {
+        let stored = match self.first.take() {
+            Some(stored) => stored,
+            None => {
+                let Tables { children, views, .. } = Tables::of_source(&self.ownership).await?;
+                (self.children, Arc::make_mut(&mut self.config).views) = (children, views);
+                self.control.load(StreamId::MAIN).await?
+            }
+        };
+        self.totals = Totals::new(clock::monotonic_ms());
+        self.open(StreamRole::default(), stored);
+        Ok(())
+    }
+
+    fn open(&mut self, role: StreamRole, stored: StoredStream) {
+        let StoredStream { resume, rows, structures, prepared, intents } = stored;
+        let mut config =
+            Config { operators: config::operators(&self.desired.borrow().operators), ..(*self.config).clone() };
+        config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
+        if config.merges.is_sharded {
+            config.merges.targets = self.core.merged_targets();
+        }
+        let (stream, role) = (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), ..role });
+        let start = Start {
+            resume,
+            rows,
+            structures,
+            copied: self.copied.clone(),
+            children: self.children.clone(),
+            prepared,
+            role,
+        };
+        let setup = Setup { config, start, intents, source_zone: self.source_zone.clone() };
+        self.running
+            .insert(stream, Driver::spawn(Arc::clone(&self.ownership), setup, &self.stop, self.events_tx.clone()));
+    }
+
+    /// Ends a stream, and takes all that it has told. What it has sent may still be committed.
+    async fn end(&mut self, stream: StreamId) {
+        if let Some(handle) = self.running.get_mut(&stream)
+            && timeout(GRACE, handle.close()).await.is_err()
+        {
+            handle.kill();
+            handle.close().await;
+        }
+        self.note_all();
+        self.running.remove(&stream);
+        self.rounds.remove(&stream);
+        // Its next run meets the same error again.
+        self.ended.remove(&stream);
+    }
+
+    /// Writes the rows of tables and other statements in one fenced transaction.
+    async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), Leave> {
+        statements.extend(rows.iter().map(|row| structures::put_table(&self.ownership.target, row)));
+        self.control.write(&statements).await?;
+        if !rows.is_empty() {
+            self.core.committed(Metadata { structures: Vec::new(), suspended: rows });
+        }
+        Ok(())
+    }
+
+    fn feed_all(&self, input: &Input) {
+        self.running.values().for_each(|handle| handle.feed(input.clone()));
+    }
+
+    /// Takes all that streams have told. A task that is finished without telling its end has panicked.
+    fn note_ends(&mut self) -> Result<(), Leave> {
+        let finished: Vec<StreamId> =
+            self.running.iter().filter(|(_, it)| it.is_finished()).map(|(id, _)| *id).collect();
+        self.note_all();
+        match finished.iter().find(|stream| !self.ended.contains_key(stream) && !self.drained.contains(stream)) {
+            Some(stream) => Err(Report::new(BUG, Retry::Backoff, format!("stream {stream} ended unexpectedly")).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn note_all(&mut self) {
+        while let Ok((stream, event)) = self.events.try_recv() {
+            self.note(stream, event);
+        }
+    }
+
+    fn note(&mut self, stream: StreamId, event: StreamEvent) {
+        match event {
+            StreamEvent::Committed(metadata) => self.core.committed(metadata),
+            StreamEvent::Status { status, running_ddls } => self.on_status(stream, *status, running_ddls),
+            StreamEvent::Ended(end) => drop(self.ended.insert(stream, *end)),
+        }
+    }
+
+    /// Waits until every task has ended. A DDL on a merged table goes on in the target, and the next owner adopts it.
+    async fn close(mut self) {
+        self.lock.abort().await;
+        join_all(self.running.values_mut().map(Handle::close)).await;
+        self.note_all();
+        let Self { control, source_end, tasks, stop, .. } = self;
+        stop.kill.run_until_cancelled(control.close()).await;
+        drop(source_end);
+        tasks.finish().await;
+    }
+}

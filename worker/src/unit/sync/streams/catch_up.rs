@@ -1,0 +1,130 @@
+//! Starts catch-up streams, leads them up to the main stream, and gives their tables back.
+//!
+//! A catch-up stream works in rounds: each goes as far as the main stream had read when the round began. After a short
+//! round the main stream stops reading, and the catch-up stream goes to the same place.
+
+use std::time::Duration;
+
+use dm_fence::{ReadPoint, SequenceNumber, StreamId};
+use dm_mysql::fence::{SqlWrite, intent, prepared, stream, table_stream};
+use dm_runtime::clock;
+use dm_sync_core::engine::{Held, Input, StreamRole};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
+use tracing::info;
+
+use super::Streams;
+use crate::unit::{config::n_appliers, end::Leave};
+
+/// How long the main stream waits for a catch-up stream. It grows with every round, so that tables also return where
+/// the target is far away or busy.
+const FIRST_HOLD: Duration = Duration::from_millis(200);
+const HOLD_PER_ROUND: Duration = Duration::from_millis(20);
+const LONGEST_HOLD: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Round {
+    number: u32,
+    since: Instant,
+    held: oneshot::Receiver<Held>,
+}
+
+impl Streams {
+    /// Does what is due for one catch-up stream.
+    pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), Leave> {
+        let has_tables = self.core.tables_of(stream).next().is_some();
+        match (self.running.contains_key(&stream), has_tables) {
+            (true, true) => self.next_round(stream).await?,
+            (true, false) => self.end(stream).await,
+            (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
+            (false, false) => {
+                let Some(catch_up) = self.core.catch_up(stream, clock::wall()) else { return Ok(()) };
+                info!(%stream, n_tables = catch_up.rows.len(), location = %catch_up.start.location, "tables catch up");
+                let reset = self.reset(stream, &catch_up.start).await?;
+                self.commit(catch_up.rows, reset).await?;
+                self.open_catch_up(StreamRole { stream, combines: catch_up.combines, ..StreamRole::default() }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The statements that make a stream begin at `start`. They cover all rows that it has ever had.
+    pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, Leave> {
+        let (mut conn, target) = (self.control.connect().await?, &self.ownership.target);
+        let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
+        let _closed = conn.disconnect().await;
+        Ok(stream::reset(target, stream, n_rows.max(n_appliers(&self.ownership.config)), self.config.slicing, start))
+    }
+
+    async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), Leave> {
+        let (stream, stored) = (role.stream, self.control.load(role.stream).await?);
+        self.open(role, stored);
+        self.begin_round(stream, 0);
+        Ok(())
+    }
+
+    fn begin_round(&mut self, stream: StreamId, number: u32) {
+        if let Some((main, handle)) = self.running.get(&StreamId::MAIN).zip(self.running.get(&stream)) {
+            self.rounds
+                .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });
+        }
+    }
+
+    async fn next_round(&mut self, stream: StreamId) -> Result<(), Leave> {
+        let Some(round) = self.rounds.get_mut(&stream) else { return Ok(()) };
+        let Ok(held) = round.held.try_recv() else { return Ok(()) };
+        let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
+        let is_near = round.since.elapsed() <= hold;
+        // After a restart the main stream may be behind.
+        let is_behind_main = self.running.get(&StreamId::MAIN).is_some_and(|it| it.last_read() >= held.point.number);
+        if is_near && is_behind_main {
+            self.give_back(stream, hold).await?;
+            self.feed_main(Input::ReadUntil(None));
+        }
+        if self.core.tables_of(stream).next().is_some() {
+            self.begin_round(stream, number.saturating_add(u32::from(is_behind_main)));
+        }
+        Ok(())
+    }
+
+    /// Leaves the main stream held, whether the tables have returned or not.
+    async fn give_back(&mut self, stream: StreamId, hold: Duration) -> Result<(), Leave> {
+        let running = &self.running;
+        let meeting = async {
+            let main = running.get(&StreamId::MAIN)?.read_until(SequenceNumber(0)).await.ok()?;
+            let catch_up = running.get(&stream)?.read_until(main.point.number).await.ok()?;
+            Some((main, catch_up))
+        };
+        let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
+        // On its way the stream may have suspended tables.
+        self.note_all();
+        let Some(rows) = self.core.returned(stream, &main, &catch_up) else { return Ok(()) };
+        let n_tables = rows.len();
+        self.commit(rows, Vec::new()).await?;
+        self.feed_main(Input::Returned(catch_up.structures));
+        info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
+        Ok(())
+    }
+
+    fn feed_main(&self, input: Input) {
+        if let Some(main) = self.running.get(&StreamId::MAIN) {
+            main.feed(input);
+        }
+    }
+
+    /// Removes what only returned tables needed, and sets aside those that can never go on.
+    pub(super) async fn clean_up(&mut self) -> Result<(), Leave> {
+        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
+        let mut statements = Vec::new();
+        if self.core.forget_returned(watermark) {
+            let oldest = self.oldest_away().map_or(watermark, |(number, _)| number.min(watermark));
+            statements.push(table_stream::remove_returned(target, watermark));
+            statements.push(prepared::prune_archive(target, oldest));
+            statements.push(intent::remove(target, SequenceNumber(1), oldest));
+        }
+        self.commit(self.core.left_behind(watermark), statements).await
+    }
+}

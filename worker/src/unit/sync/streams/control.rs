@@ -1,0 +1,95 @@
+//! The connection that moves tables between streams, and what it reads to start a stream.
+
+use std::sync::Arc;
+
+use dm_fence::{Intent, ProgressRow, Resume, StreamId};
+use dm_model::error::{Report, Retry};
+use dm_mysql::{
+    Purpose,
+    fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared, stream},
+};
+use dm_sync_core::{batch::StoredStructure, xa::Xid};
+use mysql_async::Conn;
+use tokio::time::Instant;
+
+use super::structures;
+use crate::unit::{
+    end::Leave,
+    ownership::Ownership,
+    target::writer::{Refusal, Writer},
+};
+
+/// What the target has about a stream that does not run.
+#[derive(Debug)]
+pub(super) struct StoredStream {
+    pub(super) resume: Resume,
+    pub(super) rows: Vec<ProgressRow>,
+    pub(super) structures: Vec<StoredStructure>,
+    pub(super) prepared: Vec<(Xid, Vec<u8>)>,
+    pub(super) intents: Vec<Intent>,
+}
+
+#[derive(Debug)]
+pub(super) struct Control {
+    ownership: Arc<Ownership>,
+    /// `None` while the control stream has no progress rows.
+    writer: Option<Writer>,
+    used_at: Instant,
+}
+
+impl Control {
+    pub(super) fn new(ownership: Arc<Ownership>, row: Option<ProgressRow>) -> Self {
+        Self { writer: row.map(|row| ownership.writer(row)), ownership, used_at: Instant::now() }
+    }
+
+    /// Commits the statements under the fence, if there are any.
+    pub(super) async fn write(&mut self, statements: &[SqlWrite]) -> Result<(), Leave> {
+        if statements.is_empty() { Ok(()) } else { self.transact(statements).await }
+    }
+
+    async fn transact(&mut self, statements: &[SqlWrite]) -> Result<(), Leave> {
+        let writer = self.writer.as_mut().ok_or_else(|| without_rows(StreamId::CONTROL))?;
+        self.used_at = Instant::now();
+        Box::pin(writer.write(statements)).await.map(drop).map_err(Refusal::into_leave)
+    }
+
+    /// A connection for queries.
+    pub(super) async fn connect(&self) -> Result<Conn, Leave> {
+        Ok(self.ownership.target.connector().for_purpose(Purpose::Check).connect().await?)
+    }
+
+    pub(super) async fn load(&mut self, stream: StreamId) -> Result<StoredStream, Leave> {
+        let (mut conn, target) = (self.connect().await?, &self.ownership.target);
+        let rows = stream::rows(&mut conn, target, stream).await?;
+        let structures = structures::load(&mut conn, target).await?;
+        let intents = intent::read(&mut conn, target).await?;
+        let prepared = if stream == StreamId::MAIN { prepared::load(&mut conn, target).await? } else { Vec::new() };
+        let _closed = conn.disconnect().await;
+        // The rows are ours only if nobody has taken them over before they were read.
+        self.transact(&[]).await?;
+        let mut resume = dm_fence::resume(&rows, stream).ok_or_else(|| without_rows(stream))?;
+        if !self.ownership.config.enable_gtid {
+            resume.location.gtid = None;
+        }
+        let prepared = prepared.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
+        Ok(StoredStream { resume, rows, structures, prepared, intents })
+    }
+
+    pub(super) async fn keep_alive(&mut self) {
+        if let Some(writer) = self.writer.as_mut().filter(|_| self.used_at.elapsed() >= Applier::PING_INTERVAL) {
+            writer.ping().await;
+            self.used_at = Instant::now();
+        }
+    }
+
+    pub(super) async fn close(self) {
+        if let Some(writer) = self.writer {
+            writer.close().await;
+        }
+    }
+}
+
+/// The next start creates those of the control stream.
+fn without_rows(stream: StreamId) -> Leave {
+    Leave::TakeOverAgain(Report::new(OWNERSHIP_ENDED, Retry::Backoff, format!("stream {stream} has no progress rows")))
+}

@@ -1,0 +1,232 @@
+//! Asks the shard-DDL lock, and executes what it decides.
+//!
+//! One question is open at a time. Without an answer, tables stay suspended and everything else goes on. A DDL on a
+//! merged table has an applier of its own, so no stream waits for it.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_fence::{Intent, IntentState, ProgressRow};
+use dm_model::{
+    BinlogPosition, TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::fence::{DdlPiece, intent, merged_table};
+use dm_shard::{Answer, Execution, MergedTable};
+use dm_sync_core::{
+    coordinator::execution_number,
+    engine::{Input, merged_steps},
+    table_stream::{TableState, TableStream},
+};
+use tokio::{task::JoinSet, time::Instant};
+use tracing::{Instrument, info, warn};
+
+use super::{BUG, Streams};
+use crate::unit::{
+    end::Leave,
+    sync::{applier, running_ddls::RunningDdls},
+    target::writer::{Refusal, Writer},
+};
+
+/// Between two questions: while a table waits or the report has changed, and otherwise.
+const SHORT_PAUSE: Duration = Duration::from_millis(100);
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+
+/// A subtask may begin again within one epoch, so the versions of its reports are counted for the whole process.
+static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
+
+#[derive(Debug)]
+pub(super) struct LockWork {
+    tasks: JoinSet<LockEvent>,
+    /// When the last question ended; `None` while one is open.
+    answered_at: Option<Instant>,
+    /// With the coordinator's revision that it was made from.
+    report: (u64, Arc<dm_shard::Report>),
+    /// The rows of the appliers that execute nothing.
+    free: Vec<ProgressRow>,
+    executing: BTreeSet<TableName>,
+    pub(super) running_ddls: Arc<RunningDdls>,
+}
+
+#[derive(Debug)]
+pub(super) enum LockEvent {
+    Answered(Option<Answer>),
+    Executed { execution: Box<Execution>, row: Box<ProgressRow>, outcome: Result<(), Refusal> },
+    Panicked,
+}
+
+impl LockWork {
+    pub(super) fn new(free: Vec<ProgressRow>) -> Self {
+        Self {
+            tasks: JoinSet::new(),
+            answered_at: Some(Instant::now()),
+            report: (0, Arc::default()),
+            free,
+            executing: BTreeSet::new(),
+            running_ddls: Arc::default(),
+        }
+    }
+
+    /// Cancel safe.
+    pub(super) async fn next(&mut self) -> LockEvent {
+        match self.tasks.join_next().await {
+            Some(event) => event.unwrap_or(LockEvent::Panicked),
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(super) async fn abort(&mut self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+impl Streams {
+    pub(super) fn ask_lock(&mut self) {
+        let Some(answered_at) = self.lock.answered_at.filter(|_| self.config.merges.is_sharded) else { return };
+        let (revision, last) = &mut self.lock.report;
+        let is_changed = *revision != self.core.revision();
+        if answered_at.elapsed() < if is_changed || self.core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
+            return;
+        }
+        if is_changed {
+            *revision = self.core.revision();
+            let report = dm_shard::Report { version: last.version, ..self.core.report() };
+            if report != **last || report.version == 0 {
+                *last = Arc::new(dm_shard::Report { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
+            }
+        }
+        let (ownership, report) = (Arc::clone(&self.ownership), Arc::clone(last));
+        self.lock.answered_at = None;
+        self.lock.tasks.spawn(async move {
+            let context = &ownership.context;
+            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
+        });
+    }
+
+    pub(super) async fn on_lock(&mut self, event: LockEvent) -> Result<(), Leave> {
+        match event {
+            LockEvent::Answered(answer) => {
+                self.lock.answered_at = Some(Instant::now());
+                match answer.filter(|_| !self.stop.is_requested()) {
+                    Some(answer) => self.on_answer(answer).await,
+                    None => Ok(()),
+                }
+            }
+            LockEvent::Executed { execution, row, outcome } => {
+                self.lock.free.push(*row);
+                self.lock.executing.remove(&execution.target);
+                let refusal = match outcome {
+                    Ok(()) => None,
+                    Err(Refusal::Data { number, message }) => Some(format!("error {number}{message}")),
+                    Err(Refusal::Leave(leave)) => return Err(leave),
+                };
+                self.on_executed(*execution, refusal).await
+            }
+            LockEvent::Panicked => {
+                Err(Report::new(BUG, Retry::Backoff, "the work for a shard-DDL lock ended unexpectedly").into())
+            }
+        }
+    }
+
+    async fn on_answer(&mut self, answer: Answer) -> Result<(), Leave> {
+        let mut changes = self.core.on_answer(answer);
+        changes.changed.into_iter().for_each(|target| self.feed_all(&Input::MergedTarget(target)));
+        // What runs is finished first. The leader repeats what it still wants then.
+        changes.merged.retain(|merged| !self.lock.executing.contains(&merged.target));
+        self.store(changes.passed, changes.merged).await?;
+        if !changes.set_aside.is_empty() {
+            let tables: Vec<TableName> = changes.set_aside.keys().cloned().collect();
+            warn!(?tables, "shards are set aside until they are copied again");
+            let set_aside = |row: &mut TableStream| {
+                row.reason.state = TableState::SetAside(changes.set_aside.get(&row.table).cloned().unwrap_or_default());
+            };
+            self.suspend(&tables, Vec::new(), set_aside).await?;
+        }
+        for execution in changes.to_execute {
+            if !self.lock.executing.contains(&execution.target) && !self.lock.free.is_empty() {
+                self.execute(execution).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, execution: Execution) -> Result<(), Leave> {
+        let (steps, warnings) = match merged_steps(&self.config, &execution) {
+            Ok(translated) => translated,
+            Err(error) => return self.on_executed(execution, Some(dm_model::error::Chain(&error).to_string())).await,
+        };
+        applier::log_translation(&warnings);
+        let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
+        let pieces: Vec<DdlPiece> = (0..)
+            .zip(steps)
+            .map(|(piece, step)| DdlPiece {
+                transaction,
+                piece,
+                statement: step.sql,
+                target: execution.target.clone(),
+                effect: step.effect,
+                position: BinlogPosition::default(),
+                settings: applier::settings(&session, step.zone_use, &self.source_zone),
+                ignorable: step.ignorable,
+            })
+            .collect();
+        let mut conn = self.control.connect().await?;
+        let intents = intent::read(&mut conn, &self.ownership.target).await?;
+        let _closed = conn.disconnect().await;
+        let Some(row) = self.lock.free.pop() else { return Ok(()) };
+        let (mut writer, shown) = (self.ownership.writer(row), Arc::clone(&self.lock.running_ddls));
+        self.lock.executing.insert(execution.target.clone());
+        let executed = async move {
+            let outcome = run(&mut writer, &pieces, &intents, &shown).await;
+            LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }
+        };
+        self.lock.tasks.spawn(Box::pin(executed).in_current_span());
+        Ok(())
+    }
+
+    async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), Leave> {
+        match &refusal {
+            Some(error) => warn!(table = %execution.target, %error, "the target refused the DDL of a merged table"),
+            None => {
+                info!(table = %execution.target, version = execution.record.version, "DDL of a merged table executed")
+            }
+        }
+        self.feed_all(&Input::MergedTarget(execution.target.clone()));
+        self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
+    }
+
+    async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), Leave> {
+        let (target, mut statements) = (&self.ownership.target, Vec::new());
+        for merged in &merged {
+            statements.push(merged_table::put(target, &merged.target, merged));
+            let number = execution_number(&merged.target);
+            statements.extend(merged.executing.is_none().then(|| intent::remove(target, number, number)));
+        }
+        self.commit(rows, statements).await?;
+        merged.into_iter().for_each(|merged| self.core.merged_committed(merged));
+        Ok(())
+    }
+}
+
+/// Executes the pieces that are not done yet, in order.
+async fn run(writer: &mut Writer, pieces: &[DdlPiece], intents: &[Intent], shown: &RunningDdls) -> Result<(), Refusal> {
+    let applier = writer.row().applier;
+    for piece in pieces {
+        let is_it = |it: &&Intent| {
+            (it.transaction, it.piece, &it.statement) == (piece.transaction, piece.piece, &piece.statement)
+        };
+        let found = intents.iter().find(is_it);
+        if found.is_none_or(|intent| intent.state != IntentState::Done) {
+            let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, ddl)).await;
+            shown.end(applier);
+            executed?;
+        }
+    }
+    Ok(())
+}

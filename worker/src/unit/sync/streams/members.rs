@@ -1,0 +1,66 @@
+//! Finds the structures of all tables at the start of a task that had no full copy.
+//!
+//! An engine looks a structure up at the table's first row. That is too late for the shard-DDL lock, which must also
+//! wait for shards without writes, and for finding the tables that a foreign key connects.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_model::TableName;
+use dm_sync_core::{batch::StoredStructure, engine::Config, spelling::Spelling, structures::Answer};
+use tracing::warn;
+
+use super::{Begin, structures::Reader};
+use crate::unit::{end::Leave, ownership::Ownership, sync::log_ahead::LogAhead};
+
+/// The structures that are not stored yet, as of the main stream's watermark.
+pub(super) async fn learn(
+    ownership: &Ownership,
+    config: &Arc<Config>,
+    begin: &Begin,
+) -> Result<Vec<StoredStructure>, Leave> {
+    let (resume, server) = (&begin.resume, &ownership.source.facts.server_uuid);
+    // A copy has stored all structures. Positions of another server say nothing here.
+    if begin.copied.timeline.oldest().is_some() || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
+        return Ok(Vec::new());
+    }
+    let spelling = Spelling::new(config);
+    let known = begin.structures.iter().map(|it| &it.table).chain(begin.away.iter().map(|it| &it.table));
+    let known: BTreeSet<TableName> = known.map(|table| spelling.of_table(table)).collect();
+    let mut source = Reader::new(ownership.source.connector.clone());
+    let mut unknown = Vec::new();
+    for table in begin.replicated.iter().map(|table| spelling.of_table(table)).collect::<Vec<_>>() {
+        if !known.contains(&table) && dm_sync_core::catalog::is_replicated(config, &table) {
+            unknown.push((source.read(&table).await?, table));
+        }
+    }
+    if unknown.is_empty() {
+        return Ok(Vec::new());
+    }
+    let later =
+        LogAhead::new(ownership.source.clone(), Arc::clone(config)).statements(&resume.location, server).await?;
+    let (mut target, mut learned) = (Reader::new(ownership.target.connector().clone()), Vec::new());
+    for (now, table) in unknown {
+        let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
+        let mut there = target.read(&routed.table).await?;
+        if let Some(there) = &mut there {
+            there
+                .columns
+                .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
+        }
+        match Answer::new(&table, now, &later).structure_without_rows(&table, there.as_ref()) {
+            Ok(None) => {}
+            Ok(structure) => {
+                learned.push(StoredStructure {
+                    table,
+                    from_sequence_number: resume.low_watermark,
+                    structure,
+                    tool_table: None,
+                });
+            }
+            Err(why) => {
+                warn!(%table, %why, "the structure is not known: no shard waits for the table before its first row")
+            }
+        }
+    }
+    Ok(learned)
+}

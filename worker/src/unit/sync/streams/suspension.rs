@@ -1,0 +1,134 @@
+//! Suspends tables from outside their streams: after a refusal, and for an operator.
+//!
+//! The stream is ended, and its progress rows are closed to its appliers. Then these rows say exactly what is committed
+//! of each of its tables. The stream begins again without the suspended ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::task::OnRefused;
+use dm_fence::{Resume, StreamId};
+use dm_model::{TableName, error::Retry};
+use dm_mysql::fence::{
+    SqlWrite,
+    fact::{self, Fact},
+    intent, stream,
+};
+use dm_runtime::clock;
+use dm_sync_core::{
+    batch::Metadata,
+    coordinator::{Reaction, RefusalKind},
+    spelling::Spelling,
+    table_stream::{TableState, TableStream},
+};
+use tracing::{info, warn};
+
+use super::{StreamEnd, Streams, structures};
+use crate::{
+    assignment::{TableAction, TableCommand},
+    unit::end::{Leave, UnitEnd},
+};
+
+impl Streams {
+    /// Returns the stream's error unless the other tables can go on.
+    pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), Leave> {
+        let failure = match end.outcome {
+            Ok(_) => {
+                self.drained.insert(stream);
+                return Ok(());
+            }
+            Err(Leave::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
+            Err(leave) => return Err(leave),
+        };
+        let refused = TableState::Refused(Box::new(failure.report.clone()));
+        let (tables, state) = match end.refused {
+            Some((tables, kind)) => {
+                let reaction = tables.first().map(|it| self.core.on_refusal(it, kind, &failure.report, clock::wall()));
+                let config = &self.ownership.config;
+                let configured = if kind == RefusalKind::Ddl { config.on_refused_ddl } else { config.on_refused_row };
+                match reaction.unwrap_or(Reaction::AsConfigured) {
+                    Reaction::Restart => {
+                        info!(%stream, error = %failure.report, "the merged target may have changed: the stream begins again");
+                        return self.close_stream(stream).await.map(drop);
+                    }
+                    Reaction::Suspend(state) => (tables, state),
+                    Reaction::AsConfigured if configured == OnRefused::Suspend => (tables, refused),
+                    Reaction::AsConfigured => return Err(failure.into()),
+                }
+            }
+            None if stream == StreamId::MAIN => return Err(failure.into()),
+            // For example, its binlog is purged. The main stream does not need that.
+            None => (self.core.tables_of(stream).map(|row| row.table.clone()).collect(), refused),
+        };
+        warn!(?tables, error = %failure.report, "tables are suspended");
+        self.close_stream(stream).await?;
+        // A table that has reached a DDL in between keeps its reason.
+        let tables: Vec<TableName> = tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
+        self.suspend(&tables, Vec::new(), |row| row.reason.state = state.clone()).await
+    }
+
+    /// Executes each new command for a table once.
+    pub(super) async fn obey_commands(&mut self) -> Result<(), Leave> {
+        let is_new = |command: &&TableCommand| Some(command.id) > self.last_command;
+        let commands: Vec<TableCommand> = self.desired.borrow().table_commands.iter().filter(is_new).cloned().collect();
+        for TableCommand { id, table, action } in commands {
+            info!(%table, ?action, "command for a table");
+            let table = Spelling::new(&self.config).of_table(&table);
+            let created = self.ownership.context.assignment.created;
+            let done = vec![fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
+            match action {
+                TableAction::Suspend => self.suspend(&[table], done, |row| row.reason.is_paused = true).await?,
+                TableAction::Resume => {
+                    let rows = self.core.resumed(&table).into_iter().collect();
+                    self.commit(rows, done).await?;
+                }
+                TableAction::Copy | TableAction::Add => {
+                    let is_new = matches!(action, TableAction::Add);
+                    let to_copy = |row: &mut TableStream| {
+                        (row.reason.state, row.reason.is_paused) = (TableState::Copy { is_new }, false);
+                    };
+                    self.suspend(&[table], done, to_copy).await?;
+                }
+            }
+            self.last_command = Some(id);
+        }
+        Ok(())
+    }
+
+    /// Takes tables and their families out of their streams. `change` is called with the row of each of `tables`.
+    pub(super) async fn suspend(
+        &mut self,
+        tables: &[TableName],
+        mut statements: Vec<SqlWrite>,
+        change: impl Fn(&mut TableStream),
+    ) -> Result<(), Leave> {
+        let mut closed = BTreeMap::new();
+        loop {
+            // A stream that ends may tell of another foreign key.
+            let streams: BTreeSet<StreamId> =
+                self.core.family(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
+            let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream)) else { break };
+            let resume = self.close_stream(stream).await?;
+            statements.push(intent::detach(&self.ownership.target, stream, resume.low_watermark));
+            closed.insert(stream, resume);
+        }
+        let mut rows = self.core.suspended(tables, &closed, clock::wall());
+        rows.iter_mut().filter(|row| tables.contains(&row.table)).for_each(change);
+        self.commit(rows, statements).await
+    }
+
+    /// Ends a stream so that nothing of it can be committed any more, and returns what is.
+    async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, Leave> {
+        self.end(stream).await;
+        self.first = None;
+        self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
+        // Its last commits may not have been told. Other streams tell theirs themselves, in order.
+        let mut conn = self.control.connect().await?;
+        let mut suspended = structures::load_tables(&mut conn, &self.ownership.target).await?;
+        let _closed = conn.disconnect().await;
+        let mut stored = self.control.load(stream).await?;
+        suspended.retain(|row| row.is_away() && self.core.stream_of(&row.table) == Some(stream));
+        stored.structures.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
+        self.core.committed(Metadata { structures: stored.structures, suspended });
+        Ok(stored.resume)
+    }
+}

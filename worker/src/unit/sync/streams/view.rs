@@ -1,0 +1,159 @@
+//! The status of all streams together. Lag and rates are the main stream's; the position is the oldest of any table.
+
+use std::time::Duration;
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::{
+    Location, TableName,
+    error::{Report, Retry},
+};
+use dm_runtime::clock;
+use dm_sync_core::{
+    engine::Status,
+    table_stream::{TableState, TableStream},
+};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::{SourceEnd, Streams, config};
+use crate::{
+    status::{AwayState, AwayTable, Cell, Pause, UnitView},
+    unit::sync::status,
+};
+
+/// If the appliers end within this time after an error, the error need not be shown earlier.
+const SOON: Duration = Duration::from_secs(2);
+
+impl Streams {
+    pub(super) fn on_status(&mut self, stream: StreamId, status: Status, running_ddls: Vec<String>) {
+        let Some(handle) = self.running.get_mut(&stream) else { return };
+        let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
+        (handle.status, handle.running_ddls) = (status, running_ddls);
+        if stream == StreamId::MAIN {
+            return self.show();
+        }
+        let cell = &self.ownership.context.cell;
+        cell.update(|view| view.n_rows_synced += n_rows);
+        cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
+    }
+
+    /// The oldest place up to which a table that is away is committed.
+    pub(super) fn oldest_away(&self) -> Option<(SequenceNumber, &Location)> {
+        self.core.rows().filter(|row| row.is_away()).map(|row| self.place(row)).min_by_key(|(number, _)| *number)
+    }
+
+    fn place<'a>(&'a self, row: &'a TableStream) -> (SequenceNumber, &'a Location) {
+        let start = &row.progress.start;
+        match row.stream().and_then(|stream| self.running.get(&stream)).map(|handle| &handle.status.reached) {
+            Some(reached) if reached.low_watermark > start.number => (reached.low_watermark, &reached.location),
+            Some(_) | None => (start.number, &start.location),
+        }
+    }
+
+    /// Updates the status that users and the leader see.
+    fn show(&mut self) {
+        let Some(main) = self.running.get(&StreamId::MAIN) else { return };
+        let source = self.source_end.borrow().clone();
+        let away: Vec<AwayTable> =
+            self.core.rows().filter(|it| it.is_away()).map(|it| self.describe(it, &source)).collect();
+        let mut status = main.status.clone();
+        if let Some((number, location)) =
+            self.oldest_away().filter(|(number, _)| *number <= status.reached.low_watermark)
+        {
+            (status.reached.low_watermark, status.reached.location) = (number, location.clone());
+        }
+        let desired = self.desired.borrow();
+        // A catch-up stream reads from the oldest of its tables on, and needs the operators from there on, too.
+        let positions = self.running.values().map(|handle| &handle.status.reached.location.position);
+        let mut used = config::used_up(&desired.operators, positions.fold(&status.reached.location.position, Ord::min));
+        used.extend(
+            desired.table_commands.iter().map(|command| command.id).filter(|id| Some(*id) <= self.last_command),
+        );
+        let mut running_ddls = self.lock.running_ddls.texts();
+        running_ddls.extend(self.running.values().flat_map(|handle| handle.running_ddls.clone()));
+        let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
+        cell.update(|view| {
+            status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
+            if let UnitView::Sync(sync) = &mut view.unit_view {
+                if !away.is_empty() {
+                    (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
+                }
+                (sync.running_ddls, sync.away) = (running_ddls, away);
+            }
+            view.consumed_operators = used;
+        });
+    }
+
+    fn describe(&self, row: &TableStream, source: &SourceEnd) -> AwayTable {
+        let (state, mut reason, command) = self.explain(row);
+        let position = self.place(row).1.position.clone();
+        let needs_log = !matches!(state, AwayState::Copying)
+            && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
+        match source.files.iter().position(|file| file.name == position.file) {
+            Some(0) if needs_log && source.files.len() > 1 => {
+                reason.push_str("; it needs the source's oldest binlog: do not purge it")
+            }
+            None if needs_log && source.files.first().is_some_and(|first| first.name > position.file) => {
+                reason.push_str("; the binlog that it needs is purged, so it has to be copied again");
+            }
+            Some(_) | None => {}
+        }
+        AwayTable {
+            table: row.table.clone(),
+            target: self.core.target_of(&row.table).unwrap_or_else(|| row.table.clone()),
+            state,
+            reason,
+            since: row.reason.since,
+            position,
+            ddls: if let TableState::AtShardDdl(ddl) = &row.reason.state { ddl.statements.clone() } else { Vec::new() },
+            command,
+        }
+    }
+
+    /// The state, the reason, and what an operator can type.
+    fn explain(&self, row: &TableStream) -> (AwayState, String, String) {
+        let (id, TableName { schema, table }) = (&self.ownership.context.id, &row.table);
+        let command = |verb: &str| format!("table {verb} {} {schema}.{table} -s {}", id.task, id.source);
+        match &row.reason.state {
+            TableState::SetAside(why) => (AwayState::SetAside, why.clone(), command("copy")),
+            _ if row.reason.is_paused => {
+                (AwayState::Suspended, "an operator has suspended it".to_owned(), command("resume"))
+            }
+            TableState::Applied(stream) => {
+                (AwayState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
+            }
+            TableState::Ready | TableState::AtJointDdl => {
+                let partners: Vec<String> =
+                    row.reason.partners.iter().filter(|it| **it != row.table).map(ToString::to_string).collect();
+                let reason = match partners.as_slice() {
+                    [] => "it waits for a catch-up stream".to_owned(),
+                    _ => format!("it goes on together with {}, because of a foreign key or a DDL", partners.join(", ")),
+                };
+                (AwayState::CatchingUp, reason, String::new())
+            }
+            TableState::AtShardDdl(_) => {
+                let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
+                (AwayState::WaitingForLock, reason.to_owned(), format!("shard-ddl-lock {}", id.task))
+            }
+            TableState::DuplicateKey(report) => {
+                let reason = format!("another shard has one of its keys; it is tried again by itself: {report}");
+                (AwayState::Suspended, reason, command("resume"))
+            }
+            TableState::Refused(report) => (AwayState::Suspended, report.to_string(), command("resume")),
+            TableState::Copy { .. } => (AwayState::Copying, "it is copied".to_owned(), String::new()),
+        }
+    }
+}
+
+/// Waits for the end of a run that has failed. If that takes long, the error is shown meanwhile. Afterwards the
+/// supervisor shows it.
+pub(super) async fn show_until(closed: impl Future<Output = ()>, report: &Report, cell: &Cell) {
+    let mut closed = std::pin::pin!(closed);
+    if timeout(SOON, &mut closed).await.is_ok() {
+        return;
+    }
+    warn!(error = %report, "replication failed and ends when the statements in flight are through");
+    let resumes_at = (report.retry == Retry::Backoff).then(clock::wall);
+    cell.announce(|view| view.pause = Some(Pause::Error { report: report.clone(), resumes_at }));
+    closed.await;
+}
