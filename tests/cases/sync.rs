@@ -41,8 +41,16 @@ mod refused;
 mod resume;
 #[path = "sync/rules.rs"]
 mod rules;
+#[path = "sync/shard_group.rs"]
+mod shard_group;
+#[path = "sync/shard_speed.rs"]
+mod shard_speed;
+#[path = "sync/shards.rs"]
+mod shards;
 #[path = "sync/start.rs"]
 mod start;
+#[path = "sync/suspended.rs"]
+mod suspended;
 #[path = "sync/types.rs"]
 mod types;
 #[path = "sync/waiting.rs"]

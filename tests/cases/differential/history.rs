@@ -143,7 +143,10 @@ impl History {
             lines.next().and_then(|line| line.strip_prefix("-- ")).context("begin with `-- SOURCE to TARGET`")?;
         let (source, target) = first.split_once(" to ").context("begin with `-- SOURCE to TARGET`")?;
         let version = |name: &str| {
-            let found = Version::ALL.into_iter().chain([Version::TIDB, Version::MARIADB_10_5]).find(|version| version.to_string() == name);
+            let found = Version::ALL
+                .into_iter()
+                .chain([Version::TIDB, Version::MARIADB_10_5])
+                .find(|version| version.to_string() == name);
             found.with_context(|| format!("find a server called {name}"))
         };
         let servers = Servers { source: version(source)?, target: version(target)? };

@@ -119,7 +119,10 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
         rule("shop", "", &["drop index"], &[], "Ignore"),
         rule("shop", "*", &["modify constraint"], &[], "Error"),
     ]);
-    assert_eq!(mixed.judge_together("shop", "t", &both, None), FilterDecision::Error("`shop`.`*` Error", Some(both[0])));
+    assert_eq!(
+        mixed.judge_together("shop", "t", &both, None),
+        FilterDecision::Error("`shop`.`*` Error", Some(both[0]))
+    );
 }
 
 #[test]

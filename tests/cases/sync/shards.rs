@@ -1,0 +1,164 @@
+//! DDL that is rolled out over the shards of two sources, under the shard-DDL lock.
+
+use anyhow::{Result, ensure};
+use dm_tests::{ServerKind, subtask::LIMIT, wait};
+use dm_worker::status::AwayState;
+use mysql_async::prelude::Queryable;
+
+use crate::{bench::Bench, shard_group::Group};
+
+const ALTERS: [&str; 7] = [
+    "ALTER TABLE orders_# ADD c INT NOT NULL DEFAULT 5; UPDATE orders_# SET c = id",
+    "ALTER TABLE log_# ADD w INT NOT NULL DEFAULT 1; UPDATE log_# SET w = id",
+    "ALTER TABLE orders_# MODIFY note VARCHAR(40); UPDATE orders_# SET note = REPEAT('n', 40)",
+    "ALTER TABLE orders_# RENAME COLUMN c TO d; UPDATE orders_# SET d = d + 1",
+    "ALTER TABLE orders_# ADD UNIQUE KEY u (id, v)",
+    "ALTER TABLE orders_# DROP note; ALTER TABLE orders_# ADD note INT",
+    "ALTER TABLE log_# DROP w; DELETE FROM log_# LIMIT 2",
+];
+
+async fn roll_out(kind: ServerKind, mode: &'static str) -> Result<()> {
+    let mut group = Group::start(kind, mode, 2).await?;
+    for (n, alter) in ALTERS.into_iter().enumerate() {
+        for (at, shard) in group.shards().into_iter().enumerate() {
+            group.on(shard, alter).await?;
+            group.write().await?;
+            if (n + at) % 5 == 0 {
+                group.fail_over(shard.0).await?;
+            }
+        }
+        // Every other DDL follows while tables are still away.
+        if n % 2 == 0 {
+            group.same().await?;
+        }
+    }
+    until_number(&group, "SELECT COUNT(*) FROM dm_meta.dm_table_stream", 0).await?;
+    ensure!(group.runs[0].leader.with(|locks| locks.list()).is_empty(), "a lock is left");
+    group.finish().await
+}
+
+async fn until_number(group: &Group, sql: &str, wanted: u64) -> Result<()> {
+    wait::until(sql, LIMIT, || async { Ok((group.target.number(sql).await? == wanted).then_some(())) }).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_kinds_of_ddl_are_rolled_out_pessimistically() -> Result<()> {
+    roll_out(ServerKind::MariaDb, "pessimistic").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_kinds_of_ddl_are_rolled_out_optimistically() -> Result<()> {
+    roll_out(ServerKind::MySql, "optimistic").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_leader_only_the_altered_shard_waits() -> Result<()> {
+    let group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
+    group.runs[0].leader.set_reachable(false);
+    // A column that the other shards have no value for.
+    let alter = "ALTER TABLE orders_# ADD c INT NOT NULL";
+    group.on((0, 0), alter).await?;
+    group.write().await?;
+    until_number(&group, "SELECT COUNT(*) FROM app.orders", 7).await?;
+    group.until_away(0, "orders_0", AwayState::WaitingForLock).await?;
+    group.runs[0].leader.with(|locks| locks.forget_reports());
+    group.runs[0].leader.set_reachable(true);
+    for shard in group.shards().into_iter().skip(1) {
+        group.write().await?;
+        group.on(shard, alter).await?;
+    }
+    group.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_ddl_of_a_merged_table_is_adopted() -> Result<()> {
+    let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 1).await?;
+    let mut reader = group.target.connect().await?;
+    reader.query_drop("BEGIN; SELECT * FROM app.orders").await?;
+    for shard in group.shards() {
+        // A second run would undo the first.
+        group.on(shard, "ALTER TABLE orders_# RENAME COLUMN v TO note, RENAME COLUMN note TO v").await?;
+    }
+    until_number(&group, "SELECT COUNT(*) FROM dm_meta.dm_ddl_intent WHERE state = 'sent'", 1).await?;
+    for source in 0..2 {
+        group.fail_over(source).await?;
+    }
+    group.on((0, 0), "INSERT INTO log_# VALUES (0)").await?;
+    until_number(&group, "SELECT COUNT(*) FROM app.log", 3).await?;
+    reader.query_drop("ROLLBACK").await?;
+    group.write().await?;
+    group.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Result<()> {
+    const GH_OST: &str = "CREATE TABLE _orders_#_gho LIKE orders_#; ALTER TABLE _orders_#_gho ADD g INT DEFAULT 3; \
+        INSERT INTO _orders_#_gho SELECT *, 3 FROM orders_#; \
+        RENAME TABLE orders_# TO _orders_#_del, _orders_#_gho TO orders_#; DROP TABLE _orders_#_del";
+    let mut group = Group::start(ServerKind::MariaDb, "pessimistic", 2).await?;
+    for (at, shard) in group.shards().into_iter().enumerate() {
+        group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
+        let id = group.next_number();
+        let xa = format!("XA START 'x'; INSERT INTO orders_# (id) VALUES ({id}); INSERT INTO log_# VALUES (0); XA END 'x'");
+        group.on(shard, &format!("{xa}; XA PREPARE 'x'; XA COMMIT 'x'")).await?;
+        group.on(shard, GH_OST).await?;
+        group.write().await?;
+        if at == 0 {
+            group.on(shard, "CREATE TABLE orders_7 LIKE orders_#; INSERT INTO orders_7 (id, g) VALUES (-7, 7)").await?;
+            group.until_away(0, "orders_7", AwayState::CatchingUp).await?;
+            group.fail_over(0).await?;
+        }
+    }
+    group.same().await?;
+    // A new shard joins through the lock. When it is dropped, nobody waits for it any more.
+    group.on((1, 8), "CREATE TABLE log_# (id INT); INSERT INTO log_# VALUES (8)").await?;
+    group.same().await?;
+    for shard in group.shards() {
+        group.on(shard, "ALTER TABLE log_# ADD w INT").await?;
+    }
+    group.until_away(1, "log_1", AwayState::WaitingForLock).await?;
+    group.on((1, 8), "DELETE FROM log_#; DROP TABLE log_#").await?;
+    group.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
+    let group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
+    group.on((0, 0), "INSERT INTO orders_0 (id) VALUES (-1)").await?;
+    group.same().await?;
+    group.runs[0].leader.set_reachable(false);
+    group.on((0, 0), "ALTER TABLE orders_0 ADD KEY k (v)").await?;
+    // Row -2 passes through the waiting shard and stays in another one. Row -1 leaves the waiting shard.
+    let moves = "INSERT INTO orders_0 (id) VALUES (-2); DELETE FROM orders_0 WHERE id < 0; INSERT INTO orders_1 (id, v) VALUES (-2, 2)";
+    group.on((0, 0), moves).await?;
+    until_number(&group, "SELECT COUNT(*) FROM app.orders WHERE id = -2", 1).await?;
+    group.on((0, 0), "INSERT INTO orders_1 (id, v) VALUES (-1, 1)").await?;
+    group.until_away(0, "orders_1", AwayState::Suspended).await?;
+    group.runs[0].leader.set_reachable(true);
+    group.finish().await
+}
+
+/// The task has no copy, and one shard has no write before its DDL.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<()> {
+    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    bench.instance = "route-rules: [r]".to_owned();
+    bench.sections = "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, table-pattern: 't_*', target-schema: app, \
+        target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}}}".to_owned();
+    bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t_a (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.t_b LIKE app.t_a"]).await?;
+    bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT, v INT, shard CHAR(1), PRIMARY KEY (id, shard))"]).await?;
+    let run = bench.begin().await?;
+    bench.on_source(&["INSERT INTO app.t_a VALUES (1, 1)", "ALTER TABLE app.t_a RENAME COLUMN v TO w"]).await?;
+    run.until("t_a waits for t_b", |view| view.away.iter().any(|it| it.reason.contains("t_b"))).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.t_b VALUES (1, 10)",
+            "TRUNCATE TABLE app.t_a",
+            "INSERT INTO app.t_a VALUES (2, 100)",
+            "ALTER TABLE app.t_b RENAME COLUMN v TO w",
+        ])
+        .await?;
+    bench.settle(&run).await?;
+    ensure!(bench.number_on_target("SELECT SUM(w) FROM app.t").await? == 110);
+    run.drain().await
+}

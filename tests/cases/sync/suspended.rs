@@ -1,0 +1,104 @@
+//! Tables that an operator or a refusal suspends while the others go on.
+
+use anyhow::{Result, ensure};
+use dm_model::TableName;
+use dm_tests::{subtask::LIMIT, wait};
+use dm_worker::{assignment::TableAction, status::AwayState};
+
+use crate::{
+    bench::{Bench, Run},
+    on_pairs,
+};
+
+async fn script(bench: &Bench, script: &str) -> Result<()> {
+    let script = format!("CREATE DATABASE IF NOT EXISTS app; USE app; {script}");
+    bench.on_source(&script.split("; ").collect::<Vec<_>>()).await
+}
+
+async fn until_rows(bench: &Bench, table: &str, wanted: u64) -> Result<()> {
+    let sql = format!("SELECT COUNT(*) FROM app.{table}");
+    wait::until(&sql, LIMIT, || async { Ok((bench.number_on_target(&sql).await? == wanted).then_some(())) }).await
+}
+
+async fn until_suspended(run: &Run, table: &str, reason: &str) -> Result<()> {
+    run.until(&format!("{table} is suspended"), |view| {
+        view.away.iter().any(|it| it.table.table == table && it.state == AwayState::Suspended && it.reason.contains(reason))
+    })
+    .await
+}
+
+async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
+    run.command(TableName::new("app", table), action).await
+}
+
+async fn a_refusal_suspends_only_its_table(mut bench: Bench) -> Result<()> {
+    bench.sections = "on-refused-row: suspend\non-refused-ddl: suspend".to_owned();
+    let run = bench.begin().await?;
+    script(&bench, "CREATE TABLE a (id INT PRIMARY KEY); CREATE TABLE b (id INT); CREATE TABLE c (id INT, v INT); CREATE TABLE other (id INT)").await?;
+    bench.settle(&run).await?;
+    bench.on_target(&["INSERT INTO app.a VALUES (20)", "INSERT INTO app.b VALUES (0), (0)", "ALTER TABLE app.c DROP v"]).await?;
+    script(&bench, "ALTER TABLE b ADD UNIQUE KEY u (id); INSERT INTO c VALUES (1, 1)").await?;
+    let transaction = |id| {
+        format!("BEGIN; INSERT INTO other VALUES ({id}); INSERT INTO a VALUES ({id}); INSERT INTO b VALUES ({id}); COMMIT")
+    };
+    script(&bench, &(1..=300).map(transaction).collect::<Vec<_>>().join("; ")).await?;
+    until_rows(&bench, "other", 300).await?;
+    run.abort().await;
+    let run = bench.begin().await?;
+    bench.on_target(&["DELETE FROM app.a WHERE id = 20", "DELETE FROM app.b", "ALTER TABLE app.c ADD v INT"]).await?;
+    for (table, reason) in [("a", "1062"), ("b", "ADD UNIQUE"), ("c", "36027")] {
+        until_suspended(&run, table, reason).await?;
+        command(&run, table, TableAction::Resume).await?;
+    }
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_refusal_suspends_only_its_table:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(
+        &bench,
+        "CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE other (id INT); CREATE TABLE a (id INT); CREATE TABLE b (v INT); \
+         CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE); INSERT INTO parent VALUES (1), (2)",
+    )
+    .await?;
+    script(&bench, "XA START 'x'; INSERT INTO a VALUES (1); INSERT INTO other VALUES (1); XA END 'x'; XA PREPARE 'x'").await?;
+    bench.settle(&run).await?;
+    for table in ["child", "a"] {
+        command(&run, table, TableAction::Suspend).await?;
+    }
+    bench.on_source(&["XA COMMIT 'x'"]).await?;
+    script(
+        &bench,
+        "INSERT INTO child VALUES (1), (2); DELETE FROM parent WHERE id = 1; ALTER TABLE a ADD w INT FIRST; INSERT INTO b VALUES (5); \
+         RENAME TABLE a TO x, b TO a, x TO b; INSERT INTO b VALUES (6, 7); INSERT INTO other VALUES (2)",
+    )
+    .await?;
+    until_rows(&bench, "other", 2).await?;
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.parent").await? == 2, "the parent went on without its child");
+    for table in ["child", "a"] {
+        command(&run, table, TableAction::Resume).await?;
+    }
+    bench.settle_same(&run, &["app"]).await?;
+    // The main stream has the structures that the catch-up stream has left.
+    script(&bench, "INSERT INTO a VALUES (8); INSERT INTO b VALUES (9, 10); DELETE FROM parent").await?;
+    bench.settle_same(&run, &["app"]).await?;
+
+    command(&run, "a", TableAction::Suspend).await?;
+    script(&bench, "INSERT INTO a VALUES (11); DROP DATABASE app").await?;
+    script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
+    run.until("the schema waits", |view| view.blocked_on.as_ref().is_some_and(|it| it.contains("schema is dropped"))).await?;
+    command(&run, "a", TableAction::Resume).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(what_depends_on_a_suspended_table_waits_with_it:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
