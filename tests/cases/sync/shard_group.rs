@@ -26,7 +26,8 @@ pub(crate) struct Group {
 impl Group {
     /// Each source gets `n_shards` tables of both groups. They are copied, and replication runs.
     pub(crate) async fn start(kind: ServerKind, mode: &'static str, n_shards: usize) -> Result<Self> {
-        let start = |version: Version, id| Server::start(version, ServerOptions::default().with_gtid(true).with_server_id(id));
+        let start =
+            |version: Version, id| Server::start(version, ServerOptions::default().with_gtid(true).with_server_id(id));
         let is_tidb = std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb");
         let target = if is_tidb { Version::TIDB } else { kind.into() };
         let (one, two, target) = tokio::try_join!(start(kind.into(), 1), start(kind.into(), 2), start(target, 3))?;
@@ -35,7 +36,12 @@ impl Group {
             source.execute(&["CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"]).await?;
         }
         for shard in group.shards() {
-            group.on(shard, "CREATE TABLE orders_# (id INT PRIMARY KEY, v INT, note VARCHAR(20)); CREATE TABLE log_# (id INT)").await?;
+            group
+                .on(
+                    shard,
+                    "CREATE TABLE orders_# (id INT PRIMARY KEY, v INT, note VARCHAR(20)); CREATE TABLE log_# (id INT)",
+                )
+                .await?;
         }
         group.write().await?;
         group.runs = vec![group.run(0)?, group.run(1)?];
@@ -49,17 +55,28 @@ impl Group {
     }
 
     pub(crate) fn run(&self, source: usize) -> Result<Run> {
-        let route = |name| format!("{name}: {{schema-pattern: app, table-pattern: \"{name}_*\", target-schema: app, target-table: {name}}}");
+        let route = |name| {
+            format!(
+                "{name}: {{schema-pattern: app, table-pattern: \"{name}_*\", target-schema: app, target-table: {name}}}"
+            )
+        };
         let instance = |n| format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log]}}");
         let task = format!(
             "name: t\ntask-mode: all\nshard-mode: {}\nonline-ddl: true\n\
              target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
              mysql-instances: [{}, {}]\nblock-allow-list: {{b: {{do-dbs: [app]}}}}\nroutes: {{{}, {}}}\n",
-            self.mode, self.target.port(), instance(0), instance(1), route("orders"), route("log"),
+            self.mode,
+            self.target.port(),
+            instance(0),
+            instance(1),
+            route("orders"),
+            route("log"),
         );
         // One source is read by GTID, the other by position.
         let (port, has_gtid) = (self.sources[source].port(), source == 0);
-        let from = format!("source-id: s{source}\nenable-gtid: {has_gtid}\nfrom: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n");
+        let from = format!(
+            "source-id: s{source}\nenable-gtid: {has_gtid}\nfrom: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n"
+        );
         Subtask::new(task, from).run(self.next_number())
     }
 
@@ -83,7 +100,8 @@ impl Group {
             )
         };
         for source in 0..2 {
-            self.on((source, 0), &format!("BEGIN; {}COMMIT", (0..self.n_shards).map(changes).collect::<String>())).await?;
+            self.on((source, 0), &format!("BEGIN; {}COMMIT", (0..self.n_shards).map(changes).collect::<String>()))
+                .await?;
         }
         Ok(())
     }
@@ -97,7 +115,9 @@ impl Group {
 
     pub(crate) async fn until_away(&self, source: usize, table: &str, state: AwayState) -> Result<()> {
         let what = format!("{table} is away");
-        self.runs[source].until(&what, |view| view.away.iter().any(|it| it.table.table == table && it.state == state)).await
+        self.runs[source]
+            .until(&what, |view| view.away.iter().any(|it| it.table.table == table && it.state == state))
+            .await
     }
 
     pub(crate) async fn settle(&self) -> Result<()> {
@@ -121,7 +141,12 @@ impl Group {
             expected.sort();
             let found = rows(&self.target, name).await?;
             let first = expected.iter().zip(&found).find(|(expected, found)| expected != found);
-            ensure!(expected == found, "rows of {name} differ: {} instead of {}, first {first:?}", found.len(), expected.len());
+            ensure!(
+                expected == found,
+                "rows of {name} differ: {} instead of {}, first {first:?}",
+                found.len(),
+                expected.len()
+            );
         }
         Ok(())
     }
@@ -139,7 +164,8 @@ impl Group {
 /// Each with the names of its columns, sorted.
 async fn rows(server: &Server, table: &str) -> Result<Vec<Vec<String>>> {
     let named = |row: Row| {
-        let value = |(at, column): (usize, &mysql_async::Column)| format!("{}={}", column.name_str(), row[at].as_sql(false));
+        let value =
+            |(at, column): (usize, &mysql_async::Column)| format!("{}={}", column.name_str(), row[at].as_sql(false));
         let mut values: Vec<String> = row.columns_ref().iter().enumerate().map(value).collect();
         values.sort();
         values

@@ -99,7 +99,8 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
     for (at, shard) in group.shards().into_iter().enumerate() {
         group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
         let id = group.next_number();
-        let xa = format!("XA START 'x'; INSERT INTO orders_# (id) VALUES ({id}); INSERT INTO log_# VALUES (0); XA END 'x'");
+        let xa =
+            format!("XA START 'x'; INSERT INTO orders_# (id) VALUES ({id}); INSERT INTO log_# VALUES (0); XA END 'x'");
         group.on(shard, &format!("{xa}; XA PREPARE 'x'; XA COMMIT 'x'")).await?;
         group.on(shard, GH_OST).await?;
         group.write().await?;
@@ -143,10 +144,23 @@ async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
 async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<()> {
     let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     bench.instance = "route-rules: [r]".to_owned();
-    bench.sections = "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, table-pattern: 't_*', target-schema: app, \
-        target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}}}".to_owned();
-    bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t_a (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.t_b LIKE app.t_a"]).await?;
-    bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT, v INT, shard CHAR(1), PRIMARY KEY (id, shard))"]).await?;
+    bench.sections =
+        "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, table-pattern: 't_*', target-schema: app, \
+        target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
+            .to_owned();
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t_a (id INT PRIMARY KEY, v INT)",
+            "CREATE TABLE app.t_b LIKE app.t_a",
+        ])
+        .await?;
+    bench
+        .on_target(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT, v INT, shard CHAR(1), PRIMARY KEY (id, shard))",
+        ])
+        .await?;
     let run = bench.begin().await?;
     bench.on_source(&["INSERT INTO app.t_a VALUES (1, 1)", "ALTER TABLE app.t_a RENAME COLUMN v TO w"]).await?;
     run.until("t_a waits for t_b", |view| view.away.iter().any(|it| it.reason.contains("t_b"))).await?;

@@ -22,7 +22,9 @@ async fn until_rows(bench: &Bench, table: &str, wanted: u64) -> Result<()> {
 
 async fn until_suspended(run: &Run, table: &str, reason: &str) -> Result<()> {
     run.until(&format!("{table} is suspended"), |view| {
-        view.away.iter().any(|it| it.table.table == table && it.state == AwayState::Suspended && it.reason.contains(reason))
+        view.away
+            .iter()
+            .any(|it| it.table.table == table && it.state == AwayState::Suspended && it.reason.contains(reason))
     })
     .await
 }
@@ -36,10 +38,14 @@ async fn a_refusal_suspends_only_its_table(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     script(&bench, "CREATE TABLE a (id INT PRIMARY KEY); CREATE TABLE b (id INT); CREATE TABLE c (id INT, v INT); CREATE TABLE other (id INT)").await?;
     bench.settle(&run).await?;
-    bench.on_target(&["INSERT INTO app.a VALUES (20)", "INSERT INTO app.b VALUES (0), (0)", "ALTER TABLE app.c DROP v"]).await?;
+    bench
+        .on_target(&["INSERT INTO app.a VALUES (20)", "INSERT INTO app.b VALUES (0), (0)", "ALTER TABLE app.c DROP v"])
+        .await?;
     script(&bench, "ALTER TABLE b ADD UNIQUE KEY u (id); INSERT INTO c VALUES (1, 1)").await?;
     let transaction = |id| {
-        format!("BEGIN; INSERT INTO other VALUES ({id}); INSERT INTO a VALUES ({id}); INSERT INTO b VALUES ({id}); COMMIT")
+        format!(
+            "BEGIN; INSERT INTO other VALUES ({id}); INSERT INTO a VALUES ({id}); INSERT INTO b VALUES ({id}); COMMIT"
+        )
     };
     script(&bench, &(1..=300).map(transaction).collect::<Vec<_>>().join("; ")).await?;
     until_rows(&bench, "other", 300).await?;
@@ -67,7 +73,8 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
          CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE); INSERT INTO parent VALUES (1), (2)",
     )
     .await?;
-    script(&bench, "XA START 'x'; INSERT INTO a VALUES (1); INSERT INTO other VALUES (1); XA END 'x'; XA PREPARE 'x'").await?;
+    script(&bench, "XA START 'x'; INSERT INTO a VALUES (1); INSERT INTO other VALUES (1); XA END 'x'; XA PREPARE 'x'")
+        .await?;
     bench.settle(&run).await?;
     for table in ["child", "a"] {
         command(&run, table, TableAction::Suspend).await?;
@@ -80,7 +87,10 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     )
     .await?;
     until_rows(&bench, "other", 2).await?;
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.parent").await? == 2, "the parent went on without its child");
+    ensure!(
+        bench.number_on_target("SELECT COUNT(*) FROM app.parent").await? == 2,
+        "the parent went on without its child"
+    );
     for table in ["child", "a"] {
         command(&run, table, TableAction::Resume).await?;
     }
@@ -92,7 +102,8 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     command(&run, "a", TableAction::Suspend).await?;
     script(&bench, "INSERT INTO a VALUES (11); DROP DATABASE app").await?;
     script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
-    run.until("the schema waits", |view| view.blocked_on.as_ref().is_some_and(|it| it.contains("schema is dropped"))).await?;
+    run.until("the schema waits", |view| view.blocked_on.as_ref().is_some_and(|it| it.contains("schema is dropped")))
+        .await?;
     command(&run, "a", TableAction::Resume).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
