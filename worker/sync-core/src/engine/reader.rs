@@ -289,7 +289,7 @@ impl Reader {
         let Some(raw) = next else { return Ok(Turn::Idle) };
         let outcome = self.event(raw);
         let mut learned = self.structures.take_unsaved();
-        learned.retain(|entry| self.away.applies(&entry.table, entry.from_sequence_number));
+        learned.retain(|entry| self.has_table(&entry.table));
         if !learned.is_empty() {
             self.reads.push_back(Read::Learned(learned));
         }
