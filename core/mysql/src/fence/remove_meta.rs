@@ -30,7 +30,7 @@ pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
     }
     for sent in intent::read(&mut conn, target).await?.iter().filter(|intent| intent.state == IntentState::Sent) {
         // Otherwise its intent would be lost, and the DDL could take effect in the middle of a new copy.
-        if !running::end(&mut conn, &facts, sent).await? {
+        if !running::end(&mut conn, target, &facts, sent).await? {
             return Err(Error::Takeover(TakeoverError::DdlStays { statement: sent.statement.clone() }));
         }
     }

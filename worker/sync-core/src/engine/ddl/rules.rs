@@ -9,7 +9,7 @@ use dm_ddl::{
     translate::is_rebuild_table,
 };
 use dm_fence::DdlEffect;
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
