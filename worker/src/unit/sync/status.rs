@@ -125,6 +125,7 @@ pub(super) fn show(
         safe_mode: status.safe_mode,
         prepared: status.prepared.clone(),
         running_ddls: Vec::new(),
+        away: Vec::new(),
     };
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
     // a lag from before the pause is no sample of replication

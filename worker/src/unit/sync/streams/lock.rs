@@ -15,7 +15,7 @@ use std::{
 use dm_fence::{Intent, IntentState, ProgressRow};
 use dm_model::{
     BinlogPosition, TableName,
-    error::{Report, Retry},
+    error::{Chain, Report, Retry},
 };
 use dm_mysql::fence::{DdlPiece, intent, merged_table};
 use dm_shard::{Answer, Execution, MergedTable};
@@ -159,7 +159,10 @@ impl Streams {
     async fn execute(&mut self, execution: Execution) -> Result<(), Leave> {
         let (steps, warnings) = match merged_steps(&self.config, &execution) {
             Ok(translated) => translated,
-            Err(error) => return self.on_executed(execution, Some(dm_model::error::Chain(&error).to_string())).await,
+            Err(error) => {
+                let refusal = Chain(&error).to_string();
+                return self.on_executed(execution, Some(refusal)).await;
+            }
         };
         applier::log_translation(&warnings);
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
