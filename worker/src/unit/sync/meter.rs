@@ -99,10 +99,6 @@ impl Meter {
         }
     }
 
-    pub(super) fn metrics(&self) -> &SubtaskMetrics {
-        &self.metrics
-    }
-
     /// An event has arrived. Returns the time from which its handling is measured.
     pub(super) fn event(&self, n_bytes: usize) -> Instant {
         let now = Instant::now();
