@@ -60,6 +60,8 @@ use crate::unit::{
 
 /// Events that wait between the reader of the source and the engine; each has about 8 KB.
 const EVENT_QUEUE: usize = 256;
+/// Answers of appliers wait for at most so many events.
+const EVENTS_PER_TURN: usize = 32;
 /// Answers that wait: each applier has only a few.
 const ANSWER_QUEUE: usize = 256;
 /// Jobs that wait for an applier: the engine gives it one at a time.
@@ -241,7 +243,7 @@ impl Driver {
                     self.show();
                 }
                 Turn::Reopen => self.open_stream(),
-                Turn::Source(from) => self.on_source(from)?,
+                Turn::Source(from) => self.on_events(from)?,
                 Turn::SourceGone => self.on_broken(
                     log_error::failed(
                         "the reader of the source's stream ended unexpectedly",
@@ -352,6 +354,18 @@ impl Driver {
             Some(held) => drop(waiting.send(held)),
             None => self.wants_held = Some(waiting),
         }
+    }
+
+    /// Also takes the events that wait behind it: a turn of the loop costs more than most events do.
+    fn on_events(&mut self, first: FromSource) -> Result<(), Leave> {
+        self.on_source(first)?;
+        for _ in 1..EVENTS_PER_TURN {
+            self.execute()?;
+            let events = self.events.as_mut().filter(|_| self.engine.wants_events());
+            let Some(Ok(next)) = events.map(mpsc::Receiver::try_recv) else { break };
+            self.on_source(next)?;
+        }
+        Ok(())
     }
 
     fn on_source(&mut self, from: FromSource) -> Result<(), Leave> {
