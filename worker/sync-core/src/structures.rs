@@ -27,6 +27,8 @@ use crate::{
     tool_table::ToolTable,
 };
 
+pub(crate) const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
+
 /// The state of a table's structure.
 #[derive(Debug, Clone)]
 pub enum Knowledge {
@@ -77,12 +79,24 @@ impl Answer {
         table: &TableName,
         target: Option<&Table>,
     ) -> Result<Option<Arc<Table>>, String> {
-        let known = TableFacts { table, rows: None, lineage: &self.lineage, now: self.now.as_ref(), target };
-        let mut structure = self.since.structure_with_keys(known)?;
-        if let (Some(structure), KeysThen::Known(keys)) = (&mut structure, &self.foreign_keys) {
-            structure.foreign_keys.clone_from(keys);
+        let Some(mut structure) = self.columns_and_keys(table, target)? else { return Ok(None) };
+        match &self.foreign_keys {
+            KeysThen::Known(keys) => structure.foreign_keys.clone_from(keys),
+            KeysThen::TableGone if structure.foreign_keys.is_empty() => {}
+            KeysThen::TableGone | KeysThen::Dropped => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
-        Ok(structure.map(Arc::new))
+        Ok(Some(Arc::new(structure)))
+    }
+
+    /// The same, but its foreign keys may be those of another time or of the target.
+    pub(crate) fn columns_and_keys(&self, table: &TableName, target: Option<&Table>) -> Result<Option<Table>, String> {
+        self.since.structure_with_keys(TableFacts {
+            table,
+            rows: None,
+            lineage: &self.lineage,
+            now: self.now.as_ref(),
+            target,
+        })
     }
 
     /// The structure of the rows with this table map. `target`: what their target table has now. The error says why nothing tells it.

@@ -22,6 +22,7 @@ use crate::{
 };
 
 mod ddl;
+mod halves;
 mod merged;
 mod online_ddl;
 mod replayed_cascades;

@@ -18,7 +18,7 @@ use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::{
     as_of::lineage::{inherits_charset, names_charset},
     catalog::Route,
-    structures::{Answer, Doubt},
+    structures::{Answer, Doubt, FOREIGN_KEYS_CHANGED},
 };
 
 impl Reader {
@@ -77,9 +77,9 @@ impl Reader {
             target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
         }
         let answer = self.answer_from(table, self.stream.transaction_location())?;
-        let found = answer.structure_without_rows(table, target.as_ref()).and_then(|structure| {
+        let found = answer.columns_and_keys(table, target.as_ref()).and_then(|structure| {
             let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
-            with_keys.transpose().map_err(|_| "the source changed its foreign keys later".to_owned())
+            with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
         });
         match found {
             Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
