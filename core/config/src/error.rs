@@ -200,7 +200,7 @@ errors! {
         "Please write it as `mysql-bin.000001`.";
     40069 DmWorker High WorkerAddr { key: &'static str, text: String } "`{key}` `{text}` is not host:port",
         "Please check the addresses in the worker's configuration.";
-    60010 Config Medium NotSupportedYet { key: &'static str, what: String, way_out: &'static str } "not supported yet: {what}; {way_out}",
+    60010 Config Medium NotSupportedYet { key: &'static str, what: String, workaround: &'static str } "not supported yet: {what}; {workaround}",
         "Please change the task or source file as the message says.";
     60011 Config Medium StartTime { text: String } "error while parse start-time, expected in the format like '2006-01-02 15:04:05': `{text}`",
         "Please write it as `2006-01-02 15:04:05` or `2006-01-02T15:04:05`, if need be with `Z` or `+08:00` at the end.";

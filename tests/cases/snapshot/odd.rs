@@ -31,7 +31,7 @@ async fn a_drain_lets_a_table_without_a_key_end() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn interrupted_shards_without_a_key_are_refused_with_the_ways_out() -> Result<()> {
+async fn interrupted_shards_without_a_key_are_refused_with_the_workarounds() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     pair.instance = "route-rules: [r]".to_owned();
     pair.lines = "routes: {r: {schema-pattern: bag, table-pattern: 't*', target-schema: bag, target-table: merged}}\n"

@@ -459,7 +459,7 @@ on_pairs!(targets_with_other_keys_and_more_columns_are_served:
 
 /// If the target has fewer columns, the task stops with a code and a workaround. After the workaround it continues, and
 /// nothing is lost.
-async fn a_target_with_fewer_columns_is_refused_with_a_way_out(bench: Bench) -> Result<()> {
+async fn a_target_with_fewer_columns_is_refused_with_a_workaround(bench: Bench) -> Result<()> {
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     let run = bench.begin().await?;
     bench
@@ -490,7 +490,7 @@ async fn a_target_with_fewer_columns_is_refused_with_a_way_out(bench: Bench) -> 
     run.drain().await
 }
 
-on_pairs!(a_target_with_fewer_columns_is_refused_with_a_way_out:
+on_pairs!(a_target_with_fewer_columns_is_refused_with_a_workaround:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

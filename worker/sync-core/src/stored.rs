@@ -15,16 +15,16 @@ use crate::batch::{ObsoleteVersions, StoredStructure};
 
 /// The meaning of a row for its table, from its transaction on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Says {
-    Here,
-    Gone,
+enum Presence {
+    Exists,
+    Dropped,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Stored {
     /// Without the copy's.
-    rows: BTreeMap<TableName, BTreeMap<SequenceNumber, Says>>,
+    rows: BTreeMap<TableName, BTreeMap<SequenceNumber, Presence>>,
     /// Tables with rows that are not needed, or will not be when the watermark has passed them.
     outdated: BTreeSet<TableName>,
     /// Tables whose structure the copy stored, in lower case: a source that ignores case may spell names differently in
@@ -88,8 +88,9 @@ impl Stored {
     }
 
     fn add(&mut self, row: &StoredStructure) {
-        let says = if row.structure.is_some() || row.tool_table.is_some() { Says::Here } else { Says::Gone };
-        self.rows.entry(row.table.clone()).or_default().insert(row.from_sequence_number, says);
+        let presence =
+            if row.structure.is_some() || row.tool_table.is_some() { Presence::Exists } else { Presence::Dropped };
+        self.rows.entry(row.table.clone()).or_default().insert(row.from_sequence_number, presence);
         self.judge(&row.table);
     }
 
@@ -104,11 +105,11 @@ impl Stored {
     /// The first transaction whose row is needed at this watermark; `None` when there is none before it.
     fn before(&self, table: &TableName, low_watermark: SequenceNumber) -> Option<SequenceNumber> {
         let rows = self.rows.get(table)?;
-        let (newest, says) = rows.range(..=low_watermark).next_back()?;
-        let before = match says {
+        let (newest, presence) = rows.range(..=low_watermark).next_back()?;
+        let before = match presence {
             // Without this row, the copy's structure would be valid again.
-            Says::Gone if !self.copied.contains(&lower(table)) => newest.next(),
-            Says::Gone | Says::Here => *newest,
+            Presence::Dropped if !self.copied.contains(&lower(table)) => newest.next(),
+            Presence::Dropped | Presence::Exists => *newest,
         };
         rows.range(..before).next().map(|_| before)
     }
@@ -126,8 +127,8 @@ mod tests {
 
     use super::*;
 
-    fn row(table: &str, from_sequence_number: u64, says: Says) -> StoredStructure {
-        let structure = (says == Says::Here).then(Arc::default);
+    fn row(table: &str, from_sequence_number: u64, presence: Presence) -> StoredStructure {
+        let structure = (presence == Presence::Exists).then(Arc::default);
         StoredStructure {
             table: TableName::new("s", table),
             from_sequence_number: SequenceNumber(from_sequence_number),
@@ -137,11 +138,11 @@ mod tests {
     }
 
     fn here(table: &str, from_sequence_number: u64) -> StoredStructure {
-        row(table, from_sequence_number, Says::Here)
+        row(table, from_sequence_number, Presence::Exists)
     }
 
     fn gone(table: &str, from_sequence_number: u64) -> StoredStructure {
-        row(table, from_sequence_number, Says::Gone)
+        row(table, from_sequence_number, Presence::Dropped)
     }
 
     /// `t<5`: rows of `t` before transaction 5.

@@ -9,7 +9,7 @@ use crate::{
 
 pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
     let mut refusals = Vec::new();
-    let mut refuse = |key, what: String, way_out| refusals.push(Error::NotSupportedYet { key, what, way_out });
+    let mut refuse = |key, what: String, workaround| refusals.push(Error::NotSupportedYet { key, what, workaround });
     match subtask.mode {
         TaskMode::All | TaskMode::Full | TaskMode::Incremental => {}
         TaskMode::Dump | TaskMode::Load | TaskMode::LoadAndSync => {

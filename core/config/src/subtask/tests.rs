@@ -117,7 +117,7 @@ fn passwords_are_decrypted_with_the_clusters_key() {
 }
 
 #[test]
-fn what_cannot_be_done_yet_is_refused_with_a_way_out() {
+fn what_cannot_be_done_yet_is_refused_with_a_workaround() {
     refusals(
         include_str!("../task/testdata/shop.yaml"),
         "{source-id: mysql-01, enable-relay: true, from: {host: s}}",

@@ -70,7 +70,7 @@ fn declared(text: &str, codes: &mut BTreeMap<u32, bool>) {
 }
 
 #[test]
-fn every_code_has_a_way_out() {
+fn every_code_has_a_workaround() {
     let codes = codes();
     for number in [10002, 20003, 32001, 36015, 36067, 36069, 60002, 60050] {
         assert!(codes.contains_key(&number), "{number} is not found: how codes are declared has changed");

@@ -49,7 +49,7 @@ pub async fn oldest(source: &Source) -> Result<Location, Report> {
 
 /// The location of the first transaction that is not older than the given time.
 pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
-    let wanted = snapshot_position(source, text).await?;
+    let wanted = resolve_time(source, text).await?;
     let files = source.log_files().await?;
     let Some(first) = files.first() else {
         return Err(too_late("the source has no binlog files"));
@@ -67,7 +67,7 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     scan(source, &files[low_watermark], Some(wanted)).await
 }
 
-async fn snapshot_position(source: &Source, text: &str) -> Result<UnixMillis, Report> {
+async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report> {
     let fail = |error: dm_config::Error| Report::of(&error as &dyn Coded, Retry::Never);
     let start = StartTime::parse(text).map_err(fail)?;
     // a connection in the source's own time zone, or in the one that the task sets

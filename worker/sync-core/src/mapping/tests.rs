@@ -32,7 +32,7 @@ fn columns_are_paired_by_name_and_generated_ones_left_out() {
 }
 
 #[test]
-fn a_missing_target_column_is_refused_with_a_way_out() {
+fn a_missing_target_column_is_refused_with_a_workaround() {
     let error = try_mapping(Dialect::MySql, "CREATE TABLE t (a INT, b INT)", "CREATE TABLE t (a INT)", &[])
         .expect_err("column b is missing");
     assert_eq!(error.to_string(), "column `b` of `src`.`t` does not exist in `dst`.`t` (Error 1054: Unknown column)");

@@ -32,7 +32,7 @@ fn a_ddl_runs_between_the_rows_before_and_after_it() {
 }
 
 #[test]
-fn a_statement_not_understood_stops_with_a_way_out_and_skip_is_one() {
+fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "FROBNICATE t");
     one_insert(&mut binlog, &t(), 1);
