@@ -22,6 +22,7 @@ pub mod table;
 pub mod timestamp;
 pub mod tracker;
 pub mod translate;
+mod written;
 pub mod zone_use;
 
 pub use charset_defaults::CharsetDefaults;

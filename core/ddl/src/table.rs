@@ -10,7 +10,8 @@ mod charset;
 mod difference;
 mod identity;
 mod parse;
-pub(crate) mod print;
+pub mod print;
+mod spelling;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ pub use build::Unknown;
 pub use charset::{max_bytes_per_char, of_collation};
 pub use difference::AmbiguousColumns;
 pub use parse::parse_create;
+pub use spelling::{DefaultValue, plain_words};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {

@@ -213,6 +213,12 @@ impl Translation {
 }
 
 impl Piece {
+    /// The ALTER TABLE that means the same as this CREATE INDEX. `None` for other statements.
+    pub fn index_as_alter(&self) -> Option<Self> {
+        let Body::CreateIndex { .. } = self.statement.body else { return None };
+        self.sibling(&key::as_alter(self).0).ok()
+    }
+
     /// Another statement of the same session.
     fn sibling(&self, sql: &str) -> Result<Self, crate::Error> {
         Ok(Self { statement: parse(sql, &self.statement.source.context)? })

@@ -63,7 +63,7 @@ impl Table {
     }
 
     /// The column with the charset and collation that it inherits.
-    fn written_out(&self, at: usize) -> Column {
+    pub fn written_out(&self, at: usize) -> Column {
         let (charset, collation) =
             (self.column_charset(at).map(str::to_owned), self.column_collation(at).map(str::to_owned));
         Column { charset, collation, left_out: false, ..self.columns[at].clone() }

@@ -37,11 +37,11 @@ impl Table {
 }
 
 /// A string literal for a session without NO_BACKSLASH_ESCAPES.
-pub(crate) fn quote_text(text: &str) -> String {
+pub fn quote_text(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
-pub(crate) fn column(column: &Column) -> String {
+pub fn column(column: &Column) -> String {
     let mut out = format!("{} {}", quote_identifier(&column.name), data_type(&column.data_type));
     let mut put = |text: &str| {
         out.push(' ');
@@ -93,7 +93,7 @@ pub(crate) fn column(column: &Column) -> String {
     out
 }
 
-pub(crate) fn index(index: &Index) -> String {
+pub fn index(index: &Index) -> String {
     let kind = match index.kind {
         IndexKind::Primary => "PRIMARY KEY".to_owned(),
         IndexKind::Unique => format!("UNIQUE KEY {}", quote_identifier(&index.name)),
@@ -136,7 +136,7 @@ pub(crate) fn foreign_key(key: &ForeignKey) -> String {
     format!("{symbol}FOREIGN KEY ({}) REFERENCES {parent}{parent_columns}{actions}", names(&key.columns))
 }
 
-pub(crate) fn data_type(data_type: &DataType) -> String {
+pub fn data_type(data_type: &DataType) -> String {
     let members = |members: &[String]| members.iter().map(|m| quote_text(m)).collect::<Vec<_>>().join(",");
     let fsp = |name: &str, fsp: u8| if fsp == 0 { name.to_owned() } else { format!("{name}({fsp})") };
     match data_type {

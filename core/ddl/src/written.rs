@@ -1,0 +1,19 @@
+//! Parts of a statement as they were written. They have what a [`Table`](crate::table::Table) does not keep: display
+//! widths, checks, options of indexes.
+
+use crate::alter::AlterClause;
+use crate::column::ColumnDef;
+use crate::piece::Piece;
+
+impl Piece {
+    /// The text of one of this piece's clauses.
+    pub fn written_clause(&self, clause: &AlterClause) -> String {
+        self.statement.source.slice(clause.run.clone())
+    }
+
+    /// The type and the attributes of one of this piece's columns.
+    pub fn written_column(&self, def: &ColumnDef) -> String {
+        let end = def.attribute_runs.last().unwrap_or(&def.type_run).end;
+        self.statement.source.slice(def.type_run.start..end)
+    }
+}
