@@ -4,6 +4,8 @@
 mod charsets;
 #[path = "servers/collations.rs"]
 mod collations;
+#[path = "servers/join.rs"]
+mod join;
 #[path = "servers/login.rs"]
 mod login;
 #[path = "servers/reserved.rs"]

@@ -1,9 +1,30 @@
-//! The shard-DDL lock: decides when a DDL of one shard changes the table into which all shards are merged.
+//! The shard-DDL lock: decides when a DDL of one shard changes the table into which all shards are merged
+//! (docs/internals/shard-lock.md).
 //!
-//! There is no I/O and no clock here. Workers send a [`Report`], and the leader returns an [`Answer`].
+//! There is no I/O and no clock here. Workers send a [`Report`] to [`Locks`], and get an [`Answer`].
 
+mod alter;
+mod cohort;
+mod column;
+mod ddl;
+mod draft;
+mod element;
+mod error;
+mod group;
+mod history;
+mod join;
+mod locks;
+mod operator;
 mod protocol;
+mod rollout;
+#[cfg(test)]
+mod tests;
 
+pub use self::error::Error;
+pub use self::history::History;
+pub use self::join::{Conflict, join};
+pub use self::locks::Locks;
+pub use self::operator::{Kind, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
     Announcement, Answer, Execution, Member, MemberState, MergedTable, Record, Report, StructureId, Verdict,
 };

@@ -9,6 +9,8 @@ use dm_ddl::table::Table;
 use dm_model::{TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
+use crate::history::History;
+
 /// [`Table::hash`] of a structure.
 pub type StructureId = String;
 
@@ -76,6 +78,9 @@ pub struct Record {
     pub version: u64,
     /// The structure that the target has for its shards, in the sources' terms.
     pub structure: Table,
+    /// Only the lock reads it.
+    #[serde(default)]
+    pub history: History,
 }
 
 /// Statements that one subtask has to run on a merged table.

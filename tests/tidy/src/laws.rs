@@ -32,6 +32,7 @@ pub const LAWS: &[Law] = &[
     law("dm-checkpoint", Pure, &["dm-model", "dm-ddl"]),
     law("dm-expression", Pure, &["dm-model", "dm-ddl"]),
     law("dm-fence", Pure, &["dm-model"]),
+    law("dm-shard", Pure, &["dm-model", "dm-ddl"]),
     law("dm-validation", Pure, &["dm-model", "dm-ddl"]),
     law("dm-proto", Io, &["dm-model"]),
     law("dm-mysql", Io, &["dm-model", "dm-config", "dm-ddl", "dm-checkpoint", "dm-fence", "dm-runtime"]),

@@ -1,0 +1,116 @@
+//! Writes the ALTER TABLE that leads from one structure to another, and finds out where statements lead.
+
+use dm_ddl::table::{IndexKind, Table, print};
+use dm_ddl::tracker::Tracker;
+use dm_ddl::{ParseContext, Piece, SqlMode, pieces};
+use dm_model::name::quote_identifier;
+use dm_model::{Flavor, TableName};
+
+use crate::element::{Definition, Element, renamed};
+use crate::history::History;
+
+/// A change of the merged table.
+pub(crate) struct Alter<'a> {
+    pub(crate) target: &'a TableName,
+    pub(crate) from: &'a Table,
+    pub(crate) to: &'a Table,
+    /// The old and the new names of columns.
+    pub(crate) renames: &'a [(String, String)],
+}
+
+impl Alter<'_> {
+    /// No statement or one, and its `sql_mode`. Definitions are in the words of the shards' DDLs where these fit.
+    pub(crate) fn statements(&self, history: &History, sql_mode: u64) -> (Vec<String>, u64) {
+        let written = self.print(history);
+        if written.is_empty() || follow(self.target, self.from, &written, sql_mode).is_some_and(|it| self.ends_at(&it))
+        {
+            return (written, sql_mode);
+        }
+        (self.print(&History::default()), sql_mode & !SqlMode::NO_BACKSLASH_ESCAPES.0)
+    }
+
+    /// The order of columns is not compared, and a new column may get the target's collation.
+    pub(crate) fn ends_at(&self, reached: &Table) -> bool {
+        Element::all(self.to, reached).iter().all(|element| {
+            let (wanted, got) = (element.of(self.to), element.of(reached));
+            wanted.is_same(&got) && (!wanted.differs_in_collation(&got) || element.of(self.from).is_absent())
+        })
+    }
+
+    fn print(&self, history: &History) -> Vec<String> {
+        let from = renamed(self.from, self.renames);
+        let (mut dropped, mut clauses) = (Vec::new(), Vec::new());
+        for element in Element::all(self.to, &from) {
+            let (old, new) = (element.of(&from), element.of(self.to));
+            let rename = self.renames.iter().find(|(_, new)| Element::column(new) == element);
+            if old.is_same(&new) && !old.differs_in_collation(&new) && rename.is_none() {
+                continue;
+            }
+            dropped.extend(drop_clause(&old, &new));
+            let text = history.rollout(&element).and_then(|rollout| rollout.text_of(&new));
+            let text = text.map_or_else(|| new.to_sql(), str::to_owned);
+            clauses.push(match (&new, rename) {
+                (Definition::Absent, _) => continue,
+                (Definition::Index(_), _) => format!("ADD {text}"),
+                (Definition::Column(_), Some((old, _))) => format!("CHANGE COLUMN {} {text}", quote_identifier(old)),
+                (Definition::Column(it), None) if old.is_absent() => {
+                    format!("ADD COLUMN {text}{}", self.place(&it.name))
+                }
+                (Definition::Column(_), None) => format!("MODIFY COLUMN {text}"),
+            });
+        }
+        // Indexes and generated columns go before the columns that they use.
+        let all: Vec<String> = dropped.into_iter().rev().chain(clauses).chain(self.options()).collect();
+        if all.is_empty() { all } else { vec![format!("ALTER TABLE {} {}", self.target, all.join(", "))] }
+    }
+
+    fn place(&self, name: &str) -> String {
+        match self.to.column(name) {
+            Some((0, _)) => " FIRST".to_owned(),
+            Some((at, _)) if self.to.columns[at..].iter().any(|later| self.from.column(&later.name).is_some()) => {
+                format!(" AFTER {}", quote_identifier(&self.to.columns[at - 1].name))
+            }
+            Some(_) | None => String::new(),
+        }
+    }
+
+    fn options(&self) -> Vec<String> {
+        let (from, to, mut clauses) = (self.from, self.to, Vec::new());
+        if let Some(charset) = to.default_charset()
+            && (&from.charset, &from.collation) != (&to.charset, &to.collation)
+        {
+            let collation = to.collation.as_ref().map(|name| format!(" COLLATE={name}")).unwrap_or_default();
+            clauses.push(format!("DEFAULT CHARSET={charset}{collation}"));
+        }
+        if from.comment != to.comment {
+            clauses.push(format!("COMMENT={}", print::quote_text(to.comment.as_deref().unwrap_or_default())));
+        }
+        clauses
+    }
+}
+
+/// The structure after the statements. `None` if they do not fit the table, or their effect is not known.
+pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sql_mode: u64) -> Option<Table> {
+    let mut tracker = Tracker::new(true);
+    tracker.put(target.clone(), from.clone());
+    for sql in statements {
+        for piece in parse(target, sql, sql_mode)? {
+            tracker.apply(&piece);
+        }
+    }
+    tracker.table(target).cloned()
+}
+
+pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {
+    let flavor = if sql.contains("/*M!") { Flavor::MariaDb } else { Flavor::MySql };
+    pieces(sql, &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() }, &target.schema).ok()
+}
+
+fn drop_clause(old: &Definition, new: &Definition) -> Option<String> {
+    match old {
+        Definition::Index(index) if index.kind == IndexKind::Primary => Some("DROP PRIMARY KEY".to_owned()),
+        Definition::Index(index) => Some(format!("DROP INDEX {}", quote_identifier(&index.name))),
+        Definition::Column(it) if new.is_absent() => Some(format!("DROP COLUMN {}", quote_identifier(&it.name))),
+        Definition::Column(_) | Definition::Absent => None,
+    }
+}

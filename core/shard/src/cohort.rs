@@ -1,0 +1,126 @@
+//! Sorts the waiting shards into cohorts: those that make the same change, and so get the same verdict.
+//!
+//! Each distinct text and each distinct pair of structures is read once, however many shards have it.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::table::{Table, print};
+use dm_model::{TableName, UnixMillis};
+
+use crate::column;
+use crate::ddl::{Change, Ddl, Text};
+use crate::history::Ticket;
+use crate::operator::{Shard, shortened};
+
+/// What a shard has announced. Structures come with their hashes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Waiter<'a> {
+    pub(crate) ticket: &'a Ticket,
+    pub(crate) since: UnixMillis,
+    pub(crate) statements: &'a [String],
+    pub(crate) sql_mode: u64,
+    /// `None` for a shard that joins the group.
+    pub(crate) before: Option<(&'a str, &'a Table)>,
+    pub(crate) after: (&'a str, &'a Table),
+    /// The target may have rows of it.
+    pub(crate) has_written: bool,
+}
+
+/// Shards whose statements and structures are identical. Never empty.
+#[derive(Debug)]
+pub(crate) struct Class<'a> {
+    pub(crate) ddl: Ddl,
+    pub(crate) waiters: Vec<Waiter<'a>>,
+}
+
+/// Never empty. The shard that has waited longest comes first.
+#[derive(Debug)]
+pub(crate) struct Cohort<'a> {
+    pub(crate) classes: Vec<Class<'a>>,
+}
+
+impl<'a> Cohort<'a> {
+    /// New shards first, so that a switch waits for them. Then the oldest first.
+    pub(crate) fn all(target: &TableName, merged: &Table, mut waiters: Vec<Waiter<'a>>) -> Vec<Self> {
+        waiters.sort_by_key(|it| (it.before.is_some(), it.since));
+        let mut texts = BTreeMap::new();
+        let classes = grouped(waiters, |it| (it.before.map(|(id, _)| id), it.after.0, it.sql_mode, it.statements));
+        let classes = classes.into_iter().map(|waiters| {
+            let Waiter { statements, sql_mode, before, after, .. } = waiters[0];
+            let text = texts.entry((statements, sql_mode)).or_insert_with(|| Text::read(target, statements, sql_mode));
+            let ddl = before.map(|(_, before)| Ddl::new(text, sql_mode, before, after.1, merged));
+            Class { ddl: ddl.unwrap_or_default(), waiters }
+        });
+        grouped(classes, Class::key).into_iter().map(|classes| Self { classes }).collect()
+    }
+
+    pub(crate) fn first(&self) -> &Waiter<'a> {
+        &self.classes[0].waiters[0]
+    }
+
+    pub(crate) fn ddl(&self) -> &Ddl {
+        &self.classes[0].ddl
+    }
+
+    pub(crate) fn is_joining(&self) -> bool {
+        self.first().before.is_none()
+    }
+
+    pub(crate) fn waiters(&self) -> impl Iterator<Item = &Waiter<'a>> {
+        self.classes.iter().flat_map(|class| &class.waiters)
+    }
+
+    pub(crate) fn shards(&self) -> Vec<Shard> {
+        let mut shards: Vec<Shard> = self.waiters().map(|it| it.ticket.shard.clone()).collect();
+        shards.sort();
+        shards
+    }
+
+    pub(crate) fn shown_statements(&self) -> Vec<String> {
+        self.first().statements.iter().map(|sql| shortened(sql)).collect()
+    }
+
+    /// The same for every spelling of the change.
+    pub(crate) fn summary(&self) -> String {
+        let describe = |it: &Change| {
+            let type_name = it.after.as_column().map(column::type_name).unwrap_or_default();
+            format!("{} {} {type_name}", if it.after.is_absent() { "drop" } else { "set" }, it.element)
+        };
+        let mut changes: Vec<String> = self.ddl().changes.iter().map(describe).collect();
+        changes.sort();
+        shortened(&changes.join(", "))
+    }
+}
+
+impl Class<'_> {
+    fn key(&self) -> (&'static str, Vec<String>) {
+        let (ddl, (_, after)) = (&self.ddl, self.waiters[0].after);
+        let Some((_, before)) = self.waiters[0].before else {
+            let columns = (0..after.columns.len()).map(|at| print::column(&after.written_out(at)));
+            return ("join", columns.chain(after.unique_keys().map(print::index)).collect());
+        };
+        if ddl.is_switch() {
+            return ("switch", ddl.switch.iter().cloned().collect());
+        }
+        if !ddl.cut.is_empty() {
+            return ("cut", ddl.cut.iter().map(ToString::to_string).collect());
+        }
+        let changes = ddl.changes.iter().flat_map(|it| [it.before.to_sql(), it.after.to_sql()]);
+        let options =
+            [before.comment != after.comment, before.charset != after.charset, before.collation != after.collation];
+        ("change", changes.chain(options.map(|it| it.to_string())).collect())
+    }
+}
+
+/// In the order of the first item of each group.
+fn grouped<T, K: Ord>(items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<Vec<T>> {
+    let (mut places, mut groups) = (BTreeMap::new(), Vec::<Vec<T>>::new());
+    for item in items {
+        let at = *places.entry(key(&item)).or_insert(groups.len());
+        match groups.get_mut(at) {
+            Some(group) => group.push(item),
+            None => groups.push(vec![item]),
+        }
+    }
+    groups
+}

@@ -1,0 +1,166 @@
+//! Compares and joins two definitions of a column. Their charsets and collations are written out.
+//!
+//! A type is wider than another one only if it returns each of the other's values unchanged.
+
+use dm_ddl::SqlMode;
+use dm_ddl::table::{Column, DataType, DefaultValue, max_bytes_per_char, plain_words, print};
+use dm_ddl::translate::standard_name;
+
+/// Collations are not compared: they change no value, and servers differ in their defaults.
+pub(crate) fn is_same(one: &Column, other: &Column) -> bool {
+    one == other || (covers(one, other) && covers(other, one) && has_same_attributes(one, other))
+}
+
+/// What does not limit the values.
+pub(crate) fn has_same_attributes(one: &Column, other: &Column) -> bool {
+    (&one.comment, one.invisible, one.on_update.is_some())
+        == (&other.comment, other.invisible, other.on_update.is_some())
+        && (one.default == other.default || one.default_value() == other.default_value())
+}
+
+/// Whether `wide` takes all values of `narrow`.
+pub(crate) fn covers(wide: &Column, narrow: &Column) -> bool {
+    is_same_kind(wide, narrow)
+        && (wide.nullable || !narrow.nullable)
+        && covers_type(wide, narrow)
+        && covers_charset(wide, narrow)
+}
+
+/// The column that takes the values of both, with the default and the comment of the first.
+pub(crate) fn join(one: &Column, other: &Column) -> Option<Column> {
+    let wider = |covers: fn(&Column, &Column) -> bool| {
+        covers(one, other).then_some(one).or_else(|| covers(other, one).then_some(other))
+    };
+    let (by_type, by_charset) = (wider(covers_type)?, wider(covers_charset)?);
+    is_same_kind(one, other).then(|| Column {
+        data_type: by_type.data_type.clone(),
+        unsigned: by_type.unsigned,
+        charset: by_charset.charset.clone(),
+        collation: by_charset.collation.clone(),
+        nullable: one.nullable || other.nullable,
+        ..one.clone()
+    })
+}
+
+/// The value in rows that were written without the column. `None` if it is not always the same.
+pub(crate) fn filler(column: &Column) -> Option<String> {
+    if column.auto_increment || column.on_update.is_some() {
+        return None;
+    }
+    match (column.default_value(), &column.data_type) {
+        _ if column.generated.is_some() => Some("a generated value".to_owned()),
+        (Some(DefaultValue::Constant(value)), _) => Some(value),
+        (Some(DefaultValue::Expression(_)), _) => None,
+        (None, _) if column.nullable => Some("NULL".to_owned()),
+        // ADD COLUMN gives these a value that no INSERT can write.
+        (None, DataType::Geometry { .. } | DataType::Vector { .. } | DataType::Other { .. }) => None,
+        (None, _) if is_json(column) => None,
+        (None, DataType::Enum { members }) => members.first().map(|first| format!("'{first}'")),
+        (None, data_type) if data_type.has_charset() => Some("''".to_owned()),
+        (None, data_type) if data_type.is_number() => Some("0".to_owned()),
+        (None, _) => Some("the zero of its type".to_owned()),
+    }
+}
+
+/// Whether its values may depend on something that a [`Column`] does not keep, such as the digits of `FLOAT(7,2)`.
+pub(crate) fn has_hidden_details(column: &Column) -> bool {
+    column.zerofill || matches!(column.data_type, DataType::Float | DataType::Double | DataType::Geometry { .. })
+}
+
+/// The name of the collation without its charset.
+pub(crate) fn order(column: &Column) -> &str {
+    match (column.collation.as_deref(), column.charset.as_deref()) {
+        _ if is_json(column) => "bin",
+        (Some(name), _) if name.starts_with("uca1400") => name,
+        (Some(name), _) => name.split_once('_').map_or(name, |(_, order)| order),
+        (None, Some("latin1")) => "swedish_ci",
+        (None, Some("big5" | "gb2312" | "gbk" | "gb18030")) => "chinese_ci",
+        (None, Some("sjis" | "ujis" | "cp932" | "eucjpms")) => "japanese_ci",
+        (None, Some("euckr")) => "korean_ci",
+        (None, _) => "general_ci",
+    }
+}
+
+/// The type, in the same words for all shards.
+pub(crate) fn type_name(column: &Column) -> String {
+    let sign = if column.unsigned { " unsigned" } else { "" };
+    let charset = column.charset.as_deref().map(|name| format!(" in {}", standard_name(name))).unwrap_or_default();
+    format!("{}{sign}{charset}", print::data_type(&column.data_type))
+}
+
+/// MariaDB shows a JSON column as such a text column.
+pub(crate) fn is_json(column: &Column) -> bool {
+    column.data_type == DataType::Json
+        || (column.data_type == DataType::LongText && column.collation.as_deref() == Some("utf8mb4_bin"))
+}
+
+fn is_same_kind(one: &Column, other: &Column) -> bool {
+    let generated = |column: &Column| {
+        column.generated.as_ref().map(|it| (plain_words(&it.expression, SqlMode::default()), it.stored))
+    };
+    (one.zerofill, one.auto_increment) == (other.zerofill, other.auto_increment) && generated(one) == generated(other)
+}
+
+fn covers_charset(wide: &Column, narrow: &Column) -> bool {
+    let (Some(wide), Some(narrow)) = (&wide.charset, &narrow.charset) else { return true };
+    let (wide, narrow) = (standard_name(wide), standard_name(narrow));
+    wide == narrow || (wide == "utf8mb4" && narrow == "utf8mb3")
+}
+
+fn covers_type(wide: &Column, narrow: &Column) -> bool {
+    use DataType::{Bit, Char, Decimal, Enum, Set, VarBinary, VarChar};
+    if wide.unsigned && !narrow.unsigned {
+        return false;
+    }
+    if let (Some(n_wide), Some(n_narrow)) = (integer_bytes(&wide.data_type), integer_bytes(&narrow.data_type)) {
+        return (n_wide > n_narrow && !wide.zerofill) || (n_wide == n_narrow && wide.unsigned == narrow.unsigned);
+    }
+    match (&wide.data_type, &narrow.data_type) {
+        (one, other) if one == other || (is_json(wide) && is_json(narrow)) => true,
+        // Another scale, like another precision of a time, rounds values or adds digits to them.
+        (Decimal { precision, scale }, Decimal { precision: less, scale: same }) => {
+            precision > less && scale == same && !wide.zerofill
+        }
+        (Bit { n_bits }, Bit { n_bits: less }) => n_bits > less,
+        (Char { n_chars }, Char { n_chars: less }) | (VarChar { n_chars }, VarChar { n_chars: less }) => n_chars > less,
+        (VarBinary { n_bytes }, VarBinary { n_bytes: less }) => n_bytes > less,
+        // The binlog has the numbers of the members.
+        (Enum { members }, Enum { members: less }) | (Set { members }, Set { members: less }) => {
+            members.starts_with(less)
+        }
+        (one, other) => one.has_charset() == other.has_charset() && large_type_covers(wide, narrow),
+    }
+}
+
+fn large_type_covers(wide: &Column, narrow: &Column) -> bool {
+    let width = narrow.charset.as_deref().and_then(max_bytes_per_char).unwrap_or(4);
+    let needed = match &narrow.data_type {
+        // MySQL refuses such a default for TEXT and BLOB.
+        DataType::VarChar { .. } | DataType::VarBinary { .. } if narrow.default.is_some() => None,
+        DataType::VarChar { n_chars } => Some(u64::from(*n_chars) * u64::from(width)),
+        DataType::VarBinary { n_bytes } => Some(u64::from(*n_bytes)),
+        other => large_bytes(other),
+    };
+    large_bytes(&wide.data_type).zip(needed).is_some_and(|(room, needed)| room >= needed)
+}
+
+fn integer_bytes(data_type: &DataType) -> Option<u8> {
+    match data_type {
+        DataType::TinyInt => Some(1),
+        DataType::SmallInt => Some(2),
+        DataType::MediumInt => Some(3),
+        DataType::Int => Some(4),
+        DataType::BigInt => Some(8),
+        _ => None,
+    }
+}
+
+fn large_bytes(data_type: &DataType) -> Option<u64> {
+    match data_type {
+        DataType::TinyText | DataType::TinyBlob => Some(0xff),
+        DataType::Text | DataType::Blob => Some(0xffff),
+        DataType::MediumText | DataType::MediumBlob => Some(0xff_ffff),
+        DataType::LongText | DataType::LongBlob => Some(0xffff_ffff),
+        _ => None,
+    }
+}

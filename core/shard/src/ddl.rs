@@ -1,0 +1,181 @@
+//! What the DDL of a shard changes, and whether all shards have to make that change at the same moment.
+
+mod text;
+
+use std::collections::BTreeSet;
+
+use dm_ddl::SqlMode;
+use dm_ddl::table::{Column, DataType, DefaultValue, Table, plain_words};
+
+pub(crate) use self::text::Text;
+use crate::column;
+use crate::element::{Definition, Element, is_same_key, renamed};
+use crate::operator::Kind;
+
+/// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
+pub(crate) const STRICT: u64 = 0b11 << 21;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Ddl {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) renames: Vec<(String, String)>,
+    /// What makes it a switch, in the same words for all shards.
+    pub(crate) switch: BTreeSet<String>,
+    /// Only the statements themselves can make the change.
+    pub(crate) is_opaque: bool,
+    /// Columns whose values the source may have cut. The target has to do so before the shard goes on.
+    pub(crate) cut: BTreeSet<Element>,
+    /// Why an operator has to decide.
+    pub(crate) danger: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    pub(crate) element: Element,
+    pub(crate) before: Definition,
+    pub(crate) after: Definition,
+    /// `after` as the statement has written it.
+    pub(crate) text: Option<String>,
+}
+
+impl Ddl {
+    /// What an operator has already done to the `merged` table is no switch any more.
+    pub(crate) fn new(text: &Text, sql_mode: u64, before: &Table, after: &Table, merged: &Table) -> Self {
+        let has = |table: &Table, name: &str| table.column(name).is_some();
+        let renames = text.renames.iter().filter(|(old, new)| has(before, old) && has(after, new)).cloned();
+        let (done, renames): (Vec<_>, Vec<_>) = renames.partition(|(old, new)| !has(merged, old) && has(merged, new));
+        let before = &renamed(before, &done);
+        let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
+        ddl.read_table(text, before, after, merged);
+        for (old, new) in &ddl.renames {
+            ddl.switch.insert(format!("{} becomes {}", Element::column(old), Element::column(new)));
+        }
+        for element in Element::all(after, before) {
+            if matches!(element, Element::Column(_)) && !text.named.contains_key(&element) && text.opaque.is_empty() {
+                continue;
+            }
+            let (old, new) = (element.of(before), element.of(after));
+            let written = match &new {
+                Definition::Index(new) => text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql),
+                Definition::Column(_) | Definition::Absent => text.columns.get(&element),
+            };
+            let change = Change { element, before: old, after: new, text: written.cloned() };
+            let origin = ddl.origin(&change.element);
+            ddl.read_change(text, sql_mode, &change, &origin.of(before), &origin.of(merged));
+            let is_same = change.before.is_same(&change.after) && !change.before.differs_in_collation(&change.after);
+            if !is_same || origin != change.element {
+                ddl.changes.push(change);
+            }
+        }
+        ddl
+    }
+
+    pub(crate) fn is_switch(&self) -> bool {
+        !self.switch.is_empty()
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        if self.is_switch() || !self.cut.is_empty() {
+            Kind::Switch
+        } else if self.changes.iter().any(Change::contracts) {
+            Kind::Contract
+        } else if self.changes.is_empty() {
+            Kind::None
+        } else {
+            Kind::Expand
+        }
+    }
+
+    /// The name that the element had before.
+    pub(crate) fn origin(&self, element: &Element) -> Element {
+        let rename = self.renames.iter().find(|(_, new)| Element::column(new) == *element);
+        rename.map_or_else(|| element.clone(), |(old, _)| Element::column(old))
+    }
+
+    fn read_table(&mut self, text: &Text, before: &Table, after: &Table, merged: &Table) {
+        text.opaque.iter().for_each(|clause| self.add_opaque(clause.clone()));
+        for name in
+            text.dropped_constraints.iter().filter(|it| before.index(it).is_none() || before.foreign_key(it).is_some())
+        {
+            let what = before.foreign_key(name).map(|key| format!("on {}", key.columns.join(", ")));
+            self.add_opaque(format!("drop the constraint {}", what.as_ref().unwrap_or(name).to_lowercase()));
+        }
+        let engine = |table: &Table| table.engine.as_deref().unwrap_or("InnoDB").to_lowercase();
+        if engine(before) != engine(after) && engine(merged) != engine(after) {
+            self.add_opaque(format!("engine = {}", engine(after)));
+        }
+        if text.empties_partitions && partitions(before) != partitions(merged) {
+            self.danger =
+                Some("the shards were created with different partitions, so it may delete other rows".to_owned());
+        }
+    }
+
+    /// `old` and `merged` are what the shard and the target have under the element's old name.
+    fn read_change(&mut self, text: &Text, sql_mode: u64, change: &Change, old: &Definition, merged: &Definition) {
+        let Change { element, after, .. } = change;
+        let is_vacated =
+            text.dropped.contains(element) || self.renames.iter().any(|it| Element::column(&it.0) == *element);
+        if let Some(new) = after.as_column().filter(|_| text.added.contains(element) && (old.is_absent() || is_vacated))
+        {
+            return self.read_added(element, new, old);
+        }
+        let joins = |one: &Definition, other: &Definition| element.join(one, other).is_some();
+        if !joins(merged, old) && joins(merged, after) {
+            return;
+        }
+        if !joins(old, after) || old.differs_in_collation(after) {
+            let name = after.as_column().map_or_else(|| after.to_string().to_lowercase(), column::type_name);
+            self.switch.insert(format!("{element} becomes {name}"));
+        }
+        let (Some(old), Some(new), Some(written)) = (old.as_column(), after.as_column(), &change.text) else { return };
+        // TINYINT(1) is a boolean for many clients.
+        let shows_nothing =
+            column::is_same(old, new) && (text.moved.contains(element) || new.data_type == DataType::TinyInt);
+        if column::has_hidden_details(new)
+            || column::is_json(new)
+            || (shows_nothing && self.origin(element) == *element)
+        {
+            self.add_opaque(text.plain(written));
+        }
+        if old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. }) {
+            self.cut.insert(element.clone());
+        }
+        if !column::covers(new, old) && sql_mode & STRICT == 0 {
+            self.cut.insert(element.clone());
+        }
+    }
+
+    fn read_added(&mut self, element: &Element, new: &Column, old: &Definition) {
+        let filler = column::filler(new);
+        let value = column::filler(&Column { on_update: None, ..new.clone() }).unwrap_or_else(|| "no value".to_owned());
+        if !old.is_absent() {
+            self.add_opaque(format!("{element} is replaced by {} with {value}", column::type_name(new)));
+        }
+        if new.auto_increment || matches!(new.default_value(), Some(DefaultValue::Expression(_))) {
+            self.danger = Some(format!(
+                "the default of {element} is no constant, so existing rows would get other values than in their sources"
+            ));
+        } else if filler.is_none() {
+            self.switch.insert(format!("{element} is added as {} with {value}", column::type_name(new)));
+        }
+    }
+
+    fn add_opaque(&mut self, what: String) {
+        self.switch.insert(what);
+        self.is_opaque = true;
+    }
+}
+
+impl Change {
+    /// Whether some of it can only be done when no shard has the old definition.
+    pub(crate) fn contracts(&self) -> bool {
+        self.element.join(&self.before, &self.after).is_none_or(|joined| !joined.is_same(&self.after))
+            || self.before.differs_in_collation(&self.after)
+    }
+}
+
+/// The PARTITION BY clause, without what servers add when they print it.
+fn partitions(table: &Table) -> Vec<String> {
+    let words = plain_words(&table.tail, SqlMode::default()).into_iter().skip_while(|word| word != "partition");
+    words.filter(|word| !["engine", "=", "innodb", "(", ")"].contains(&word.as_str())).collect()
+}

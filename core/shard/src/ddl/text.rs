@@ -1,0 +1,198 @@
+//! What only the text of a DDL tells: the structures before and after it do not show renames, checks or partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::alter::{AlterClause, Change, PartitionChange, Place};
+use dm_ddl::column::ColumnDef;
+use dm_ddl::create_table::{Element as Listed, TableOption};
+use dm_ddl::index::Constraint;
+use dm_ddl::statement::{Body, TableRole};
+use dm_ddl::table::{Index, plain_words};
+use dm_ddl::{Piece, SqlMode};
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
+
+use crate::alter::parse;
+use crate::element::Element;
+
+#[derive(Debug, Default)]
+pub(crate) struct Text {
+    sql_mode: SqlMode,
+    /// The columns that it names, each with the last statement that does.
+    pub(super) named: BTreeMap<Element, usize>,
+    pub(super) added: BTreeSet<Element>,
+    pub(super) dropped: BTreeSet<Element>,
+    pub(super) moved: BTreeSet<Element>,
+    pub(super) renames: Vec<(String, String)>,
+    /// Definitions as they are written.
+    pub(super) columns: BTreeMap<Element, String>,
+    pub(super) indexes: Vec<(Index, String)>,
+    pub(super) dropped_constraints: Vec<String>,
+    /// Clauses whose effect no structure shows, in one spelling.
+    pub(super) opaque: BTreeSet<String>,
+    pub(super) empties_partitions: bool,
+    /// Why it is wrong for a merged table even if all shards run it.
+    pub(super) danger: Option<&'static str>,
+    statement_idx: usize,
+    /// Several statements change one column, and the steps between them may change values.
+    has_steps: bool,
+}
+
+impl Text {
+    pub(crate) fn read(target: &TableName, statements: &[String], sql_mode: u64) -> Self {
+        let mut text = Self { sql_mode: SqlMode(sql_mode), ..Self::default() };
+        for (at, sql) in statements.iter().enumerate() {
+            text.statement_idx = at;
+            match parse(target, sql, sql_mode) {
+                Some(pieces) => {
+                    pieces.into_iter().for_each(|it| text.piece(target, &it.index_as_alter().unwrap_or(it)))
+                }
+                None => text.refuse(sql, "the lock cannot read it"),
+            }
+        }
+        if text.has_steps {
+            text.add_opaque(&statements.join("; "));
+        }
+        text
+    }
+
+    /// Without the names of new constraints, which have to differ between the shards of one schema.
+    pub(super) fn plain(&self, sql: &str) -> String {
+        let mut words = plain_words(sql, self.sql_mode);
+        if matches!(&words[..], [_, word, _, kind, ..] if word == "constraint" && (kind == "check" || kind == "foreign"))
+        {
+            words.drain(1..3);
+        }
+        words.join(" ")
+    }
+
+    fn piece(&mut self, target: &TableName, piece: &Piece) {
+        if piece.tables().any(|(role, name)| role != TableRole::ForeignKeyParent && name != *target) {
+            self.refuse(piece.text(), "it also changes another table");
+        } else if !piece.is_modelled() {
+            self.add_opaque(piece.text());
+        }
+        match &piece.statement().body {
+            Body::AlterTable(alter) => {
+                if alter.ignore {
+                    self.refuse(piece.text(), "ALTER IGNORE would delete rows whose key another shard has, too");
+                }
+                alter.clauses.iter().for_each(|clause| self.clause(piece, clause));
+            }
+            Body::CreateIndex { .. } | Body::DropIndex { .. } => {}
+            Body::TruncateTable => self.add_opaque(piece.text()),
+            Body::Database(_)
+            | Body::CreateTable(_)
+            | Body::DropTable { .. }
+            | Body::RenameTable { .. }
+            | Body::Head => {
+                self.refuse(piece.text(), "it would replace or remove the rows of all shards");
+            }
+        }
+    }
+
+    fn clause(&mut self, piece: &Piece, clause: &AlterClause) {
+        let sql = piece.written_clause(clause);
+        match &clause.change {
+            Change::AddColumn { def, .. } => self.add_column(piece, def),
+            Change::AddList { elements, .. } => {
+                for listed in elements {
+                    match &listed.element {
+                        Listed::Column(def) => self.add_column(piece, def),
+                        Listed::Constraint(_) => self.add_opaque(&sql),
+                    }
+                }
+            }
+            Change::ModifyColumn { def, place, .. } => self.change_column(piece, &def.column.name, def, place),
+            Change::ChangeColumn { old, def, place, .. } => self.change_column(piece, old, def, place),
+            Change::RenameColumn { from, to } => self.rename(from, to),
+            Change::DropColumn { name, .. } => {
+                self.name(name);
+                self.dropped.insert(Element::column(name));
+            }
+            Change::SetDefault { column, .. } | Change::SetVisibility { column, .. } => self.name(column),
+            Change::AddConstraint(Constraint::Index(def)) => {
+                self.indexes.extend(sql.get("ADD".len()..).map(|text| (def.index.clone(), text.trim().to_owned())));
+            }
+            Change::DropForeignKey { name } | Change::DropConstraint { name } => {
+                self.dropped_constraints.push(name.clone())
+            }
+            Change::Partition(PartitionChange::Drop { .. } | PartitionChange::Truncate) => {
+                self.empties_partitions = true;
+                self.add_opaque(&sql);
+            }
+            Change::Partition(PartitionChange::Exchange { .. }) => self.refuse(&sql, "it also changes another table"),
+            Change::Inert | Change::Partition(PartitionChange::Other) if self.plain(&sql).ends_with(" tablespace") => {
+                self.refuse(&sql, "it would replace or remove the rows of all shards");
+            }
+            Change::Options(options) if options.iter().any(|it| matches!(it, TableOption::Other(_))) => {
+                self.add_opaque(&sql)
+            }
+            // The structures show these, or they are the maintenance of one shard.
+            Change::DropIndex { .. }
+            | Change::DropPrimaryKey
+            | Change::IndexVisibility { .. }
+            | Change::Options(_)
+            | Change::Partition(PartitionChange::Rebuild | PartitionChange::Other)
+            | Change::Hint
+            | Change::Inert => {}
+            Change::AddConstraint(_)
+            | Change::Check
+            | Change::RenameIndex { .. }
+            | Change::RenameTable { .. }
+            | Change::Partition(_)
+            | Change::Ttl { .. }
+            | Change::NotModelled => self.add_opaque(&sql),
+            // The collation may be the default of each source.
+            Change::ConvertCharset { charset, .. } => {
+                self.add_opaque(&format!("convert to {}", charset.as_deref().unwrap_or("default")));
+            }
+        }
+    }
+
+    fn add_column(&mut self, piece: &Piece, def: &ColumnDef) {
+        self.added.insert(Element::column(&def.column.name));
+        self.define(piece, def);
+    }
+
+    fn change_column(&mut self, piece: &Piece, old: &str, def: &ColumnDef, place: &Place) {
+        self.rename(old, &def.column.name);
+        self.define(piece, def);
+        if *place != Place::Same {
+            self.moved.insert(Element::column(&def.column.name));
+        }
+    }
+
+    fn define(&mut self, piece: &Piece, def: &ColumnDef) {
+        self.name(&def.column.name);
+        let written = piece.written_column(def);
+        let sql = format!("{} {written}", quote_identifier(&def.column.name));
+        if plain_words(&written, self.sql_mode).iter().any(|it| ["check", "references", "compressed"].contains(&&**it))
+        {
+            self.add_opaque(&sql);
+        }
+        self.columns.insert(Element::column(&def.column.name), sql);
+    }
+
+    fn rename(&mut self, old: &str, new: &str) {
+        self.name(old);
+        self.name(new);
+        if old != new {
+            self.renames.push((old.to_owned(), new.to_owned()));
+        }
+    }
+
+    fn name(&mut self, column: &str) {
+        let earlier = self.named.insert(Element::column(column), self.statement_idx);
+        self.has_steps |= earlier.is_some_and(|at| at != self.statement_idx);
+    }
+
+    fn add_opaque(&mut self, sql: &str) {
+        self.opaque.insert(self.plain(sql));
+    }
+
+    fn refuse(&mut self, sql: &str, danger: &'static str) {
+        self.add_opaque(sql);
+        self.danger = Some(danger);
+    }
+}

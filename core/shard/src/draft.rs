@@ -1,0 +1,167 @@
+//! The next execution on a merged table, while it is being decided.
+//!
+//! A cohort either passes, which gives a new draft, or meets an [`Obstacle`], which changes nothing.
+
+mod joining;
+mod pass;
+mod pessimistic;
+mod statements;
+
+use std::collections::BTreeSet;
+
+use dm_ddl::table::Table;
+use dm_model::TableName;
+
+use crate::alter::Alter;
+use crate::cohort::Cohort;
+use crate::ddl::STRICT;
+use crate::element::{Definition, Element};
+use crate::operator::{Kind, Shard};
+use crate::protocol::Record;
+use crate::rollout::{Rollout, Writers};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Draft<'a> {
+    target: &'a TableName,
+    /// Shards that have passed are here with their new structures.
+    pub(crate) writers: Writers<'a>,
+    pub(crate) record: Record,
+    pub(crate) run: Option<Run<'a>>,
+}
+
+/// Statements for the target.
+#[derive(Debug, Clone)]
+pub(crate) struct Run<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) owner: Option<&'a Shard>,
+    pub(crate) from: Table,
+    pub(crate) statements: Vec<String>,
+    pub(crate) sql_mode: u64,
+}
+
+/// Who answers for a DDL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Authority {
+    Lock,
+    /// The table has no other shard, so the DDL can harm none.
+    OnlyShard,
+    /// An operator wants it to run. Only shards whose rows would not fit stop it.
+    Operator,
+    /// An operator has changed the target. Nothing stops it.
+    ByHand,
+}
+
+/// Why a cohort waits.
+#[derive(Debug, Clone)]
+pub(crate) struct Obstacle {
+    pub(crate) reason: String,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// All other shards have to come to the same switch.
+    Switch,
+    /// Pessimistic mode: other shards have to come to any DDL.
+    Turn,
+    /// These shards have to change first.
+    Shards(Vec<Shard>),
+    Operator,
+    /// New shards do not fit the target yet.
+    TooNew,
+    /// New shards will never fit it.
+    TooOld,
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(target: &'a TableName, record: Record, writers: Writers<'a>) -> Self {
+        Self { target, writers, record, run: None }
+    }
+
+    /// Takes from the target what no shard needs any more. For the elements in `forced`, only what the shards have
+    /// counts, whatever they have announced.
+    pub(crate) fn contract(&mut self, forced: &BTreeSet<Element>) {
+        let from = self.record.structure.clone();
+        for rollout in &mut self.record.history.rollouts {
+            if forced.contains(&rollout.element) {
+                rollout.may_contract = true;
+                for (shard, (_, table)) in &self.writers {
+                    rollout.announce_actual(shard, table);
+                }
+            }
+            let (element, current) = (&rollout.element, rollout.element.of(&from));
+            if rollout.may_contract
+                && let Some(needed) = rollout.needed(&current, &rollout.parties(&self.writers))
+                && !needed.is_same(&current)
+                && element.covers(&current, &needed)
+            {
+                element.set(&mut self.record.structure, needed, &from);
+            }
+        }
+        self.generate(from, Kind::Contract, None);
+    }
+
+    /// Ends the rollouts that all shards and the target have completed.
+    pub(crate) fn settle(&mut self) {
+        let Record { structure, history, .. } = &mut self.record;
+        history.rollouts.retain(|rollout| {
+            let (current, parties) = (rollout.element.of(structure), rollout.parties(&self.writers));
+            parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
+        });
+        history.released.retain(|(_, shards)| self.writers.keys().any(|it| !shards.contains(it)));
+        history.forget_oldest();
+    }
+
+    /// The shards that a cohort waits for.
+    pub(crate) fn missing(&self, cohort: &Cohort<'_>, cause: &Cause, waiting: &BTreeSet<&Shard>) -> Vec<Shard> {
+        match cause {
+            Cause::Switch => {
+                let arrived = cohort.shards();
+                self.writers.keys().copied().filter(|it| arrived.binary_search(it).is_err()).cloned().collect()
+            }
+            Cause::Turn => self.on_their_way(cohort, waiting).cloned().collect(),
+            Cause::Shards(shards) => shards.clone(),
+            Cause::Operator | Cause::TooNew | Cause::TooOld => Vec::new(),
+        }
+    }
+
+    fn current(&self, element: &Element) -> Definition {
+        element.of(&self.record.structure)
+    }
+
+    fn open(&mut self, element: &Element) -> &mut Rollout {
+        let rollouts = &mut self.record.history.rollouts;
+        let at = rollouts.binary_search_by(|it| it.element.cmp(element)).unwrap_or_else(|at| {
+            rollouts.insert(at, Rollout::new(element.clone(), element.of(&self.record.structure)));
+            at
+        });
+        &mut rollouts[at]
+    }
+
+    fn close(&mut self, element: &Element) {
+        self.record.history.rollouts.retain(|it| it.element != *element);
+    }
+
+    fn admit(&mut self, cohort: &Cohort<'a>) {
+        for waiter in cohort.waiters() {
+            self.writers.insert(&waiter.ticket.shard, waiter.after);
+            self.record.history.passed.insert(waiter.ticket.clone());
+        }
+    }
+
+    /// For a change that is no shard's DDL.
+    fn generate(&mut self, from: Table, kind: Kind, owner: Option<&'a Shard>) {
+        let Record { structure, history, .. } = &self.record;
+        if from != *structure {
+            let alter = Alter { target: self.target, from: &from, to: structure, renames: &[] };
+            let (statements, sql_mode) = alter.statements(history, history.sql_mode.unwrap_or_default() | STRICT);
+            self.run = (!statements.is_empty()).then_some(Run { kind, owner, from, statements, sql_mode });
+        }
+    }
+}
+
+impl Obstacle {
+    pub(crate) fn for_operator(why: &str) -> Self {
+        Self { reason: format!("The DDL waits for an operator: {why}."), cause: Cause::Operator }
+    }
+}

@@ -1,0 +1,131 @@
+//! Shards that come with a structure and without a DDL: at the start, when they are created, and when they are copied again.
+//!
+//! They can only expand the target.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::table::Table;
+use dm_model::TableName;
+
+use super::{Authority, Cause, Draft, Obstacle};
+use crate::cohort::Cohort;
+use crate::column;
+use crate::element::{Definition, Element, is_same_key};
+use crate::history::History;
+use crate::join::join;
+use crate::operator::{Kind, some_of};
+use crate::protocol::Record;
+use crate::rollout::Writers;
+
+impl<'a> Draft<'a> {
+    /// What the lock assumes before its first execution: the target is the join of its shards, or else like the first one.
+    pub(crate) fn first_record(target: &'a TableName, shards: &Writers<'a>) -> Record {
+        let (mut tables, mut places) = (Vec::new(), BTreeMap::new());
+        for &(id, table) in shards.values() {
+            places.entry(id).or_insert_with(|| {
+                let columns = table.columns.iter().filter(|it| !it.left_out).cloned().collect();
+                tables.push(Table { columns, ..table.clone() });
+                tables.len() - 1
+            });
+        }
+        let joined = if tables.len() > 1 { join(&tables.iter().collect::<Vec<_>>()).ok() } else { None };
+        let structure = joined.or_else(|| tables.first().cloned()).unwrap_or_default();
+        let mut draft =
+            Self::new(target, Record { version: 0, structure, history: History::default() }, Writers::new());
+        let differences: Vec<_> = tables.iter().map(|table| draft.differences(table)).collect();
+        for (shard, (id, _)) in shards {
+            for (element, definition) in &differences[places[id]] {
+                let fits = element.join(&draft.current(element), definition).is_some();
+                let rollout = draft.open(element);
+                rollout.announce(shard, definition, None);
+                if !fits {
+                    rollout.shown = Some((Vec::new(), definition.clone()));
+                }
+            }
+        }
+        draft.record
+    }
+
+    pub(super) fn join(&self, cohort: &Cohort<'a>, authority: Authority) -> Result<Self, Obstacle> {
+        let (_, table) = cohort.first().after;
+        let mut differences = self.differences(table);
+        // The other shards have got such a column without the lock. It is as an operator has left it.
+        differences.retain(|(element, definition)| {
+            definition.as_column().is_none()
+                || !self.current(element).is_absent()
+                || self.writers.values().all(|(_, other)| element.of(other).is_absent())
+        });
+        if let Some(why) = self.misfit(table, &differences, authority) {
+            return Err(self.turn_away(cohort, &differences, &why));
+        }
+        let mut next = self.clone();
+        for (element, definition) in &differences {
+            next.open(element);
+            let current = self.current(element);
+            let needed = element.join(&current, definition).unwrap_or_else(|| definition.clone());
+            next.check_filler(element, &needed, authority)?;
+            element.set(&mut next.record.structure, needed, table);
+        }
+        for rollout in &mut next.record.history.rollouts {
+            for waiter in cohort.waiters() {
+                let (shard, (_, table)) = (&waiter.ticket.shard, waiter.after);
+                if waiter.has_written {
+                    rollout.announce_actual(shard, table);
+                } else {
+                    rollout.announce(shard, &rollout.element.of(table), None);
+                }
+            }
+        }
+        next.admit(cohort);
+        next.generate(self.record.structure.clone(), Kind::Expand, Some(&cohort.first().ticket.shard));
+        Ok(next)
+    }
+
+    /// The columns and unique keys in which a table differs from the target.
+    fn differences(&self, table: &Table) -> Vec<(Element, Definition)> {
+        let merged = &self.record.structure;
+        let matters = |definition: &Definition, other: &Table| match definition {
+            Definition::Absent => false,
+            Definition::Column(_) => true,
+            Definition::Index(key) => {
+                !definition.is_plain_index() && !other.indexes.iter().any(|it| is_same_key(it, key))
+            }
+        };
+        let differences = Element::all(table, merged).into_iter().filter_map(|element| {
+            let (own, current) = (element.of(table), element.of(merged));
+            (!own.is_same(&current) && (matters(&own, merged) || matters(&current, table))).then_some((element, own))
+        });
+        differences.collect()
+    }
+
+    fn misfit(&self, table: &Table, differences: &[(Element, Definition)], authority: Authority) -> Option<String> {
+        let merged = &self.record.structure;
+        let conflict = differences.iter().find(|(element, own)| element.join(&element.of(merged), own).is_none());
+        if let Some((element, own)) = conflict.filter(|_| authority < Authority::ByHand) {
+            return Some(format!("{element} is {own} there and {} in the target", element.of(merged)));
+        }
+        if authority >= Authority::Operator {
+            return None;
+        }
+        let mut added =
+            differences.iter().filter_map(|(_, own)| own.as_column()).filter(|it| merged.column(&it.name).is_none());
+        if let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none()) {
+            let (added, lacked) = (Element::column(&added.next()?.name), Element::column(&lacked.name));
+            return Some(format!("it has {added} and lacks {lacked}, which may be one column under two names"));
+        }
+        let unknown = added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
+        Some(format!("the target can get {} only from the DDL of another shard", Element::column(&unknown.name)))
+    }
+
+    fn turn_away(&self, cohort: &Cohort<'_>, differences: &[(Element, Definition)], why: &str) -> Obstacle {
+        let is_retired = |(element, own): &(Element, Definition)| {
+            self.record.history.retired.iter().any(|(it, old)| it == element && old.is_same(own))
+        };
+        let shards = some_of(&cohort.shards());
+        if differences.iter().any(is_retired) {
+            let reason = format!("{shards} has a structure that the other shards have left: {why}.");
+            return Obstacle { reason, cause: Cause::TooOld };
+        }
+        Obstacle { reason: format!("{shards} waits until the target takes its rows: {why}."), cause: Cause::TooNew }
+    }
+}

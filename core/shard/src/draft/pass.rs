@@ -1,0 +1,234 @@
+//! Decides whether the DDL of a cohort may pass, and which structure the target needs for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::Table;
+
+use super::{Authority, Cause, Draft, Obstacle};
+use crate::cohort::{Class, Cohort};
+use crate::column;
+use crate::ddl::Change;
+use crate::element::{Definition, Element};
+use crate::operator::{Shard, shortened, some_of};
+use crate::rollout::shards_of;
+
+impl<'a> Draft<'a> {
+    pub(crate) fn pass(&self, cohort: &Cohort<'a>, authority: Authority) -> Result<Self, Obstacle> {
+        if cohort.is_joining() {
+            return self.join(cohort, authority);
+        }
+        self.check_arrival(cohort, authority)?;
+        let mut next = self.clone();
+        let mut changed = Vec::new();
+        let mut is_known = BTreeMap::new();
+        for class in &cohort.classes {
+            let (_, after) = class.waiters[0].after;
+            for change in &class.ddl.changes {
+                let is_first = !is_known.contains_key(&change.element);
+                if *is_known.entry(&change.element).or_insert_with(|| next.adopt(class, change)) {
+                    next.announce(cohort, class, change);
+                    changed.extend(is_first.then_some((change, after)));
+                }
+            }
+        }
+        next.admit(cohort);
+        let from = next.record.structure.clone();
+        for &(change, after) in &changed {
+            let needed = next.needed(cohort, change, authority)?;
+            next.check_filler(&change.element, &needed, authority)?;
+            change.element.set(&mut next.record.structure, needed, after);
+        }
+        for class in &cohort.classes {
+            class.ddl.changes.iter().try_for_each(|change| self.check_added(&next, class, change, authority))?;
+        }
+        next.follow_options(cohort);
+        next.record.history.sql_mode = Some(cohort.first().sql_mode);
+        let elements: BTreeSet<&Element> = changed.iter().map(|(change, _)| &change.element).collect();
+        if authority < Authority::ByHand {
+            next.choose_statements(cohort, from, &elements, authority)?;
+        }
+        if cohort.ddl().is_switch() {
+            changed.iter().for_each(|(change, _)| next.complete_switch(change));
+        }
+        Ok(next)
+    }
+
+    /// The rows of shards that lack a column all have the same value in it, until these shards have added it.
+    pub(super) fn check_filler(
+        &mut self,
+        element: &Element,
+        needed: &Definition,
+        authority: Authority,
+    ) -> Result<(), Obstacle> {
+        let current = self.current(element);
+        let (Some(old), Some(new), Some(rollout)) =
+            (current.as_column(), needed.as_column(), self.record.history.rollout(element))
+        else {
+            return Ok(());
+        };
+        if column::filler(old) == column::filler(new) {
+            return Ok(());
+        }
+        let filled = shards_of(&rollout.parties(&self.writers), |it| it.is_filled);
+        if filled.is_empty() || authority == Authority::ByHand {
+            self.open(element).stale.extend(filled);
+            return Ok(());
+        }
+        let reason =
+            format!("The change waits until {} has added {element}, because it changes the default.", some_of(&filled));
+        Err(Obstacle { reason, cause: Cause::Shards(filled) })
+    }
+
+    fn check_arrival(&self, cohort: &Cohort<'_>, authority: Authority) -> Result<(), Obstacle> {
+        if authority == Authority::Lock
+            && let Some(danger) = cohort.classes.iter().find_map(|class| class.ddl.danger.as_ref())
+        {
+            return Err(Obstacle::for_operator(danger));
+        }
+        let (n_arrived, n_shards) = (cohort.waiters().count(), self.writers.len());
+        if cohort.ddl().is_switch() && n_arrived < n_shards && authority < Authority::ByHand {
+            let what = shortened(&Vec::from_iter(cohort.ddl().switch.iter().map(String::as_str)).join("; "));
+            let reason = format!(
+                "The DDL waits until all shards have come to the same change ({what}); {n_arrived} of {n_shards} have."
+            );
+            return Err(Obstacle { reason, cause: Cause::Switch });
+        }
+        Ok(())
+    }
+
+    /// The shards may have got an element without the lock, and the target from an operator. If that is wrong, the
+    /// target refuses the statement. Returns whether the change concerns the target.
+    fn adopt(&mut self, class: &Class<'_>, change: &Change) -> bool {
+        let Change { element, before, after, .. } = change;
+        let current = self.current(element);
+        let fits = |definition| element.join(&current, definition).is_some();
+        let is_unknown = !before.is_absent() && (current.is_absent() || !(fits(before) || fits(after)));
+        if !is_unknown || self.record.history.rollout(element).is_some() {
+            return true;
+        }
+        if (current.is_absent() && after.as_column().is_some())
+            || self.writers.values().all(|(_, table)| element.of(table).is_same(before))
+        {
+            element.set(&mut self.record.structure, before.clone(), class.waiters[0].after.1);
+            return true;
+        }
+        !after.is_absent() || !current.is_absent()
+    }
+
+    fn announce(&mut self, cohort: &Cohort<'_>, class: &Class<'_>, change: &Change) {
+        let rollout = self.open(&change.element);
+        rollout.may_contract |= change.contracts() || class.ddl.origin(&change.element) != change.element;
+        rollout.shown = Some((cohort.shown_statements(), change.after.clone()));
+        for waiter in &class.waiters {
+            if change.before.as_column().is_some() && change.after.is_absent() {
+                rollout.stale.insert(waiter.ticket.shard.clone());
+            }
+            rollout.announce(&waiter.ticket.shard, &change.after, change.text.as_ref());
+        }
+    }
+
+    fn needed(&mut self, cohort: &Cohort<'_>, change: &Change, authority: Authority) -> Result<Definition, Obstacle> {
+        let Change { element, after, .. } = change;
+        let current = self.current(element);
+        let Some(rollout) = self.record.history.rollout(element) else { return Ok(current) };
+        let parties = rollout.parties(&self.writers);
+        let of_cohort = || cohort.classes.iter().map(|class| (class, element.of(class.waiters[0].after.1)));
+        // Shards that an operator has left in conflict with the target do not stop those that fit it.
+        let needed = rollout.needed(&current, &parties);
+        let needed =
+            needed.or_else(|| of_cohort().all(|(_, it)| element.covers(&current, &it)).then(|| current.clone()));
+        let is_cut = |needed: &Definition| {
+            of_cohort().all(|(it, own)| !it.ddl.cut.contains(element) || element.covers(&own, needed))
+        };
+        let has_join = needed.is_some();
+        if let Some(needed) = needed.filter(is_cut)
+            && !(authority == Authority::ByHand && cohort.ddl().is_switch())
+        {
+            return Ok(needed);
+        }
+        let differs = |it: &Definition| if has_join { !it.is_same(after) } else { element.join(after, it).is_none() };
+        let others = shards_of(&parties, |it| differs(&it.actual));
+        let other = others.first().map_or(current, |shard| element.of(self.writers[shard].1));
+        let (shard, them) = (&cohort.first().ticket.shard, some_of(&others));
+        let why = if has_join { "the source may have cut values" } else { "no table takes the rows of both" };
+        stop(
+            authority,
+            others,
+            format!("The DDL waits because {element} is {after} in {shard} and {other} in {them}, and {why}."),
+        )?;
+        self.close(element);
+        Ok(after.clone())
+    }
+
+    /// ADD COLUMN gives the shard's rows a value, and the binlog does not have it. They need the same one in the target.
+    fn check_added(
+        &self,
+        next: &Self,
+        class: &Class<'_>,
+        change: &Change,
+        authority: Authority,
+    ) -> Result<(), Obstacle> {
+        let element = &change.element;
+        let is_added = change.before.is_absent() && class.ddl.origin(element) == *element;
+        let Some(added) = change.after.as_column().filter(|it| is_added && it.generated.is_none()) else {
+            return Ok(());
+        };
+        let (current, rollout) = (self.current(element), self.record.history.rollout(element));
+        let is_new = current.is_absent();
+        let is_filled = |shard: &Shard| is_new || rollout.is_some_and(|it| it.is_filled(shard));
+        let stale = class.waiters.iter().map(|it| &it.ticket.shard).find(|it| !is_filled(it));
+        let in_target = if is_new { next.current(element) } else { current };
+        let (own, filler) = (column::filler(added), in_target.as_column().and_then(column::filler));
+        if stale.is_none() && own == filler && (is_new || own.is_some()) {
+            return Ok(());
+        }
+        let holders = self.writers.iter().filter(|(_, (_, table))| table.column(&added.name).is_some());
+        let holders: Vec<Shard> = holders.map(|(&shard, _)| shard.clone()).collect();
+        let them = some_of(&holders);
+        let [own, filler] = [own, filler].map(|it| it.map_or("values that vary".to_owned(), |it| shortened(&it)));
+        let shard = stale.unwrap_or(&class.waiters[0].ticket.shard);
+        let reason = match stale {
+            Some(_) => format!(
+                "The DDL waits until {them} has dropped {element}, because old values of {shard} would come back."
+            ),
+            None => format!(
+                "The DDL waits because {shard} fills {element} with {own}, and {them} has filled it with {filler}."
+            ),
+        };
+        // An operator who runs a default that is no constant has accepted other values.
+        stop(authority, if stale.is_none() && class.ddl.danger.is_some() { Vec::new() } else { holders }, reason)
+    }
+
+    /// The comment and the default charset limit no rows. The target takes them from every DDL that changes them.
+    fn follow_options(&mut self, cohort: &Cohort<'_>) {
+        let (Some((_, before)), (_, after)) = (cohort.first().before, cohort.first().after) else { return };
+        let merged: &mut Table = &mut self.record.structure;
+        if before.comment != after.comment {
+            merged.comment.clone_from(&after.comment);
+        }
+        if (&before.charset, &before.collation) != (&after.charset, &after.collation) {
+            merged.columns = (0..merged.columns.len()).map(|at| merged.written_out(at)).collect();
+            (merged.charset, merged.collation) = (after.charset.clone(), after.collation.clone());
+        }
+    }
+
+    fn complete_switch(&mut self, change: &Change) {
+        let Change { element, before, after, .. } = change;
+        if !element.covers(after, before) {
+            self.record.history.retired.push((element.clone(), before.clone()));
+        }
+        // A renamed column stays as wide as it was.
+        let rollout = self.record.history.rollout(element);
+        if rollout.is_some_and(|it| it.parties(&self.writers).iter().all(|party| party.announced.is_same(after))) {
+            self.close(element);
+        }
+    }
+}
+
+/// An operator overrules the lock, but not shards that still write.
+fn stop(authority: Authority, shards: Vec<Shard>, reason: String) -> Result<(), Obstacle> {
+    if authority == Authority::ByHand || (authority == Authority::Operator && shards.is_empty()) {
+        return Ok(());
+    }
+    Err(Obstacle { reason, cause: if shards.is_empty() { Cause::Operator } else { Cause::Shards(shards) } })
+}

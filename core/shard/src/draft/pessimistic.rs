@@ -1,0 +1,51 @@
+//! The additional rule of the pessimistic mode: a DDL waits until each other shard stands at a DDL, or has this one behind
+//! it. Waiting for the same DDL would never end where two shards have two DDLs in different order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Cause, Draft, Obstacle};
+use crate::cohort::Cohort;
+use crate::operator::Shard;
+
+impl<'a> Draft<'a> {
+    pub(crate) fn check_turn(&self, cohort: &Cohort<'_>, waiting: &BTreeSet<&Shard>) -> Result<(), Obstacle> {
+        let summary = cohort.summary();
+        if cohort.ddl().is_switch() || cohort.waiters().any(|it| self.release_for(&summary, &it.ticket.shard).is_some())
+        {
+            return Ok(());
+        }
+        let Some(shard) = self.on_their_way(cohort, waiting).next() else { return Ok(()) };
+        let reason = format!("The DDL waits until all other shards have come to it, and {shard} has not.");
+        Err(Obstacle { reason, cause: Cause::Turn })
+    }
+
+    /// The structures do not show for ever who has a DDL behind it: a later DDL may undo it.
+    pub(crate) fn release(&mut self, cohort: &Cohort<'_>) {
+        if cohort.ddl().is_switch() || cohort.ddl().changes.is_empty() {
+            return;
+        }
+        let summary = cohort.summary();
+        for shard in cohort.shards() {
+            match self.release_for(&summary, &shard) {
+                Some(at) => self.record.history.released[at].1.extend([shard]),
+                None => self.record.history.released.push((summary.clone(), BTreeSet::from([shard]))),
+            }
+        }
+    }
+
+    pub(super) fn on_their_way(
+        &self,
+        cohort: &Cohort<'_>,
+        waiting: &BTreeSet<&Shard>,
+    ) -> impl Iterator<Item = &'a Shard> {
+        let mut is_behind = BTreeMap::new();
+        self.writers.iter().filter_map(move |(&shard, &(id, table))| {
+            let lacks_it = || cohort.ddl().changes.iter().any(|it| !it.element.of(table).is_same(&it.after));
+            (!waiting.contains(shard) && *is_behind.entry(id).or_insert_with(lacks_it)).then_some(shard)
+        })
+    }
+
+    fn release_for(&self, summary: &str, shard: &Shard) -> Option<usize> {
+        self.record.history.released.iter().position(|(it, shards)| it == summary && !shards.contains(shard))
+    }
+}

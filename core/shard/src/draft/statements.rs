@@ -1,0 +1,74 @@
+//! Chooses the statements that give the target its new structure.
+//!
+//! A shard's own statements come first, because they have what structures do not keep.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::table::Table;
+
+use super::{Authority, Draft, Obstacle, Run};
+use crate::alter::{Alter, follow};
+use crate::cohort::{Cohort, Waiter};
+use crate::element::{Definition, Element};
+use crate::operator::Kind;
+
+impl<'a> Draft<'a> {
+    /// The record has the new structure already. It differs from `from` in the `changed` elements.
+    pub(super) fn choose_statements(
+        &mut self,
+        cohort: &Cohort<'a>,
+        from: Table,
+        changed: &BTreeSet<&Element>,
+        authority: Authority,
+    ) -> Result<(), Obstacle> {
+        let (ddl, first, to) = (cohort.ddl(), cohort.first(), &self.record.structure);
+        let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
+        let generated = alter.statements(&self.record.history, first.sql_mode);
+        let is_maintenance = authority == Authority::OnlyShard && ddl.changes.is_empty();
+        if generated.0.is_empty() && !ddl.is_switch() && !is_maintenance {
+            return Ok(());
+        }
+        let follow = |statements: &[String], sql_mode| follow(self.target, &from, statements, sql_mode);
+        let is_right = |reached: &Table| {
+            if ddl.is_switch() { takes_rows(reached, to, changed) } else { alter.ends_at(reached) }
+        };
+        let own = |waiter: &Waiter<'_>| (waiter.statements.to_vec(), waiter.sql_mode);
+        let mut tried = BTreeSet::new();
+        let mut waiters = cohort.classes.iter().map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
+        let original = waiters.find_map(|it| Some((it, follow(it.statements, it.sql_mode).filter(is_right)?)));
+        let (owner, (statements, sql_mode), reached) = if let Some((waiter, reached)) = original {
+            (waiter, own(waiter), Some(reached))
+        } else if !ddl.is_switch() {
+            (first, generated, None)
+        } else if let Some(reached) = follow(&generated.0, generated.1).filter(|it| !ddl.is_opaque && is_right(it)) {
+            (first, generated, Some(reached))
+        } else if authority > Authority::Lock
+            || (follow(first.statements, first.sql_mode).is_none() && takes_rows(first.after.1, to, changed))
+        {
+            // The effect cannot be computed, but the source has shown it.
+            (first, own(first), None)
+        } else {
+            return Err(Obstacle::for_operator(
+                "no shard's statement leads to a table that takes the rows of all shards",
+            ));
+        };
+        let kind = match ddl.kind() {
+            Kind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => Kind::Expand,
+            kind => kind,
+        };
+        if let Some(reached) = reached {
+            self.record.structure = reached;
+        }
+        self.run = Some(Run { kind, owner: Some(&owner.ticket.shard), from, statements, sql_mode });
+        Ok(())
+    }
+}
+
+/// Columns may be wider than needed, and a switch may also change what only the target has.
+fn takes_rows(reached: &Table, needed: &Table, changed: &BTreeSet<&Element>) -> bool {
+    let is_right = |element: &Element| match (element.of(reached), element.of(needed)) {
+        (got, wanted @ Definition::Column(_)) => element.covers(&got, &wanted),
+        (got, wanted) => got.is_same(&wanted),
+    };
+    changed.iter().copied().all(is_right)
+}

@@ -1,0 +1,167 @@
+//! The lock of one merged table: what its sources have reported, and what was decided.
+//!
+//! At most one execution exists at a time, and it is never taken back. A shard passes a DDL only by a record that a worker
+//! has stored in the target, so a leader that has lost everything goes on from the reports.
+
+mod decide;
+mod members;
+mod unlock;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dm_ddl::table::Table;
+use dm_model::{SourceId, TableName};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::members::Members;
+use self::members::{Entry, State};
+use crate::element::Element;
+use crate::history::Ticket;
+use crate::operator::{LockView, Mode, Shard};
+use crate::protocol::{Answer, Execution, MergedTable, Record, StructureId, Verdict};
+
+/// What all groups of a task share.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Task {
+    pub(crate) mode: Mode,
+    /// Has every structure that a member names.
+    pub(crate) structures: BTreeMap<StructureId, Arc<Table>>,
+    /// Sources without a report. Nothing is decided while there is one.
+    pub(crate) silent: BTreeSet<SourceId>,
+    /// Sources that were declared gone, or were taken out of the task.
+    pub(crate) gone: BTreeSet<SourceId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Group {
+    target: TableName,
+    members: BTreeMap<SourceId, Members>,
+    /// Version 0 is stored nowhere else.
+    record: Option<Record>,
+    running: Option<Running>,
+    orders: Orders,
+    /// For the shards that wait and have not passed.
+    verdicts: Vec<(Vec<Shard>, Verdict)>,
+    view: Option<LockView>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Running {
+    source: SourceId,
+    execution: Execution,
+    refusal: Option<String>,
+}
+
+/// What an operator has asked for, until it is done.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Orders {
+    set_aside: BTreeSet<Shard>,
+    execute: BTreeSet<Ticket>,
+    /// Runs when all of `set_aside` have stopped.
+    contract: BTreeSet<Element>,
+}
+
+impl Group {
+    pub(crate) fn new(target: TableName) -> Self {
+        let (members, orders, verdicts) = Default::default();
+        Self { target, members, record: None, running: None, orders, verdicts, view: None }
+    }
+
+    /// Takes in a source's part of a report. Returns whether anything is new.
+    pub(crate) fn on_report(&mut self, source: &SourceId, mut members: Members, stored: Option<MergedTable>) -> bool {
+        let old = self.members.remove(source).unwrap_or_default();
+        members.remember(&old);
+        let is_changed = members != old;
+        // A table may be set aside and copied again between two reports.
+        let still_writes = |new: &Entry| {
+            new.state != State::SetAside
+                && (new.structure.is_some() || old.get(&new.shard).is_some_and(|it| it.structure.is_none()))
+        };
+        self.orders.set_aside.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
+        self.orders
+            .execute
+            .retain(|it| it.shard.source != *source || members.get(&it.shard).and_then(Entry::ticket) == Some(it));
+        if !members.entries.is_empty() {
+            self.members.insert(source.clone(), members);
+        }
+        stored.is_some_and(|stored| self.learn(source, stored)) || is_changed
+    }
+
+    pub(crate) fn answer(&self, task: &Task, source: &SourceId, answer: &mut Answer) {
+        let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
+        answer.executions.extend(running.map(|it| it.execution.clone()));
+        let Some(members) = self.members.get(source) else { return };
+        // A silent source may have further shards.
+        if self.n_members() > 1 || self.version() > 0 || self.running.is_some() || !task.silent.is_empty() {
+            answer.versions.push((self.target.clone(), self.version()));
+        }
+        for entry in &members.entries {
+            let verdict = match (self.dismissal(entry), entry.ticket()) {
+                (Some(reason), _) => Verdict::SetAside { reason: reason.to_owned() },
+                (None, Some(ticket)) if self.has_passed(task, ticket) => Verdict::Skip { number: ticket.number },
+                (None, _) => continue,
+            };
+            answer.verdicts.push((entry.shard.table.clone(), verdict));
+        }
+        for (shards, verdict) in &self.verdicts {
+            let own = shards.iter().filter(|it| it.source == *source);
+            answer.verdicts.extend(own.map(|it| (it.table.clone(), verdict.clone())));
+        }
+    }
+
+    pub(crate) fn target(&self) -> &TableName {
+        &self.target
+    }
+
+    pub(crate) fn view(&self) -> Option<&LockView> {
+        self.view.as_ref()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty() && self.version() == 0 && self.running.is_none()
+    }
+
+    fn learn(&mut self, source: &SourceId, stored: MergedTable) -> bool {
+        let mut is_changed = false;
+        if let Some(record) = stored.record.filter(|it| it.version > self.version()) {
+            self.running.take_if(|it| it.execution.record.version <= record.version);
+            self.record = Some(record);
+            is_changed = true;
+        }
+        let rank = |it: &Execution| (it.record.version, it.attempt);
+        if let Some(execution) = stored.executing.filter(|it| it.record.version > self.version())
+            && self.running.as_ref().is_none_or(|it| rank(&it.execution) <= rank(&execution))
+        {
+            let running = Some(Running { source: source.clone(), execution, refusal: stored.refusal });
+            is_changed |= self.running != running;
+            self.running = running;
+        }
+        is_changed
+    }
+
+    fn version(&self) -> u64 {
+        self.record.as_ref().map_or(0, |it| it.version)
+    }
+
+    /// A silent source may have a newer record.
+    fn has_passed(&self, task: &Task, ticket: &Ticket) -> bool {
+        task.silent.is_empty() && self.record.as_ref().is_some_and(|it| it.history.passed.contains(ticket))
+    }
+
+    /// Why a member has to be set aside, until it reports that it is.
+    fn dismissal(&self, entry: &Entry) -> Option<&'static str> {
+        let is_left_behind =
+            self.record.as_ref().is_some_and(|it| it.history.left_behind.contains(&entry.shard.source));
+        if entry.state == State::SetAside {
+            None
+        } else if self.orders.set_aside.contains(&entry.shard) {
+            Some("An operator has ended a shard-DDL lock without this table.")
+        } else if is_left_behind && entry.structure.is_some() {
+            Some("The other shards have changed while this source was gone.")
+        } else {
+            None
+        }
+    }
+}

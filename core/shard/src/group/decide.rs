@@ -1,0 +1,195 @@
+//! Decides what happens next in a group: an execution, or a reason to wait for each cohort.
+
+use std::collections::BTreeSet;
+
+use dm_model::SourceId;
+
+use super::members::Entry;
+use super::{Group, Running, Task};
+use crate::cohort::Cohort;
+use crate::draft::{Authority, Cause, Draft, Obstacle};
+use crate::operator::{Kind, LockView, Mode, Shard};
+use crate::protocol::{Execution, Verdict};
+use crate::rollout::Writers;
+
+/// Each cohort costs a pass over all members. Further ones come with the next execution.
+const MAX_COHORTS_PER_EXECUTION: usize = 32;
+
+enum Decision {
+    Execute(Box<Running>),
+    Wait(Vec<(Vec<Shard>, Verdict)>, Option<Box<LockView>>),
+}
+
+impl Group {
+    /// Called after every change. A second call changes nothing.
+    pub(crate) fn decide(&mut self, task: &Task) {
+        if task.silent.is_empty() && self.running.is_none() {
+            self.assume_record(task);
+            let decision = self.next(task);
+            if self.are_orders_due(task) {
+                self.orders.contract.clear();
+            }
+            match decision {
+                Decision::Execute(running) => self.running = Some(*running),
+                Decision::Wait(verdicts, view) => {
+                    (self.verdicts, self.view) = (verdicts, view.map(|it| *it));
+                    return;
+                }
+            }
+        }
+        let is_orphan = |it: &Running| task.gone.contains(&it.source) && it.execution.statements.is_empty();
+        if task.silent.is_empty() && self.running.as_ref().is_some_and(is_orphan) {
+            self.running = self.next_attempt(task).or(self.running.take());
+        }
+        self.view = self.view_of_delay(task);
+        let shards = self.waiters(task).iter().map(|it| it.ticket.shard.clone()).collect();
+        self.verdicts =
+            Vec::from_iter(self.view.as_ref().map(|it| (shards, Verdict::Suspend { reason: it.reason.clone() })));
+    }
+
+    pub(super) fn draft<'a>(&'a self, task: &'a Task) -> Option<Draft<'a>> {
+        Some(Draft::new(&self.target, self.record.clone()?, self.writers(task)))
+    }
+
+    /// Makes the execution. `preferred` stores it unless the statements are those of a certain shard.
+    pub(super) fn start(&self, task: &Task, mut draft: Draft<'_>, preferred: Option<&Shard>) -> Option<Running> {
+        draft.settle();
+        let Draft { mut record, run, .. } = draft;
+        let owner = run.as_ref().and_then(|it| it.owner);
+        let source = owner.or(preferred).map(|it| &it.source).or_else(|| self.any_source(task))?.clone();
+        record.version += 1;
+        let history = &mut record.history;
+        history.kind = run.as_ref().map(|it| it.kind);
+        history.passed.retain(|it| {
+            !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(Entry::ticket) == Some(it)
+        });
+        history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
+        history
+            .left_behind
+            .retain(|source| self.present(task).any(|it| it.shard.source == *source && it.structure.is_some()));
+        history.left_behind.extend(task.gone.iter().cloned());
+        let (from, statements, sql_mode) =
+            run.map_or_else(|| (record.structure.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));
+        let (target, member) = (self.target.clone(), owner.map(|it| it.table.clone()));
+        let execution = Execution { target, member, attempt: 0, from, statements, sql_mode, record };
+        Some(Running { source, execution, refusal: None })
+    }
+
+    /// The running execution once more; for another source if its own is gone.
+    pub(super) fn next_attempt(&self, task: &Task) -> Option<Running> {
+        let Running { mut source, mut execution, .. } = self.running.clone()?;
+        execution.attempt = execution.attempt.saturating_add(1);
+        if task.gone.contains(&source) {
+            source = self.any_source(task)?.clone();
+            execution.member = None;
+            // The source that is gone may have stored the old number.
+            execution.record.version += 1;
+            execution.record.history.left_behind.extend(task.gone.iter().cloned());
+        }
+        Some(Running { source, execution, refusal: None })
+    }
+
+    fn any_source<'a>(&'a self, task: &'a Task) -> Option<&'a SourceId> {
+        let waiting = self.present(task).find(|it| it.ticket().is_some()).map(|it| &it.shard.source);
+        waiting.or_else(|| self.members.keys().find(|it| !task.gone.contains(it)))
+    }
+
+    /// Whether the shards that an operator has set aside have stopped.
+    fn are_orders_due(&self, task: &Task) -> bool {
+        self.orders.set_aside.iter().all(|it| task.gone.contains(&it.source))
+    }
+
+    /// A table with one shard and no stored record follows that shard, whose DDLs do not ask the lock.
+    fn assume_record(&mut self, task: &Task) {
+        let is_alone = self.n_members() <= 1;
+        self.record.take_if(|it| it.version == 0 && is_alone);
+        if self.record.is_some() {
+            return;
+        }
+        let first = self.waiters(task).into_iter().min_by_key(|it| it.since);
+        let mut shards = self.writers(task);
+        if shards.is_empty() {
+            shards =
+                self.entries().filter_map(|it| Some((&it.shard, task.structure(it.structure.as_ref()?)?))).collect();
+        }
+        self.record = match first {
+            None if is_alone || shards.is_empty() => None,
+            Some(first) if shards.is_empty() => {
+                let mut record =
+                    Draft::first_record(&self.target, &Writers::from([(&first.ticket.shard, first.after)]));
+                record.history.passed.extend(is_alone.then(|| first.ticket.clone()));
+                Some(record)
+            }
+            Some(_) | None => Some(Draft::first_record(&self.target, &shards)),
+        };
+    }
+
+    fn next(&self, task: &Task) -> Decision {
+        let Some(mut draft) = self.draft(task) else { return Decision::Wait(Vec::new(), None) };
+        let cohorts = Cohort::all(&self.target, &draft.record.structure, self.waiters(task));
+        let waiting: BTreeSet<&Shard> = cohorts.iter().flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
+        let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
+        let (mut passed, mut blocked) = (Vec::new(), Vec::new());
+        // A pending contract runs by itself and before the next DDL, which may add the same column again.
+        let mut is_contract_due = true;
+        if !forced.is_empty() {
+            draft.contract(&forced);
+        }
+        for cohort in &cohorts {
+            if draft.run.is_none() && !cohort.is_joining() && std::mem::take(&mut is_contract_due) {
+                draft.contract(&BTreeSet::new());
+            }
+            if draft.run.is_some() || passed.len() == MAX_COHORTS_PER_EXECUTION {
+                break;
+            }
+            match self.try_cohort(task, &draft, cohort, &waiting) {
+                Ok(next) => {
+                    draft = next;
+                    passed.push(&cohort.first().ticket.shard);
+                }
+                Err(obstacle) => blocked.push((cohort, obstacle)),
+            }
+        }
+        if draft.run.is_some() || !passed.is_empty() {
+            let running = self.start(task, draft, passed.first().copied());
+            return running.map_or(Decision::Wait(Vec::new(), None), |it| Decision::Execute(Box::new(it)));
+        }
+        let view = self.view_of_wait(task, draft, &blocked, &waiting);
+        let verdicts = blocked.into_iter().map(|(cohort, Obstacle { reason, cause })| {
+            (
+                cohort.shards(),
+                if cause == Cause::TooOld { Verdict::SetAside { reason } } else { Verdict::Suspend { reason } },
+            )
+        });
+        Decision::Wait(verdicts.collect(), view.map(Box::new))
+    }
+
+    fn try_cohort<'a>(
+        &self,
+        task: &Task,
+        draft: &Draft<'a>,
+        cohort: &Cohort<'a>,
+        waiting: &BTreeSet<&Shard>,
+    ) -> Result<Draft<'a>, Obstacle> {
+        let authority =
+            if self.are_orders_due(task) && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket)) {
+                Authority::Operator
+            } else if self.n_members() == 1 && task.gone.is_empty() {
+                Authority::OnlyShard
+            } else {
+                Authority::Lock
+            };
+        if task.mode == Mode::Pessimistic && authority == Authority::Lock {
+            draft.check_turn(cohort, waiting)?;
+        }
+        let mut next = draft.pass(cohort, authority)?;
+        match task.mode {
+            Mode::Pessimistic => next.release(cohort),
+            Mode::StrictOptimistic if authority == Authority::Lock && cohort.ddl().kind() == Kind::Switch => {
+                return Err(Obstacle::for_operator("it is a switch, and the task has `strict-optimistic-shard-mode`"));
+            }
+            Mode::Optimistic | Mode::StrictOptimistic => {}
+        }
+        Ok(next)
+    }
+}

@@ -1,0 +1,147 @@
+//! The members of a group as their sources have reported them: who writes, and who waits.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::table::Table;
+use dm_model::{SourceId, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+use super::{Group, Task};
+use crate::cohort::Waiter;
+use crate::history::Ticket;
+use crate::operator::Shard;
+use crate::protocol::{Announcement, Member, MemberState, StructureId};
+use crate::rollout::Writers;
+
+/// The members in one source.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Members {
+    /// Sorted.
+    pub(super) entries: Vec<Entry>,
+    /// The statements of each distinct announcement, once.
+    texts: Vec<Vec<String>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) shard: Shard,
+    pub(super) structure: Option<StructureId>,
+    pub(super) state: State,
+    has_written: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum State {
+    Active,
+    Waiting { ticket: Ticket, text_idx: usize, sql_mode: u64, after: StructureId, since: UnixMillis },
+    SetAside,
+}
+
+impl Members {
+    pub(crate) fn new(source: &SourceId, mut members: Vec<Member>) -> Self {
+        members.sort_by(|one, other| one.table.cmp(&other.table));
+        members.dedup_by(|one, other| one.table == other.table);
+        let mut places = BTreeMap::new();
+        let entries = members.into_iter().map(|Member { table, structure, state, .. }| {
+            let shard = Shard { source: source.clone(), table };
+            let state = match state {
+                MemberState::Active => State::Active,
+                MemberState::SetAside => State::SetAside,
+                MemberState::Waiting(Announcement { number, statements, sql_mode, after, since }) => {
+                    let ticket = Ticket { shard: shard.clone(), number, after: after.chars().take(16).collect() };
+                    let n_texts = places.len();
+                    State::Waiting {
+                        ticket,
+                        text_idx: *places.entry(statements).or_insert(n_texts),
+                        sql_mode,
+                        after,
+                        since,
+                    }
+                }
+            };
+            Entry { shard, has_written: structure.is_some(), structure, state }
+        });
+        let entries = entries.collect();
+        let texts: BTreeMap<usize, Vec<String>> = places.into_iter().map(|(text, at)| (at, text)).collect();
+        Self { entries, texts: texts.into_values().collect() }
+    }
+
+    pub(super) fn get(&self, shard: &Shard) -> Option<&Entry> {
+        self.entries.binary_search_by(|it| it.shard.table.cmp(&shard.table)).ok().map(|at| &self.entries[at])
+    }
+
+    /// A report does not tell a new table from one that is copied again.
+    pub(super) fn remember(&mut self, old: &Self) {
+        for entry in self.entries.iter_mut().filter(|it| !it.has_written) {
+            entry.has_written = old.get(&entry.shard).is_some_and(|it| it.has_written);
+        }
+    }
+}
+
+impl Entry {
+    pub(super) fn ticket(&self) -> Option<&Ticket> {
+        if let State::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
+    }
+
+    pub(super) fn after(&self) -> Option<&StructureId> {
+        if let State::Waiting { after, .. } = &self.state { Some(after) } else { None }
+    }
+}
+
+impl Task {
+    pub(super) fn structure(&self, id: &str) -> Option<(&str, &Table)> {
+        self.structures.get_key_value(id).map(|(id, table)| (id.as_str(), &**table))
+    }
+}
+
+impl Group {
+    pub(crate) fn structure_ids(&self) -> impl Iterator<Item = &StructureId> {
+        self.entries().flat_map(|entry| entry.structure.iter().chain(entry.after()))
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.members.values().flat_map(|members| &members.entries)
+    }
+
+    pub(super) fn entry(&self, shard: &Shard) -> Option<&Entry> {
+        self.members.get(&shard.source)?.get(shard)
+    }
+
+    pub(super) fn n_members(&self) -> usize {
+        self.members.values().map(|members| members.entries.len()).sum()
+    }
+
+    /// The members that are neither set aside nor gone.
+    pub(super) fn present<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Entry> {
+        self.entries().filter(|it| it.state != State::SetAside && !task.gone.contains(&it.shard.source))
+    }
+
+    pub(super) fn writers<'a>(&'a self, task: &'a Task) -> Writers<'a> {
+        let writers = self.present(task).filter_map(|entry| {
+            let has_passed = entry.ticket().is_some_and(|it| self.has_passed(task, it));
+            let id = if has_passed { entry.after() } else { entry.structure.as_ref() };
+            Some((&entry.shard, task.structure(id?)?))
+        });
+        writers.collect()
+    }
+
+    /// The members that need a decision.
+    pub(super) fn waiters<'a>(&'a self, task: &'a Task) -> Vec<Waiter<'a>> {
+        let waiters = self.present(task).filter_map(|entry| {
+            let State::Waiting { ticket, text_idx, sql_mode, after, since } = &entry.state else { return None };
+            if self.has_passed(task, ticket) || self.dismissal(entry).is_some() {
+                return None;
+            }
+            Some(Waiter {
+                ticket,
+                since: *since,
+                statements: self.members.get(&entry.shard.source)?.texts.get(*text_idx)?,
+                sql_mode: *sql_mode,
+                before: entry.structure.as_ref().and_then(|id| task.structure(id)),
+                after: task.structure(after)?,
+                has_written: entry.has_written,
+            })
+        });
+        waiters.collect()
+    }
+}

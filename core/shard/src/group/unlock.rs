@@ -1,0 +1,182 @@
+//! An operator's ways out of a lock. Each returns sentences that say what follows, and changes nothing if it fails.
+
+use std::collections::BTreeSet;
+
+use super::members::State;
+use super::{Group, Orders, Task};
+use crate::cohort::Cohort;
+use crate::draft::{Authority, Cause, Draft};
+use crate::error::Error;
+use crate::operator::{Mode, Shard, shortened, some_of};
+use crate::rollout::shards_of;
+
+const NOTHING_RUNS: &str = "Nothing runs in the target. The lock assumes that you have changed the table as needed.";
+
+impl Group {
+    pub(crate) fn set_aside(&mut self, shard: &Shard) -> Result<Vec<String>, Error> {
+        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != State::SetAside {
+            self.orders.set_aside.insert(shard.clone());
+        }
+        Ok(vec![is_set_aside(shard)])
+    }
+
+    pub(crate) fn execute(&mut self, task: &Task, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+        self.check_unlock(task, member)?;
+        if self.running.is_some() {
+            let running = self.next_attempt(task).ok_or_else(|| Error::NoSource(self.target.clone()))?;
+            return Ok(self.running.insert(running).execution.statements.iter().map(|sql| runs(sql)).collect());
+        }
+        let draft = self.draft(task).ok_or_else(|| Error::NoLock(self.target.clone()))?;
+        let cohorts = Cohort::all(&self.target, &draft.record.structure, self.waiters(task));
+        let is_chosen = |it: &&Cohort<'_>| member.map_or(!it.is_joining(), |member| it.shards().contains(member));
+        let mut orders = self.orders.clone();
+        let effects = match cohorts.iter().find(is_chosen).or(cohorts.first()) {
+            Some(cohort) => self.plan_ddl(&draft, cohort, &mut orders),
+            None => plan_contract(&draft, &mut orders),
+        };
+        if cohorts.is_empty() && effects.is_empty() {
+            return self.force_remove(task);
+        }
+        self.orders = orders;
+        Ok(self.orders.set_aside.iter().map(is_set_aside).chain(effects).collect())
+    }
+
+    pub(crate) fn skip(&mut self, task: &Task, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+        if self.running.is_none() && member.is_none() && self.waiters(task).is_empty() {
+            return self.force_remove(task);
+        }
+        self.pass_by_hand(task, member)
+    }
+
+    pub(crate) fn force_remove(&mut self, task: &Task) -> Result<Vec<String>, Error> {
+        let mut sentences = self.pass_by_hand(task, None)?;
+        for rollout in self.running.iter_mut().flat_map(|it| &mut it.execution.record.history.rollouts) {
+            (rollout.shown, rollout.may_contract) = (None, false);
+        }
+        sentences.push("The lock is removed.".to_owned());
+        Ok(sentences)
+    }
+
+    fn pass_by_hand(&mut self, task: &Task, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+        self.check_unlock(task, member)?;
+        let mut waiters = self.waiters(task);
+        let running = match self.draft(task).filter(|_| self.running.is_none()) {
+            None => self.next_attempt(task),
+            Some(mut draft) => {
+                waiters.retain(|it| member.is_none_or(|member| it.ticket.shard == *member));
+                draft.contract(&BTreeSet::new());
+                for cohort in Cohort::all(&self.target, &draft.record.structure, waiters.clone()) {
+                    draft = draft.pass(&cohort, Authority::ByHand).unwrap_or(draft);
+                    if task.mode == Mode::Pessimistic {
+                        draft.release(&cohort);
+                    }
+                }
+                draft.run = None;
+                self.start(task, draft, member)
+            }
+        };
+        let mut running = running.ok_or_else(|| Error::NoSource(self.target.clone()))?;
+        running.execution.statements.clear();
+        waiters.retain(|it| running.execution.record.history.passed.contains(it.ticket));
+        let shards: Vec<Shard> = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
+        self.running = Some(running);
+        self.orders.contract.clear();
+        Ok(std::iter::once(NOTHING_RUNS.to_owned()).chain((!shards.is_empty()).then(|| goes_on(&shards))).collect())
+    }
+
+    fn check_unlock(&self, task: &Task, member: Option<&Shard>) -> Result<(), Error> {
+        if self.view.is_none() {
+            return Err(Error::NoLock(self.target.clone()));
+        }
+        if let Some(source) = task.silent.first() {
+            return Err(Error::NotReported(source.clone()));
+        }
+        if let Some(running) =
+            self.running.as_ref().filter(|it| it.refusal.is_none() && !task.gone.contains(&it.source))
+        {
+            return Err(Error::Executing(running.source.clone()));
+        }
+        match member {
+            Some(shard) if self.entry(shard).is_none() => Err(Error::UnknownShard(shard.clone())),
+            Some(shard) if self.waiters(task).iter().all(|it| it.ticket.shard != *shard) => {
+                Err(Error::NotWaiting(shard.clone()))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Sets shards aside until the cohort can pass.
+    fn plan_ddl<'a>(&self, draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
+        orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
+        let added = cohort.ddl().changes.iter().filter(|it| it.before.is_absent() && it.after.as_column().is_some());
+        orders.contract.extend(added.map(|it| it.element.clone()));
+        loop {
+            let (draft, mut sentences) = after_orders(draft, orders);
+            let waiters = cohort.waiters().filter(|it| !orders.set_aside.contains(&it.ticket.shard)).copied().collect();
+            let Some(cohort) = Cohort::all(&self.target, &draft.record.structure, waiters).pop() else {
+                return sentences;
+            };
+            let obstacle = match draft.pass(&cohort, Authority::Operator) {
+                Err(obstacle) => obstacle,
+                Ok(next) => {
+                    let warning = draft.pass(&cohort, Authority::Lock).err();
+                    sentences.extend(warning.map(|it| format!("You overrule this: {}", it.reason)));
+                    sentences.extend(next.run.iter().flat_map(|it| &it.statements).map(|sql| runs(sql)));
+                    sentences.push(goes_on(&cohort.shards()));
+                    return sentences;
+                }
+            };
+            let n_before = orders.set_aside.len();
+            orders.set_aside.extend(match obstacle.cause {
+                Cause::TooNew | Cause::TooOld => cohort.shards(),
+                cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
+            });
+            if orders.set_aside.len() == n_before {
+                return vec![obstacle.reason];
+            }
+        }
+    }
+}
+
+/// Runs a pending contract. Without one, it sets aside the shards that a contract waits for.
+fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
+    let (pending, sentences) = after_orders(draft, orders);
+    for rollout in draft.record.history.rollouts.iter().filter(|it| it.may_contract) {
+        let element = &rollout.element;
+        if element.of(&pending.record.structure) != element.of(&draft.record.structure) {
+            orders.contract.insert(element.clone());
+        } else if let Some((_, newest)) = rollout.shown.as_ref().filter(|_| sentences.is_empty()) {
+            let missing = shards_of(&rollout.parties(&draft.writers), |it| !element.covers(newest, &it.actual));
+            if !missing.is_empty() && missing.len() < draft.writers.len() {
+                orders.set_aside.extend(missing);
+                orders.contract.insert(element.clone());
+                break;
+            }
+        }
+    }
+    after_orders(draft, orders).1
+}
+
+/// The group when the shards have stopped and the contract has run.
+fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<String>) {
+    let mut draft = draft.clone();
+    draft.writers.retain(|shard, _| !orders.set_aside.contains(shard));
+    draft.contract(&orders.contract);
+    let sentences: Vec<String> = draft.run.take().iter().flat_map(|it| &it.statements).map(|sql| runs(sql)).collect();
+    if !sentences.is_empty() {
+        draft.settle();
+    }
+    (draft, sentences)
+}
+
+fn is_set_aside(shard: &Shard) -> String {
+    format!("{shard} is set aside: it is not replicated until it is copied again.")
+}
+
+fn runs(sql: &str) -> String {
+    format!("The target runs: {}", shortened(sql))
+}
+
+fn goes_on(shards: &[Shard]) -> String {
+    format!("{} goes on.", some_of(shards))
+}

@@ -1,0 +1,144 @@
+//! Describes a lock to an operator: who waits for what, and which unlock ends it.
+
+use std::collections::BTreeSet;
+
+use super::{Group, Task};
+use crate::cohort::Cohort;
+use crate::draft::{Cause, Draft, Obstacle};
+use crate::operator::{Kind, LockView, Shard, Unlock, shortened, some_of};
+use crate::rollout::{Rollout, shards_of};
+
+const EXECUTE: Unlock = Unlock::Execute { member: None };
+
+impl Group {
+    /// While nothing can be decided: a source is silent, or an execution runs.
+    pub(super) fn view_of_delay(&self, task: &Task) -> Option<LockView> {
+        let waiters = self.waiters(task);
+        let oldest = waiters.iter().min_by_key(|it| it.since).copied();
+        let mut view = self.blank_view();
+        if let Some(oldest) = oldest {
+            let (_, structure) = oldest.before.unwrap_or(oldest.after);
+            view = self.view_of_cohort(Cohort::all(&self.target, structure, vec![oldest]).first()?);
+        }
+        view.arrived = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
+        if let Some(source) = task.silent.first() {
+            view.missing = self.present(task).filter(|it| it.ticket().is_none()).map(|it| it.shard.clone()).collect();
+            view.missing_sources = task.silent.iter().cloned().collect();
+            view.reason = format!("The lock waits until source `{source}` has reported its shards.");
+            view.way_out = Unlock::SourceGone(source.clone());
+            return (oldest.is_some() || self.running.is_some()).then_some(view);
+        }
+        let running = self.running.as_ref()?;
+        let source = &running.source;
+        view.owner = Some(source.clone());
+        view.kind = running.execution.record.history.kind.unwrap_or(Kind::None);
+        if !running.execution.statements.is_empty() {
+            view.statements = running.execution.statements.iter().map(|sql| shortened(sql)).collect();
+        }
+        (view.reason, view.way_out) = match &running.refusal {
+            Some(refusal) => {
+                (format!("The target has refused the DDL: {}.", shortened(refusal).trim_end_matches('.')), EXECUTE)
+            }
+            None if task.gone.contains(source) => {
+                let advice = "look at the target, and skip the DDL if it has run, or else execute it";
+                (format!("Source `{source}` is gone and may have begun the DDL: {advice}."), EXECUTE)
+            }
+            None => (
+                format!("The lock waits until source `{source}` has changed the target."),
+                Unlock::SourceGone(source.clone()),
+            ),
+        };
+        Some(view)
+    }
+
+    /// When no cohort can pass.
+    pub(super) fn view_of_wait(
+        &self,
+        task: &Task,
+        draft: Draft<'_>,
+        blocked: &[(&Cohort<'_>, Obstacle)],
+        waiting: &BTreeSet<&Shard>,
+    ) -> Option<LockView> {
+        let mut with_ddl = blocked.iter().filter(|(cohort, _)| !cohort.is_joining());
+        let mut view = match with_ddl.next().or(blocked.first()) {
+            None => self.view_of_rollouts(draft)?,
+            Some((cohort, Obstacle { reason, cause })) => {
+                let mut view = self.view_of_cohort(cohort);
+                view.missing = draft.missing(cohort, cause, waiting);
+                view.reason = with_ddl.next().map_or(reason.clone(), |(other, _)| {
+                    let (shards, sql) = (some_of(&other.shards()), shortened(&other.shown_statements().join("; ")));
+                    format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
+                });
+                if matches!(cause, Cause::Shards(_) | Cause::TooNew | Cause::TooOld) {
+                    view.kind = Kind::Switch;
+                    view.way_out = Unlock::TableGone(cohort.first().ticket.shard.clone());
+                }
+                view
+            }
+        };
+        if let Some(entry) = self.present(task).find(|it| self.dismissal(it).is_some()) {
+            view.reason = format!("The lock waits until {} has stopped and is set aside.", entry.shard);
+            view.way_out = Unlock::SourceGone(entry.shard.source.clone());
+        }
+        Some(view)
+    }
+
+    fn view_of_rollouts(&self, mut draft: Draft<'_>) -> Option<LockView> {
+        draft.contract(&BTreeSet::new());
+        let Some(run) = &draft.run else {
+            return draft.record.history.rollouts.iter().find_map(|it| self.view_of_rollout(&draft, it));
+        };
+        Some(LockView {
+            kind: Kind::Contract,
+            statements: run.statements.iter().map(|sql| shortened(sql)).collect(),
+            arrived: draft.writers.keys().copied().cloned().collect(),
+            reason: "The shards that the change waited for have left, so it runs before the next DDL.".to_owned(),
+            ..self.blank_view()
+        })
+    }
+
+    fn view_of_rollout(&self, draft: &Draft<'_>, rollout: &Rollout) -> Option<LockView> {
+        let (element, (statements, newest)) = (&rollout.element, rollout.shown.as_ref()?);
+        let parties = rollout.parties(&draft.writers);
+        let arrived = shards_of(&parties, |it| it.actual.is_same(newest));
+        let missing = shards_of(&parties, |it| !it.actual.is_same(newest));
+        let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
+        let (kind, start) = match element.join(newest, &other) {
+            None => (Kind::Switch, "No table takes the rows of all shards:"),
+            Some(_) if rollout.may_contract => {
+                (Kind::Contract, "No shard waits, and the target changes with the last one:")
+            }
+            Some(_) => (Kind::Expand, "No shard waits, and the target takes the rows of all:"),
+        };
+        let reason =
+            format!("{start} {element} is {newest} in {} and {other} in {}.", some_of(&arrived), some_of(&missing));
+        let (statements, way_out) = (statements.clone(), Unlock::ForceRemove);
+        Some(LockView { kind, statements, arrived, missing, reason, way_out, ..self.blank_view() })
+    }
+
+    fn view_of_cohort(&self, cohort: &Cohort<'_>) -> LockView {
+        LockView {
+            kind: cohort.ddl().kind(),
+            statements: cohort.shown_statements(),
+            owner: Some(cohort.first().ticket.shard.source.clone()),
+            arrived: cohort.shards(),
+            since: Some(cohort.first().since),
+            ..self.blank_view()
+        }
+    }
+
+    fn blank_view(&self) -> LockView {
+        LockView {
+            target: self.target.clone(),
+            kind: Kind::None,
+            statements: Vec::new(),
+            owner: None,
+            arrived: Vec::new(),
+            missing: Vec::new(),
+            missing_sources: Vec::new(),
+            since: None,
+            reason: String::new(),
+            way_out: EXECUTE,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! What the lock has to remember about a merged table beside its structure.
+//!
+//! It is stored in the target with every decision, and before any shard hears of that decision.
+
+use std::collections::BTreeSet;
+
+use dm_model::SourceId;
+use serde::{Deserialize, Serialize};
+
+use crate::element::{Definition, Element};
+use crate::operator::{Kind, Shard};
+use crate::rollout::Rollout;
+
+/// The part of a [`Record`](crate::Record) that only the lock reads.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct History {
+    /// The DDLs that may pass, until their shards report that they have.
+    pub(crate) passed: BTreeSet<Ticket>,
+    pub(crate) rollouts: Vec<Rollout>,
+    /// Pessimistic mode: changes that need not wait again, with the shards that have made them.
+    pub(crate) released: Vec<(String, BTreeSet<Shard>)>,
+    /// What switches have replaced. A new shard that has one of these is too old.
+    pub(crate) retired: Vec<(Element, Definition)>,
+    /// Sources that were declared gone when something was decided.
+    pub(crate) left_behind: BTreeSet<SourceId>,
+    /// Of the last DDL, for statements that run without one.
+    pub(crate) sql_mode: Option<u64>,
+    /// Of the statements that have led to this record.
+    pub(crate) kind: Option<Kind>,
+}
+
+/// Identifies an announcement.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Ticket {
+    pub(crate) shard: Shard,
+    pub(crate) number: u64,
+    /// The start of the new structure's hash: a table that is copied again may use a number twice.
+    pub(crate) after: String,
+}
+
+impl History {
+    pub(crate) fn rollout(&self, element: &Element) -> Option<&Rollout> {
+        self.rollouts.iter().find(|it| it.element == *element)
+    }
+
+    /// Keeps the record small. A forgotten entry can make a shard wait, but never lets one pass.
+    pub(crate) fn forget_oldest(&mut self) {
+        const MAX_ENTRIES: usize = 64;
+        self.released.drain(..self.released.len().saturating_sub(MAX_ENTRIES));
+        self.retired.drain(..self.retired.len().saturating_sub(MAX_ENTRIES));
+    }
+}

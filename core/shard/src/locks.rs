@@ -1,0 +1,181 @@
+//! The locks of one task, as a part of the masters' replicated state.
+//!
+//! Everything is decided in the calls that change it, and only for the groups that have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dm_model::{Epoch, SourceId, TableName};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::group::{Group, Members, Task};
+use crate::operator::{LockView, Mode, Unlock};
+use crate::protocol::{Answer, Member, MemberState, MergedTable, Report};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Locks {
+    task: Task,
+    /// The epoch and the version of each source's newest report.
+    pub(crate) sources: BTreeMap<SourceId, Option<(Epoch, u64)>>,
+    /// By the quoted name of the target.
+    groups: BTreeMap<String, Group>,
+}
+
+impl Locks {
+    pub fn new(mode: Mode) -> Self {
+        let task = Task { mode, structures: BTreeMap::new(), silent: BTreeSet::new(), gone: BTreeSet::new() };
+        Self { task, sources: BTreeMap::new(), groups: BTreeMap::new() }
+    }
+
+    pub fn mode(&self) -> Mode {
+        self.task.mode
+    }
+
+    pub fn set_mode(&mut self, mode: Mode) {
+        if std::mem::replace(&mut self.task.mode, mode) != mode {
+            self.decide_all();
+        }
+    }
+
+    /// Nothing is decided until a new source has reported. A source that is left out counts as gone.
+    pub fn set_sources(&mut self, sources: BTreeSet<SourceId>) {
+        if self.sources.keys().eq(&sources) {
+            return;
+        }
+        let mut old = std::mem::take(&mut self.sources);
+        for source in sources {
+            let newest = old.remove(&source);
+            if newest.is_none() {
+                self.task.gone.remove(&source);
+                self.task.silent.insert(source.clone());
+            }
+            self.sources.insert(source, newest.flatten());
+        }
+        for source in old.into_keys() {
+            self.task.silent.remove(&source);
+            self.task.gone.insert(source);
+        }
+        self.decide_all();
+    }
+
+    /// Whether [`on_report`](Self::on_report) would ignore this report. A source that was declared gone returns by
+    /// repeating its last one.
+    pub fn has_report(&self, source: &SourceId, epoch: Epoch, version: u64) -> bool {
+        let stamp = Some((epoch, version));
+        self.sources
+            .get(source)
+            .is_none_or(|newest| *newest > stamp || (*newest == stamp && !self.task.gone.contains(source)))
+    }
+
+    /// A report that comes twice or late changes nothing. One that lacks a structure makes its source count as silent.
+    pub fn on_report(&mut self, source: &SourceId, epoch: Epoch, report: Report) {
+        if self.has_report(source, epoch, report.version) {
+            return;
+        }
+        self.sources.insert(source.clone(), Some((epoch, report.version)));
+        let was_away = self.task.silent.remove(source) | self.task.gone.remove(source);
+        for (id, table) in report.structures {
+            self.task.structures.entry(id).or_insert_with(|| Arc::new(table));
+        }
+        if !report.members.iter().all(|member| self.knows_structures(member)) {
+            self.task.silent.insert(source.clone());
+            return self.decide_all();
+        }
+        let mut parts: BTreeMap<TableName, (Vec<Member>, Option<MergedTable>)> = BTreeMap::new();
+        for member in report.members {
+            parts.entry(member.target.clone()).or_default().0.push(member);
+        }
+        for stored in report.merged_tables {
+            let part = parts.entry(stored.target.clone()).or_default();
+            part.1 = Some(stored);
+        }
+        for target in parts.keys() {
+            self.groups.entry(target.to_string()).or_insert_with(|| Group::new(target.clone()));
+        }
+        for group in self.groups.values_mut() {
+            let (members, stored) = parts.remove(group.target()).unwrap_or_default();
+            if group.on_report(source, Members::new(source, members), stored) || was_away {
+                group.decide(&self.task);
+            }
+        }
+        self.forget_unused();
+    }
+
+    /// The answer to the source's newest report.
+    pub fn answer(&self, source: &SourceId) -> Answer {
+        let mut answer = Answer::default();
+        self.groups.values().for_each(|group| group.answer(&self.task, source, &mut answer));
+        answer.verdicts.sort_by(|(one, _), (other, _)| one.cmp(other));
+        answer
+    }
+
+    /// After the masters were restored from a backup: everything is learnt again from the workers.
+    pub fn forget_reports(&mut self) {
+        let sources = self.sources.keys().cloned().collect();
+        *self = Self::new(self.task.mode);
+        self.set_sources(sources);
+    }
+
+    /// Sorted by target.
+    pub fn list(&self) -> Vec<LockView> {
+        self.groups.values().filter_map(Group::view).cloned().collect()
+    }
+
+    /// What [`unlock`](Self::unlock) would return.
+    ///
+    /// # Errors
+    /// As `unlock`.
+    pub fn plan_unlock(&self, target: &TableName, unlock: &Unlock) -> Result<Vec<String>, Error> {
+        self.clone().unlock(target, unlock)
+    }
+
+    /// Returns sentences that say what follows.
+    ///
+    /// # Errors
+    /// The lock, source or shard does not exist; or a source is silent or executes, and is not declared gone. Nothing
+    /// has changed then.
+    pub fn unlock(&mut self, target: &TableName, unlock: &Unlock) -> Result<Vec<String>, Error> {
+        let name = target.to_string();
+        let group = self.groups.get_mut(&name).ok_or_else(|| Error::NoLock(target.clone()));
+        let sentences = match unlock {
+            Unlock::Execute { member } => group?.execute(&self.task, member.as_ref()),
+            Unlock::Skip { member } => group?.skip(&self.task, member.as_ref()),
+            Unlock::TableGone(shard) => group?.set_aside(shard),
+            Unlock::ForceRemove => group?.force_remove(&self.task),
+            Unlock::SourceGone(source) => return self.declare_gone(source),
+        }?;
+        self.groups.entry(name).and_modify(|group| group.decide(&self.task));
+        Ok(sentences)
+    }
+
+    fn declare_gone(&mut self, source: &SourceId) -> Result<Vec<String>, Error> {
+        if !self.sources.contains_key(source) {
+            return Err(Error::UnknownSource(source.clone()));
+        }
+        self.task.silent.remove(source);
+        self.task.gone.insert(source.clone());
+        self.decide_all();
+        Ok(vec![
+            format!("No lock of the task waits for source `{source}` any more."),
+            "If it returns, its shards of the tables that have changed meanwhile are set aside.".to_owned(),
+        ])
+    }
+
+    fn knows_structures(&self, member: &Member) -> bool {
+        let after = if let MemberState::Waiting(it) = &member.state { Some(&it.after) } else { None };
+        member.structure.iter().chain(after).all(|id| self.task.structures.contains_key(id))
+    }
+
+    fn decide_all(&mut self) {
+        self.groups.values_mut().for_each(|group| group.decide(&self.task));
+        self.forget_unused();
+    }
+
+    fn forget_unused(&mut self) {
+        self.groups.retain(|_, group| !group.is_empty());
+        let mut used = BTreeSet::new();
+        used.extend(self.groups.values().flat_map(Group::structure_ids));
+        self.task.structures.retain(|id, _| used.contains(id));
+    }
+}

@@ -1,0 +1,107 @@
+//! What an operator sees of a lock, and what they can ask for.
+
+use std::fmt;
+
+use dm_model::{SourceId, TableName, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+/// How long a DDL waits for the other shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// Until each other shard stands at a DDL, or has this one behind it.
+    Pessimistic,
+    /// Only if no table takes the rows from before and after it.
+    Optimistic,
+    /// As `Optimistic`, but a [`Kind::Switch`] also waits for an operator.
+    StrictOptimistic,
+}
+
+/// What a DDL means for the merged table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    /// The table takes more rows afterwards. It runs for the first shard.
+    Expand,
+    /// The table stays as it is.
+    None,
+    /// The table takes fewer rows afterwards. It runs for the last shard.
+    Contract,
+    /// It runs while all shards wait.
+    Switch,
+}
+
+/// A member of a shard group.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Shard {
+    pub source: SourceId,
+    pub table: TableName,
+}
+
+/// A merged table whose shards wait, or differ, or which has a change still to come.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockView {
+    pub target: TableName,
+    pub kind: Kind,
+    /// Long statements are cut.
+    pub statements: Vec<String>,
+    /// The source that executes, or else the one that has waited longest.
+    pub owner: Option<SourceId>,
+    pub arrived: Vec<Shard>,
+    pub missing: Vec<Shard>,
+    /// Sources without a report. Their shards are not known.
+    pub missing_sources: Vec<SourceId>,
+    /// When the source executed the oldest DDL that waits.
+    pub since: Option<UnixMillis>,
+    /// One sentence that says what the lock waits for.
+    pub reason: String,
+    /// What ends the wait, if the shards do not.
+    pub way_out: Unlock,
+}
+
+/// An operator's decision about a lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unlock {
+    /// Changes the target now. Shards whose rows would not fit are set aside first. A refused execution is tried again.
+    /// `member` chooses among different DDLs that wait; without it, the oldest one runs.
+    Execute { member: Option<Shard> },
+    /// Lets the member, or all that wait, go on and runs nothing: the operator has changed the target by hand.
+    Skip { member: Option<Shard> },
+    /// Sets the table aside, so that nobody waits for it.
+    TableGone(Shard),
+    /// No lock of the task waits for this source any more. If it returns, its shards of changed tables are set aside.
+    SourceGone(SourceId),
+    /// As `Skip` for all, and the lock is no longer listed even if the shards still differ.
+    ForceRemove,
+}
+
+/// Statements can have megabytes, and a reason is repeated for every shard.
+pub(crate) fn shortened(text: &str) -> String {
+    const MAX_CHARS: usize = 500;
+    text.char_indices().nth(MAX_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// The first shard, and how many more there are.
+pub(crate) fn some_of(shards: &[Shard]) -> String {
+    match shards {
+        [] => "the target".to_owned(),
+        [shard] => shard.to_string(),
+        [shard, others @ ..] => format!("{shard} (and {} more)", others.len()),
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Expand => "expand",
+            Self::None => "none",
+            Self::Contract => "contract",
+            Self::Switch => "switch",
+        })
+    }
+}
+
+/// As DM prints it.
+impl fmt::Display for Shard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.source, self.table)
+    }
+}

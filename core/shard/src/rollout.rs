@@ -1,0 +1,145 @@
+//! A column or an index in which the shards differ, and what the target needs for it.
+//!
+//! A shard counts with the definition that it has announced, and also with the one that it has. So a change that an event
+//! filter has hidden never takes anything from the target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::Table;
+use serde::{Deserialize, Serialize};
+
+use crate::element::{Definition, Element};
+use crate::join::join_definitions;
+use crate::operator::Shard;
+
+/// The shards whose rows the target has to take, each with the hash of its structure and that structure.
+pub(crate) type Writers<'a> = BTreeMap<&'a Shard, (&'a str, &'a Table)>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rollout {
+    pub(crate) element: Element,
+    /// What the target had at the start. It counts for the shards that have announced nothing.
+    base: Definition,
+    variants: Vec<Variant>,
+    /// Shards without the column whose rows still have old values in it.
+    pub(crate) stale: BTreeSet<Shard>,
+    /// Whether a DDL has asked for more than an expansion. Until then the target keeps what it has.
+    pub(crate) may_contract: bool,
+    /// The last DDL and its result. `None`: there is nothing to show to an operator.
+    pub(crate) shown: Option<(Vec<String>, Definition)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Variant {
+    definition: Definition,
+    /// As the DDL has written it.
+    text: Option<String>,
+    shards: BTreeSet<Shard>,
+}
+
+/// Shards that are alike in one element.
+#[derive(Debug)]
+pub(crate) struct Party<'a> {
+    pub(crate) announced: Definition,
+    pub(crate) actual: Definition,
+    /// They lack the column, and their rows have its default. They may add it later.
+    pub(crate) is_filled: bool,
+    pub(crate) shards: Vec<&'a Shard>,
+}
+
+impl Rollout {
+    pub(crate) fn new(element: Element, base: Definition) -> Self {
+        Self { element, base, variants: Vec::new(), stale: BTreeSet::new(), may_contract: false, shown: None }
+    }
+
+    pub(crate) fn announce(&mut self, shard: &Shard, definition: &Definition, text: Option<&String>) {
+        for variant in &mut self.variants {
+            variant.shards.remove(shard);
+        }
+        let at = self.variants.iter().position(|it| it.definition == *definition).unwrap_or_else(|| {
+            self.variants.push(Variant { definition: definition.clone(), text: None, shards: BTreeSet::new() });
+            self.variants.len() - 1
+        });
+        let variant = &mut self.variants[at];
+        variant.shards.insert(shard.clone());
+        variant.text = variant.text.take().or_else(|| text.cloned());
+        if !definition.is_absent() {
+            self.stale.remove(shard);
+        }
+    }
+
+    /// Lets a shard that has written rows count with what it has now.
+    pub(crate) fn announce_actual(&mut self, shard: &Shard, table: &Table) {
+        if !self.is_filled(shard) {
+            self.stale.insert(shard.clone());
+        }
+        self.announce(shard, &self.element.of(table), None);
+    }
+
+    pub(crate) fn retain(&mut self, is_member: impl Fn(&Shard) -> bool) {
+        self.stale.retain(&is_member);
+        self.variants.iter_mut().for_each(|variant| variant.shards.retain(&is_member));
+        self.variants.retain(|variant| !variant.shards.is_empty());
+    }
+
+    /// See [`Party::is_filled`].
+    pub(crate) fn is_filled(&self, shard: &Shard) -> bool {
+        let announced = self.variant_of(shard).map_or(&self.base, |at| &self.variants[at].definition);
+        matches!(self.element, Element::Column(_)) && announced.is_absent() && !self.stale.contains(shard)
+    }
+
+    pub(crate) fn text_of(&self, definition: &Definition) -> Option<&str> {
+        self.variants.iter().filter(|it| it.definition.is_same(definition)).find_map(|it| it.text.as_deref())
+    }
+
+    pub(crate) fn parties<'a>(&self, writers: &Writers<'a>) -> Vec<Party<'a>> {
+        let mut parties = BTreeMap::new();
+        for (&shard, &(id, table)) in writers {
+            let variant = self.variant_of(shard);
+            let party = parties.entry((variant, id, self.stale.contains(shard))).or_insert_with(|| {
+                let actual = self.element.of(table);
+                let announced = match variant {
+                    Some(at) => &self.variants[at].definition,
+                    // New shards do not announce these, because they limit no rows.
+                    None if actual.is_plain_index() => &actual,
+                    None => &self.base,
+                };
+                Party { announced: announced.clone(), actual, is_filled: self.is_filled(shard), shards: Vec::new() }
+            });
+            party.shards.push(shard);
+        }
+        parties.into_values().collect()
+    }
+
+    /// What the target needs instead of `current`. `None` if nothing takes the rows of all.
+    pub(crate) fn needed(&self, current: &Definition, parties: &[Party<'_>]) -> Option<Definition> {
+        let mut all: Vec<&Definition> = parties.iter().flat_map(|it| [&it.announced, &it.actual]).collect();
+        all.dedup();
+        let is_awaited = parties.iter().any(|it| it.is_filled) && all.iter().any(|it| !it.is_absent());
+        if !self.may_contract || is_awaited || all.is_empty() {
+            all.insert(0, current);
+        } else if let Some(at) = all.iter().position(|it| it.has_same_attributes(current)) {
+            // A default or a comment stays while a shard has it.
+            all.swap(0, at);
+        }
+        let needed = join_definitions(&self.element, &all).ok()?;
+        let has_collation = all.iter().any(|it| !it.is_absent() && !it.differs_in_collation(current));
+        Some(match (needed, current) {
+            (Definition::Column(mut new), Definition::Column(old)) if has_collation && new.charset == old.charset => {
+                new.collation.clone_from(&old.collation);
+                Definition::Column(new)
+            }
+            (needed, _) => needed,
+        })
+    }
+
+    fn variant_of(&self, shard: &Shard) -> Option<usize> {
+        self.variants.iter().position(|it| it.shards.contains(shard))
+    }
+}
+
+/// The shards of the parties for which `is_wanted` holds, sorted.
+pub(crate) fn shards_of(parties: &[Party<'_>], is_wanted: impl Fn(&Party<'_>) -> bool) -> Vec<Shard> {
+    let shards: BTreeSet<&Shard> = parties.iter().filter(|it| is_wanted(it)).flat_map(|it| it.shards.clone()).collect();
+    shards.into_iter().cloned().collect()
+}

@@ -1,0 +1,8 @@
+//! Tests of the lock, through the messages that workers and operators send.
+
+mod explore;
+mod interleavings;
+mod join;
+mod large;
+mod scripts;
+mod world;

@@ -1,0 +1,242 @@
+//! Visits every state that a scenario can reach.
+//!
+//! A worker has one call under way. Its report or the answer may be held back for any time, or be lost. A worker that dies
+//! loses the rest of its answer, and its successor goes on from what is stored. Every state of the leader passes through
+//! a snapshot, which is a change of the leader, and gets a report a second time and an old one.
+
+use std::collections::HashMap;
+
+use dm_model::{Epoch, SourceId};
+use serde::Serialize;
+
+use super::world::{Phase, World, deliver, reloaded, target};
+use crate::{Execution, Locks, Mode, Report, Unlock, Verdict};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operator {
+    Never,
+    /// May force the lock at any moment.
+    Executes,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct State {
+    world: u32,
+    leader: u32,
+    calls: [Call; 3],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Call {
+    None,
+    Report(u32),
+    /// With the number of demands that are committed.
+    Answer(u32, usize),
+}
+
+#[derive(Serialize)]
+enum Demand {
+    Verdict(String, Verdict),
+    Execution(Box<Execution>),
+}
+
+/// A computation on numbered values. Each one is made only once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Step {
+    Advance { world: u32, shard: usize },
+    Finish { world: u32, source: usize },
+    Commit { world: u32, source: usize, answer: u32, at: usize },
+    Report { world: u32, source: usize },
+    Deliver { leader: u32, source: usize, report: u32 },
+    Answer { leader: u32, source: usize },
+    Restore { leader: u32 },
+    Unlock { leader: u32 },
+}
+
+/// Gives equal values the same number.
+struct Pool<T> {
+    values: Vec<T>,
+    numbers: HashMap<Vec<u8>, u32>,
+}
+
+struct Explorer {
+    operator: Operator,
+    sources: Vec<SourceId>,
+    shards: Vec<String>,
+    worlds: Pool<World>,
+    leaders: Pool<Locks>,
+    reports: Pool<Report>,
+    answers: Pool<Vec<Demand>>,
+    results: HashMap<Step, u32>,
+}
+
+/// Checks that an end can be reached from every state without a further fault. Returns the numbers of states and steps.
+pub(super) fn explore(world: World, mode: Mode, operator: Operator, at_end: impl Fn(&World, &Locks)) -> (usize, usize) {
+    let (sources, shards) = (world.stored.keys().cloned().collect(), world.shards.keys().cloned().collect());
+    let (worlds, leaders, reports, answers) = (Pool::new(), Pool::new(), Pool::new(), Pool::new());
+    let mut it = Explorer { operator, sources, shards, worlds, leaders, reports, answers, results: HashMap::new() };
+    let first =
+        State { leader: it.leaders.add(world.leader(mode)), world: it.worlds.add(world), calls: [Call::None; 3] };
+    let (mut states, mut numbers, mut comes_from) = (vec![first], HashMap::from([(first, 0)]), vec![Vec::new()]);
+    let (mut at, mut n_steps, mut ends) = (0, 0, Vec::new());
+    while let Some(&state) = states.get(at) {
+        let (normal, faults) = (it.steps(state), it.faults(state));
+        for (idx, &next) in normal.iter().chain(&faults).enumerate().filter(|(_, next)| **next != state) {
+            let number = *numbers.entry(next).or_insert_with(|| {
+                states.push(next);
+                comes_from.push(Vec::new());
+                states.len() - 1
+            });
+            comes_from[number].extend((idx < normal.len()).then_some(at));
+            n_steps += 1;
+        }
+        if it.is_end(state) {
+            at_end(it.worlds.get(state.world), it.leaders.get(state.leader));
+            ends.push(at);
+        }
+        at += 1;
+    }
+    let mut can_end = vec![false; states.len()];
+    while let Some(at) = ends.pop() {
+        if !std::mem::replace(&mut can_end[at], true) {
+            ends.extend(&comes_from[at]);
+        }
+    }
+    let stuck = states.iter().zip(&can_end).filter(|(_, can_end)| !**can_end).map(|(state, _)| *state);
+    if let Some(state) = stuck.max_by_key(|state| it.is_quiet(*state)) {
+        panic!("no end after {:?}: {:#?}", it.worlds.get(state.world).log, it.leaders.get(state.leader).list());
+    }
+    (states.len(), n_steps)
+}
+
+impl Explorer {
+    fn steps(&mut self, state: State) -> Vec<State> {
+        let State { world, leader, calls } = state;
+        let shards = 0..self.shards.len();
+        let advance = |shard| State { world: self.result(Step::Advance { world, shard }), ..state };
+        let mut all: Vec<State> = shards.map(advance).collect();
+        for (source, call) in calls.into_iter().enumerate().take(self.sources.len()) {
+            all.push(State { world: self.result(Step::Finish { world, source }), ..state });
+            let mut next = state;
+            next.calls[source] = match call {
+                Call::None => Call::Report(self.result(Step::Report { world, source })),
+                Call::Report(report) => {
+                    next.leader = self.result(Step::Deliver { leader, source, report });
+                    Call::Answer(self.result(Step::Answer { leader: next.leader, source }), 0)
+                }
+                Call::Answer(answer, at) => {
+                    next.world = self.result(Step::Commit { world, source, answer, at });
+                    Call::Answer(answer, at + 1)
+                }
+            };
+            if matches!(next.calls[source], Call::Answer(answer, at) if at == self.answers.get(answer).len()) {
+                next.calls[source] = Call::None;
+            }
+            all.push(next);
+        }
+        if self.operator == Operator::Executes {
+            all.push(State { leader: self.result(Step::Unlock { leader }), ..state });
+        }
+        all
+    }
+
+    /// A restored leader refuses the reports of older epochs, but the answers of the old one still arrive.
+    fn faults(&mut self, state: State) -> Vec<State> {
+        let calls = state.calls.map(|call| if let Call::Report(_) = call { Call::None } else { call });
+        let restored = State { leader: self.result(Step::Restore { leader: state.leader }), calls, ..state };
+        let lose = |source: usize| {
+            let mut next = state;
+            next.calls[source] = Call::None;
+            next
+        };
+        (0..self.sources.len()).map(lose).chain([restored]).collect()
+    }
+
+    fn is_end(&mut self, state: State) -> bool {
+        let mut shards = self.worlds.get(state.world).shards.values();
+        shards.all(|it| it.phase == Phase::SetAside || (it.todo.is_empty() && it.phase != Phase::Joining))
+            && self.is_quiet(state)
+    }
+
+    /// The leader knows everything and demands nothing.
+    fn is_quiet(&mut self, State { world, leader, calls }: State) -> bool {
+        calls == [Call::None; 3]
+            && (0..self.sources.len()).all(|source| {
+                let (report, answer) =
+                    (self.result(Step::Report { world, source }), self.result(Step::Answer { leader, source }));
+                self.result(Step::Deliver { leader, source, report }) == leader && self.answers.get(answer).is_empty()
+            })
+    }
+
+    fn result(&mut self, step: Step) -> u32 {
+        self.results.get(&step).copied().unwrap_or_else(|| {
+            let result = self.compute(step);
+            *self.results.entry(step).or_insert(result)
+        })
+    }
+
+    fn compute(&mut self, step: Step) -> u32 {
+        match step {
+            Step::Advance { world, shard } => self.worlds.change(world, |it| it.advance(&self.shards[shard])),
+            Step::Finish { world, source } => self.worlds.change(world, |it| it.finish(&self.sources[source])),
+            Step::Commit { world, source, answer, at } => self.worlds.change(world, |it| {
+                match &self.answers.get(answer)[at] {
+                    Demand::Verdict(shard, verdict) => it.obey(shard, verdict),
+                    Demand::Execution(execution) => it.begin(&self.sources[source], execution),
+                }
+                assert!(it.stored.values().filter(|it| it.executing.is_some()).count() <= 1, "two sources execute");
+            }),
+            Step::Report { world, source } => self.reports.add(self.worlds.get(world).report(&self.sources[source])),
+            Step::Deliver { leader, source, report } => {
+                let (source, report, n_known) =
+                    (&self.sources[source], self.reports.get(report), self.leaders.values.len());
+                let next = self.leaders.change(leader, |it| deliver(it, source, report.clone()));
+                if let Some(new) = self.leaders.values.get(n_known) {
+                    let mut successor = reloaded(new);
+                    deliver(&mut successor, source, report.clone());
+                    successor.on_report(source, Epoch(1), Report::default());
+                    successor.on_report(source, Epoch(0), Report { version: 9, ..Report::default() });
+                    assert!(successor == *new, "a repeated or old report has changed something");
+                }
+                next
+            }
+            Step::Answer { leader, source } => {
+                let answer = self.leaders.get(leader).answer(&self.sources[source]);
+                let verdicts = answer.verdicts.into_iter().filter(|(_, it)| !matches!(it, Verdict::Suspend { .. }));
+                let executions = answer.executions.into_iter().map(|it| Demand::Execution(Box::new(it)));
+                self.answers.add(executions.chain(verdicts.map(|(name, it)| Demand::Verdict(name.table, it))).collect())
+            }
+            Step::Restore { leader } => self.leaders.change(leader, Locks::forget_reports),
+            Step::Unlock { leader } => self.leaders.change(leader, |it| {
+                let before = it.clone();
+                assert!(it.unlock(&target(), &Unlock::Execute { member: None }).is_ok() || *it == before);
+            }),
+        }
+    }
+}
+
+impl<T: Serialize> Pool<T> {
+    fn new() -> Self {
+        Self { values: Vec::new(), numbers: HashMap::new() }
+    }
+
+    fn get(&self, number: u32) -> &T {
+        &self.values[number as usize]
+    }
+
+    fn add(&mut self, value: T) -> u32 {
+        *self.numbers.entry(rmp_serde::to_vec(&value).unwrap()).or_insert_with(|| {
+            self.values.push(value);
+            self.values.len() as u32 - 1
+        })
+    }
+
+    fn change(&mut self, number: u32, change: impl FnOnce(&mut T)) -> u32
+    where
+        T: Clone + PartialEq,
+    {
+        let mut value = self.get(number).clone();
+        change(&mut value);
+        if value == *self.get(number) { number } else { self.add(value) }
+    }
+}

@@ -1,0 +1,105 @@
+//! The scenarios that are explored exhaustively. `DM_SHARD_BOUNDS=large` adds those that take minutes.
+
+use super::explore::{Operator, explore};
+use super::world::{Phase, World, table};
+use crate::{Locks, Mode};
+
+const TABLE: &str = "(id INT PRIMARY KEY, x INT, y INT)";
+const ADD: &str = "ADD c INT DEFAULT 1";
+const WIDEN: &str = "MODIFY x BIGINT";
+const DROP: &str = "DROP y";
+const ADD_AGAIN: &str = "ADD y INT DEFAULT 2";
+const UNIQUE: &str = "ADD UNIQUE u (x)";
+const RENAME: &str = "RENAME COLUMN x TO z";
+const SWAP: &str = "CHANGE x y INT, CHANGE y x INT";
+const CHECK: &str = "ADD CHECK (id > 0)";
+const NEW_DEFAULT: &str = "ALTER c SET DEFAULT 2";
+const CONVERT: &str = "MODIFY c VARCHAR(9)";
+
+#[test]
+fn optimistic() {
+    all_scenarios(Mode::Optimistic);
+}
+
+#[test]
+fn pessimistic() {
+    all_scenarios(Mode::Pessimistic);
+    same(&mut Counts::new(Mode::Pessimistic), "a1 b1", &[ADD, "DROP c", ADD]);
+}
+
+#[test]
+fn strict() {
+    let mut counts = Counts::new(Mode::StrictOptimistic);
+    counts.check(&[("a1", &[ADD, RENAME]), ("b1", &[ADD, RENAME])], Operator::Executes, |_, _| {});
+}
+
+/// This is a limit of the optimistic mode, and it shows that the search finds a shard that waits for ever.
+#[test]
+#[should_panic(expected = "old values")]
+fn a_shard_that_is_a_whole_life_of_a_column_behind_needs_an_operator() {
+    let todo: &[&str] = &[ADD, "DROP c", ADD];
+    Counts::new(Mode::Optimistic).check(&[("a1", todo), ("a2", todo)], Operator::Never, |_, _| {});
+}
+
+#[allow(clippy::disallowed_methods, reason = "the environment chooses the bounds")]
+fn all_scenarios(mode: Mode) {
+    let counts = &mut Counts::new(mode);
+    let histories: [&[&str]; 4] =
+        [&[ADD, RENAME, DROP, CHECK], &[DROP, ADD_AGAIN, SWAP, SWAP], &[ADD, NEW_DEFAULT, CONVERT], &[WIDEN, UNIQUE]];
+    histories.iter().for_each(|todo| same(counts, "a1 b1", todo));
+    same(counts, "a1 b1 c1", &[RENAME]);
+    same(counts, "a1 a2 b1", &[ADD, RENAME]);
+    same(counts, "a1 a2 a3", &[DROP, ADD_AGAIN, RENAME, "ADD UNIQUE u (z)"]);
+    counts.check(&[("a1", &[ADD, DROP]), ("b1", &[DROP, ADD])], Operator::Never, has_run(2));
+    counts.check(&[("a1", &[ADD, RENAME]), ("b1", &[RENAME, ADD])], Operator::Never, has_run(2));
+    counts.check(&[("a1", &[DROP, ADD_AGAIN, RENAME]), ("b1", &["DROP TABLE"])], Operator::Never, has_run(3));
+    counts.check(&[("a1", &[ADD, RENAME]), ("b1", &["CREATE TABLE", ADD, RENAME])], Operator::Never, has_run(2));
+    for (one, other) in [(&[RENAME], &[SWAP]), (&[ADD], &["ADD c INT DEFAULT 2"]), (&[ADD], &["ADD c DATE"])] {
+        counts.check(&[("a1", one), ("b1", other)], Operator::Executes, |_, _| {});
+    }
+    counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[])], Operator::Executes, |_, _| {});
+    if std::env::var("DM_SHARD_BOUNDS").is_ok_and(|it| it == "large") {
+        histories.iter().for_each(|todo| same(counts, "a1 a2 b1", todo));
+        same(counts, "a1 b1 c1", histories[0]);
+        same(counts, "a1 b1", &[ADD, WIDEN, DROP, UNIQUE]);
+        counts.check(&[("a1", histories[1]), ("b1", histories[1])], Operator::Executes, |_, _| {});
+    }
+}
+
+fn same(counts: &mut Counts, shards: &str, todo: &[&str]) {
+    counts.check(&Vec::from_iter(shards.split(' ').map(|name| (name, todo))), Operator::Never, has_run(todo.len()));
+}
+
+/// Each change has run once, the target is like its shards, and no lock is left.
+fn has_run(n_changes: usize) -> impl Fn(&World, &Locks) {
+    move |world, locks| {
+        assert_eq!(world.log.len(), n_changes, "{:?}", world.log);
+        assert_eq!(world.shards["a1"].phase, Phase::Active);
+        for shard in world.shards.values().filter(|it| it.phase == Phase::Active) {
+            assert_eq!(shard.table, world.target);
+        }
+        assert_eq!(locks.list(), []);
+    }
+}
+
+struct Counts {
+    mode: Mode,
+    n_states: usize,
+}
+
+impl Counts {
+    fn new(mode: Mode) -> Self {
+        Self { mode, n_states: 0 }
+    }
+
+    fn check(&mut self, shards: &[(&str, &[&str])], operator: Operator, at_end: impl Fn(&World, &Locks)) {
+        let mut world = World::new(table(TABLE));
+        for (name, todo) in shards {
+            world.add(name, table(TABLE), if todo.contains(&"CREATE TABLE") { Phase::Absent } else { Phase::Active });
+            world.shard(name).todo.extend(todo.iter().map(ToString::to_string));
+        }
+        let (n_states, n_steps) = explore(world, self.mode, operator, at_end);
+        self.n_states += n_states;
+        println!("{:?}: {n_states} states, {n_steps} steps ({} states so far): {shards:?}", self.mode, self.n_states);
+    }
+}

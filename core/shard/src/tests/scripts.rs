@@ -1,0 +1,165 @@
+//! Plays the scripts in `testdata`, whose README explains them.
+
+use std::collections::BTreeSet;
+
+use dm_model::{SourceId, TableName};
+use expect_test::expect_file;
+
+use super::world::{Phase, World, deliver, reloaded, source, statements, table, target};
+use crate::{LockView, Locks, Mode, Shard, Unlock, Verdict};
+
+macro_rules! scripts {
+    ($($name:ident),*) => {$(
+        #[test]
+        fn $name() {
+            let played = play(include_str!(concat!("../../testdata/", stringify!($name), ".txt")));
+            expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/", stringify!($name), ".txt")].assert_eq(&played);
+        }
+    )*};
+}
+
+scripts!(pessimistic, optimistic, traps, members, unlock);
+
+struct Stage {
+    world: World,
+    locks: Locks,
+    offline: BTreeSet<SourceId>,
+    /// `works`, `hangs` or `refuses`.
+    target_state: String,
+    shown: Vec<LockView>,
+    output: Vec<String>,
+}
+
+fn play(script: &str) -> String {
+    let (mut stage, mut played) = (None, String::new());
+    for line in script.lines().filter(|line| !line.starts_with(' ')) {
+        println!("{line}");
+        played += &format!("{line}\n");
+        let (head, rest) = line.split_once(": ").unwrap_or((line, ""));
+        match Vec::from_iter(head.split(' '))[..] {
+            ["" | "#", ..] => continue,
+            ["pessimistic", ref shards @ ..] => stage = Some(Stage::new(Mode::Pessimistic, shards, rest)),
+            ["optimistic", ref shards @ ..] => stage = Some(Stage::new(Mode::Optimistic, shards, rest)),
+            ["strict", ref shards @ ..] => stage = Some(Stage::new(Mode::StrictOptimistic, shards, rest)),
+            ref words => stage.as_mut().unwrap().command(words, rest),
+        }
+        played.extend(stage.as_mut().unwrap().settle().iter().map(|line| format!("    {line}\n")));
+    }
+    played
+}
+
+fn shard(name: &str) -> Shard {
+    Shard { source: source(name), table: TableName::new("s", name) }
+}
+
+impl Stage {
+    /// Each shard may have its own definition. The target is like the first.
+    fn new(mode: Mode, shards: &[&str], definitions: &str) -> Self {
+        let definitions = if definitions.is_empty() { "(id INT PRIMARY KEY, x INT, y INT)" } else { definitions };
+        let tables = Vec::from_iter(definitions.split(" | ").map(table));
+        let mut world = World::new(tables[0].clone());
+        world.checks_rows = crate::join(&Vec::from_iter(&tables)).is_ok();
+        shards.iter().zip(tables.iter().cycle()).for_each(|(name, it)| world.add(name, it.clone(), Phase::Active));
+        let (offline, shown, output) = Default::default();
+        Self { locks: world.leader(mode), world, offline, target_state: "works".to_owned(), shown, output }
+    }
+
+    fn command(&mut self, words: &[&str], rest: &str) {
+        match *words {
+            ["create", name] => self.world.add(name, table(rest), Phase::Joining),
+            ["drop", name] => self.world.shard(name).phase = Phase::Absent,
+            ["copy", name] => {
+                let todo = std::mem::take(&mut self.world.shard(name).todo);
+                todo.iter().for_each(|clauses| self.world.alter_shard(name, clauses));
+                self.world.shard(name).phase = Phase::Joining;
+            }
+            ["filtered", ref names @ ..] => names.iter().for_each(|name| self.world.alter_shard(name, rest)),
+            ["by", "hand"] => self.world.alter_target(&statements(rest), 0),
+            ["offline", name] => self.offline.extend([source(name)]),
+            ["online", name] => self.offline.retain(|it| *it != source(name)),
+            ["sources", ref names @ ..] => self.locks.set_sources(names.iter().map(|it| source(it)).collect()),
+            ["target", state] => state.clone_into(&mut self.target_state),
+            ["restore"] => self.locks.forget_reports(),
+            ["sql_mode", bits] => self.world.sql_mode = bits.parse().unwrap(),
+            ["rows", "may", "differ"] => self.world.checks_rows = false,
+            ["unlock", how, ref name @ ..] => self.unlock(&match how {
+                "execute" => Unlock::Execute { member: name.first().copied().map(shard) },
+                "skip" => Unlock::Skip { member: name.first().copied().map(shard) },
+                "table-gone" => Unlock::TableGone(shard(name[0])),
+                "source-gone" => Unlock::SourceGone(source(name[0])),
+                "force-remove" => Unlock::ForceRemove,
+                _ => panic!("no such unlock: {how}"),
+            }),
+            ref names => names.iter().for_each(|name| self.world.shard(name).todo.push_back(rest.to_owned())),
+        }
+    }
+
+    fn unlock(&mut self, unlock: &Unlock) {
+        let (before, plan) = (self.locks.clone(), self.locks.plan_unlock(&target(), unlock));
+        assert_eq!(self.locks.unlock(&target(), unlock), plan);
+        assert!(plan.is_ok() || self.locks == before);
+        self.output
+            .extend(plan.unwrap_or_else(|error| vec![format!("error: {error}")]).iter().map(|it| format!("> {it}")));
+    }
+
+    /// Lets the workers call the leader until nothing changes. Returns what has happened.
+    fn settle(&mut self) -> Vec<String> {
+        loop {
+            let before =
+                (self.world.clone(), serde_json::from_str(&serde_json::to_string(&self.locks).unwrap()).unwrap());
+            self.locks = reloaded(&before.1);
+            before.0.shards.keys().for_each(|name| self.world.advance(name));
+            before.0.stored.keys().for_each(|source| self.call(source));
+            if self.world == before.0 && self.locks == before.1 {
+                break;
+            }
+        }
+        if std::mem::replace(&mut self.shown, self.locks.list()) != self.shown {
+            self.output.extend(self.shown.first().map_or(vec!["no lock".to_owned()], describe));
+        }
+        let short =
+            |line: String| self.world.shards.keys().fold(line, |line, it| line.replace(&shard(it).to_string(), it));
+        self.output.drain(..).map(|line| short(line.replace("ALTER TABLE `d`.`t` ", ""))).collect()
+    }
+
+    fn call(&mut self, source: &SourceId) {
+        if self.offline.contains(source) {
+            return;
+        }
+        deliver(&mut self.locks, source, self.world.report(source));
+        let answer = self.locks.answer(source);
+        for (name, verdict) in answer.verdicts {
+            self.world.obey(&name.table, &verdict);
+            match verdict {
+                Verdict::Skip { .. } => self.output.push(format!("{} goes on", name.table)),
+                Verdict::SetAside { reason } => self.output.push(format!("{} is set aside: {reason}", name.table)),
+                Verdict::Suspend { .. } => {}
+            }
+        }
+        for execution in answer.executions {
+            self.world.begin(source, &execution);
+            if self.target_state == "works" || execution.statements.is_empty() {
+                self.world.finish(source);
+            } else if self.target_state == "refuses" {
+                self.world.stored.get_mut(source).unwrap().refusal = Some("Error 1062".to_owned());
+            }
+        }
+        self.output.extend(self.world.log.drain(..).map(|sql| format!("{source} RUNS {sql}")));
+    }
+}
+
+fn describe(view: &LockView) -> Vec<String> {
+    let names = |shards: &[Shard]| Vec::from_iter(shards.iter().map(ToString::to_string)).join(" ");
+    let way_out = match &view.way_out {
+        Unlock::Execute { .. } => "execute".to_owned(),
+        Unlock::Skip { .. } => "skip".to_owned(),
+        Unlock::TableGone(shard) => format!("table-gone {shard}"),
+        Unlock::SourceGone(source) => format!("source-gone {source}"),
+        Unlock::ForceRemove => "force-remove".to_owned(),
+    };
+    let (kind, arrived, missing) = (view.kind, names(&view.arrived), names(&view.missing));
+    vec![
+        format!("lock: {kind}, arrived [{arrived}], missing [{missing}], way out: {way_out}"),
+        format!("  {}", view.reason),
+    ]
+}
