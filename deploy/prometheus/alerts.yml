@@ -77,6 +77,12 @@ groups:
         labels: {level: critical}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value }} binlog files behind. The source must keep them."
+      - alert: DM_table_suspended
+        expr: dm_syncer_away_tables{state=~"SetAside|Suspended"} > 0
+        for: 20m
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: a table is not replicated until a person acts. See `query-status`."
       - alert: DM_replication_lag
         expr: max by (task, source_id) (dm_syncer_replication_lag_gauge) > 300
         for: 10m
