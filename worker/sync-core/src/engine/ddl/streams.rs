@@ -75,12 +75,12 @@ impl Reader {
         src_ts: Option<UnixMillis>,
     ) -> Result<Option<Flow>, RunError> {
         let number = self.intake.current();
-        if !self.away.is_in_use() {
-            return Ok(None);
-        }
         let is_committed = self.numbering.was_committed(number);
         if !is_committed {
             self.structures.expect_result();
+        }
+        if !self.away.is_in_use() {
+            return Ok(None);
         }
         if named.schema.is_some() || (named.tables.is_empty() && self.away.stream() == StreamId::MAIN) {
             self.away.pass_all();
