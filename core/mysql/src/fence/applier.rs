@@ -86,6 +86,9 @@ pub(super) enum Fence<'a> {
 impl Applier {
     /// Packets are smaller than this, and than half of what the server accepts.
     pub const PACKET_BYTES: usize = 8 << 20;
+    /// TiDB parses a whole packet first, and keeps all its syntax trees in memory. In packets of 1 MB, a row cost it a
+    /// tenth more.
+    const TIDB_PACKET_BYTES: usize = 128 << 10;
     /// How long the server may be silent before the connection counts as lost. It answers after each statement.
     pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -108,7 +111,11 @@ impl Applier {
             n_opened: 0,
             stale: Vec::new(),
             ahead: 0,
-            max_packet_bytes: half.min(Self::PACKET_BYTES),
+            max_packet_bytes: half.min(if takeover.facts.is_tidb {
+                Self::TIDB_PACKET_BYTES
+            } else {
+                Self::PACKET_BYTES
+            }),
             answer_timeout: Self::ANSWER_TIMEOUT,
             spent: Vec::new(),
         }
