@@ -43,7 +43,7 @@ pub struct Options {
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(100..))]
     transactions: u64,
     /// rows of the table that gets an index
-    #[arg(long, default_value_t = 2_000_000)]
+    #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     index_rows: u64,
     /// `worker-count` of replication, and connections of its plain clients
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=64))]

@@ -10,9 +10,9 @@ use std::{
 
 use anyhow::{Result, ensure};
 use dm_tests::{Pair, subtask::LIMIT};
-use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, prelude::Queryable};
 
-use super::workload::{PRIMARY_KEY, bulk, compare, create, insert, new_task};
+use super::workload::{PRIMARY_KEY, compare, create, insert, new_task};
 use crate::ratios::figures::{Goal, Series, Verdicts};
 
 const PAUSE: Duration = Duration::from_millis(20);
@@ -22,9 +22,7 @@ pub(super) async fn run(pair: &mut Pair, n_rows: u64, out: &mut dyn Write, verdi
     writeln!(out, "ADD INDEX on {n_rows} rows")?;
     tokio::try_join!(create(&pair.source, 2, PRIMARY_KEY), create(&pair.target, 2, PRIMARY_KEY))?;
     let (mut source, mut target) = (pair.source.session().await?, pair.target.session().await?);
-    for sql in bulk(0, n_rows) {
-        target.query_drop(sql).await?;
-    }
+    fill(&mut target, n_rows).await?;
     new_task(pair, "incremental").await?;
     let run = pair.begin().await?;
     source.query_drop("ALTER TABLE bench.t0 ADD INDEX (k)").await?;
@@ -51,5 +49,21 @@ pub(super) async fn run(pair: &mut Pair, n_rows: u64, out: &mut dyn Write, verdi
     run.drain().await?;
     compare(pair, 1..2).await?;
     verdicts.add("ADD INDEX: largest lag of another table", Goal::AtMost(1.0), " s", Series::from_iter([lags.max()]));
+    Ok(())
+}
+
+/// The server copies the rows that it has, which takes a third of the time that it needs to parse them.
+async fn fill(target: &mut Conn, n_rows: u64) -> Result<()> {
+    const TRANSACTION_ROWS: u64 = 20_000;
+    target.query_drop(insert(0, 0..1, 'a')).await?;
+    let mut n_filled = 1;
+    while n_filled < n_rows {
+        let n_new = n_filled.min(TRANSACTION_ROWS).min(n_rows - n_filled);
+        let values = format!("id + {n_filled}, (id + {n_filled}) * 7919 % 1000003");
+        target
+            .query_drop(format!("INSERT INTO bench.t0 (id, k) SELECT {values} FROM bench.t0 WHERE id < {n_new}"))
+            .await?;
+        n_filled += n_new;
+    }
     Ok(())
 }
