@@ -126,7 +126,7 @@ impl Faults {
                     "nobody applies changes of {source} {RECOVERY_LIMIT:?} after {worker} was killed; appliers: {appliers:?}"
                 );
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
         };
         conn.disconnect().await?;
         let next = place.worker_of(source).await.unwrap_or_else(|_| "another".to_owned());

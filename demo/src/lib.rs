@@ -72,15 +72,15 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     let writers = start_writers(place, options).await?;
     let prober = Prober::start(probe::masters(&place.cluster()?.master_addrs())?);
     let mut faults = Faults::default();
-    let outcome = migrate(place, console, &prober, &mut faults).await;
+    let outcome = migrate(place, console, prober, &mut faults).await;
     // Writers are stopped in any case: their errors may explain a failure.
     let phase = console.phase("stopping the writers");
     let mut written = writer::Counts::default();
     for writer in writers {
         written.add(&writer.stop().await.context("write to a source")?);
     }
-    let snapshot = match outcome {
-        Ok(snapshot) => snapshot,
+    let (snapshot, n_probes) = match outcome {
+        Ok(done) => done,
         Err(error) => return Err(place.with_complaints(error).await),
     };
     phase.done(&written.to_string());
@@ -88,7 +88,6 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     if let Err(error) = wait_for_end(place, console).await {
         return Err(place.with_complaints(error).await);
     }
-    let n_probes = prober.stop().await;
     let duration = begun.elapsed();
 
     if let Some(prometheus) = prometheus {
@@ -132,18 +131,25 @@ struct Snapshot {
     duration: Duration,
 }
 
-/// From the first source to the last fault.
-async fn migrate(place: &mut Place, console: &Console, prober: &Prober, faults: &mut Faults) -> Result<Snapshot> {
+/// From the first source to the last fault. Also gives the number of the prober's writes.
+async fn migrate(
+    place: &mut Place,
+    console: &Console,
+    prober: Prober,
+    faults: &mut Faults,
+) -> Result<(Snapshot, usize)> {
     let phase = console.phase("adding the sources, starting the task");
     place.start_task().await?;
     phase.done("all + routes into shop.orders and shop.events");
 
     let begun = Instant::now();
-    let n_rows = snapshot(place, console, prober, faults).await?;
+    let n_rows = snapshot(place, console, &prober, faults).await?;
     let snapshot = Snapshot { n_rows, duration: begun.elapsed() };
 
     let phase = console.phase("killing the leader (SIGKILL)");
-    faults.kill_leader(place, prober).await?;
+    faults.kill_leader(place, &prober).await?;
+    // Its writes keep three unoptimised masters busy. On a small machine, a worker's failover would wait for them.
+    let n_probes = prober.stop().await;
     phase.done(&faults.last_line());
     let phase = console.phase("waiting until changes flow again");
     appliers::wait_flow(place, CALM).await?;
@@ -155,7 +161,7 @@ async fn migrate(place: &mut Place, console: &Console, prober: &Prober, faults: 
     let phase = console.phase("waiting until changes flow again");
     appliers::wait_flow(place, CALM).await?;
     phase.done("they do");
-    Ok(snapshot)
+    Ok((snapshot, n_probes))
 }
 
 /// Watches the snapshot until both subtasks replicate; moves the leadership in the middle of it. Gives the rows copied.
