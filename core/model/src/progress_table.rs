@@ -6,13 +6,16 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 7] = [
+const OURS: [&str; 10] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
     "dm_snapshot_chunk",
     "dm_table_structure",
     "dm_task_fact",
+    "dm_table_stream",
+    "dm_merged_table",
+    "dm_table_copy",
     "dm_prepared_transaction",
 ];
 /// DM's tables begin with the task's name.

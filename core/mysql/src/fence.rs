@@ -27,6 +27,7 @@ pub mod sender;
 pub mod session;
 pub mod stream;
 pub mod structure;
+pub mod table_copy;
 pub mod table_stream;
 pub mod tables;
 pub mod takeover;

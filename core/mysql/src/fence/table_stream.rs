@@ -55,6 +55,22 @@ pub async fn load<R: DeserializeOwned>(
     select(conn, target, ", progress, reason", "").await?.iter().map(read).collect()
 }
 
+/// The rows of all sources of the task, each with its source.
+pub async fn load_of_task<R: DeserializeOwned>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+) -> Result<Vec<(String, TableName, TableProgress, R)>> {
+    let (table, task) = (target.table(TABLE_STREAM), literal(target.subtask.task.as_str()));
+    let sql = format!("SELECT src_schema, src_table, progress, reason, source FROM {table} WHERE task = {task}");
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables of the task are away"))?;
+    let read = |row: &Row| {
+        let (source, progress) =
+            (column(row, TABLE_STREAM, 4, "source")?, json_column(row, TABLE_STREAM, 2, "progress")?);
+        Ok((source, name(row)?, progress, json_column(row, TABLE_STREAM, 3, "reason")?))
+    };
+    rows.iter().map(read).collect()
+}
+
 /// The tables that the main stream does not apply.
 pub async fn away_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableName>> {
     select(conn, target, "", " AND NOT (stream <=> 0)").await?.iter().map(name).collect()

@@ -17,11 +17,13 @@ pub const FACT: &str = "dm_task_fact";
 pub const PREPARED: &str = "dm_prepared_transaction";
 pub const TABLE_STREAM: &str = "dm_table_stream";
 pub const MERGED_TABLE: &str = "dm_merged_table";
+pub const TABLE_COPY: &str = "dm_table_copy";
 
 /// All of them.
-pub const ALL: [&str; 9] = [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE];
+pub const ALL: [&str; 10] =
+    [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE, TABLE_COPY];
 
-const COLUMNS: [(&str, &str); 9] = [
+const COLUMNS: [(&str, &str); 10] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -99,6 +101,12 @@ const COLUMNS: [(&str, &str); 9] = [
         "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
   lock_state LONGTEXT NOT NULL,
   PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
+    (
+        TABLE_COPY,
+        "task VARCHAR(128), source VARCHAR(64), table_schema VARCHAR(64), table_name VARCHAR(64), batch BIGINT UNSIGNED,
+  contents LONGBLOB NOT NULL,
+  PRIMARY KEY (task, table_schema, table_name, source, batch)",
     ),
 ];
 
