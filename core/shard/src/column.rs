@@ -44,9 +44,13 @@ pub(crate) fn join(one: &Column, other: &Column) -> Option<Column> {
 
 /// The value in rows that were written without the column. `None` if it is not always the same.
 pub(crate) fn filler(column: &Column) -> Option<String> {
-    if column.auto_increment || column.on_update.is_some() {
-        return None;
-    }
+    // Not every target has defaults for these types.
+    let may_lose_default = column.default.is_some() && (large_bytes(&column.data_type).is_some() || is_json(column));
+    initial_value(column).filter(|_| !column.auto_increment && column.on_update.is_none() && !may_lose_default)
+}
+
+/// The value that ADD COLUMN gives to existing rows.
+pub(crate) fn initial_value(column: &Column) -> Option<String> {
     match (column.default_value(), &column.data_type) {
         _ if column.generated.is_some() => Some("a generated value".to_owned()),
         (Some(DefaultValue::Constant(value)), _) => Some(value),

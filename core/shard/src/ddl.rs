@@ -27,6 +27,8 @@ pub(crate) struct Ddl {
     pub(crate) cut: BTreeSet<Element>,
     /// Why an operator has to decide.
     pub(crate) danger: Option<String>,
+    /// In the target it may remove rows of other shards.
+    pub(crate) removes_rows: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -46,6 +48,7 @@ impl Ddl {
         let (done, renames): (Vec<_>, Vec<_>) = renames.partition(|(old, new)| !has(merged, old) && has(merged, new));
         let before = &renamed(before, &done);
         let mut ddl = Self { renames, danger: text.danger.map(str::to_owned), ..Self::default() };
+        ddl.removes_rows = text.empties_partitions || text.danger.is_some();
         ddl.read_table(text, before, after, merged);
         for (old, new) in &ddl.renames {
             ddl.switch.insert(format!("{} becomes {}", Element::column(old), Element::column(new)));
@@ -147,13 +150,14 @@ impl Ddl {
 
     fn read_added(&mut self, element: &Element, new: &Column, old: &Definition) {
         let filler = column::filler(new);
-        let value = column::filler(&Column { on_update: None, ..new.clone() }).unwrap_or_else(|| "no value".to_owned());
+        let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());
         if !old.is_absent() {
             self.add_opaque(format!("{element} is replaced by {} with {value}", column::type_name(new)));
         }
         if new.auto_increment || matches!(new.default_value(), Some(DefaultValue::Expression(_))) {
             self.danger = Some(format!(
-                "the default of {element} is no constant, so existing rows would get other values than in their sources"
+                "the default of {element} is no constant, so existing rows get other values than in their sources \
+                 until the shards are copied again"
             ));
         } else if filler.is_none() {
             self.switch.insert(format!("{element} is added as {} with {value}", column::type_name(new)));

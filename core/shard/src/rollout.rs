@@ -82,10 +82,13 @@ impl Rollout {
         self.variants.retain(|variant| !variant.shards.is_empty());
     }
 
+    pub(crate) fn announced(&self, shard: &Shard) -> &Definition {
+        self.variant_of(shard).map_or(&self.base, |at| &self.variants[at].definition)
+    }
+
     /// See [`Party::is_filled`].
     pub(crate) fn is_filled(&self, shard: &Shard) -> bool {
-        let announced = self.variant_of(shard).map_or(&self.base, |at| &self.variants[at].definition);
-        matches!(self.element, Element::Column(_)) && announced.is_absent() && !self.stale.contains(shard)
+        matches!(self.element, Element::Column(_)) && self.announced(shard).is_absent() && !self.stale.contains(shard)
     }
 
     pub(crate) fn text_of(&self, definition: &Definition) -> Option<&str> {

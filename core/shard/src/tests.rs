@@ -4,5 +4,6 @@ mod explore;
 mod interleavings;
 mod join;
 mod large;
+mod random;
 mod scripts;
 mod world;

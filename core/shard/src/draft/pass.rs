@@ -119,11 +119,15 @@ impl<'a> Draft<'a> {
         let rollout = self.open(&change.element);
         rollout.may_contract |= change.contracts() || class.ddl.origin(&change.element) != change.element;
         rollout.shown = Some((cohort.shown_statements(), change.after.clone()));
+        // SET DEFAULT does not announce a narrower type that a filter has hidden.
+        let keeps_type = change.after.as_column().is_some() && change.text.is_none() && !class.ddl.is_switch();
         for waiter in &class.waiters {
             if change.before.as_column().is_some() && change.after.is_absent() {
                 rollout.stale.insert(waiter.ticket.shard.clone());
             }
-            rollout.announce(&waiter.ticket.shard, &change.after, change.text.as_ref());
+            let shard = &waiter.ticket.shard;
+            let kept = keeps_type.then(|| change.element.join(&change.after, rollout.announced(shard))).flatten();
+            rollout.announce(shard, kept.as_ref().unwrap_or(&change.after), change.text.as_ref());
         }
     }
 

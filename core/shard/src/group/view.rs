@@ -123,6 +123,7 @@ impl Group {
             owner: Some(cohort.first().ticket.shard.source.clone()),
             arrived: cohort.shards(),
             since: Some(cohort.first().since),
+            way_out: if cohort.ddl().removes_rows { Unlock::Skip { member: None } } else { EXECUTE },
             ..self.blank_view()
         }
     }

@@ -48,8 +48,7 @@ fn all_scenarios(mode: Mode) {
         [&[ADD, RENAME, DROP, CHECK], &[DROP, ADD_AGAIN, SWAP, SWAP], &[ADD, NEW_DEFAULT, CONVERT], &[WIDEN, UNIQUE]];
     histories.iter().for_each(|todo| same(counts, "a1 b1", todo));
     same(counts, "a1 b1 c1", &[RENAME]);
-    same(counts, "a1 a2 b1", &[ADD, RENAME]);
-    same(counts, "a1 a2 a3", &[DROP, ADD_AGAIN, RENAME, "ADD UNIQUE u (z)"]);
+    same(counts, "a1 a2 b1", &[SWAP, CHECK, RENAME, ADD]);
     counts.check(&[("a1", &[ADD, DROP]), ("b1", &[DROP, ADD])], Operator::Never, has_run(2));
     counts.check(&[("a1", &[ADD, RENAME]), ("b1", &[RENAME, ADD])], Operator::Never, has_run(2));
     counts.check(&[("a1", &[DROP, ADD_AGAIN, RENAME]), ("b1", &["DROP TABLE"])], Operator::Never, has_run(3));
@@ -59,10 +58,10 @@ fn all_scenarios(mode: Mode) {
     }
     counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[])], Operator::Executes, |_, _| {});
     if std::env::var("DM_SHARD_BOUNDS").is_ok_and(|it| it == "large") {
-        histories.iter().for_each(|todo| same(counts, "a1 a2 b1", todo));
-        same(counts, "a1 b1 c1", histories[0]);
-        same(counts, "a1 b1", &[ADD, WIDEN, DROP, UNIQUE]);
-        counts.check(&[("a1", histories[1]), ("b1", histories[1])], Operator::Executes, |_, _| {});
+        same(counts, "a1 a2 b1", &[ADD, RENAME]);
+        same(counts, "a1 a2 a3", &[DROP, ADD_AGAIN, RENAME, "ADD UNIQUE u (z)"]);
+        same(counts, "a1 b1 c1", &[SWAP, CHECK, RENAME, DROP]);
+        counts.check(&[("a1", &[DROP, ADD_AGAIN]), ("b1", &[DROP, ADD_AGAIN])], Operator::Executes, |_, _| {});
     }
 }
 

@@ -67,7 +67,7 @@ impl Stage {
     fn command(&mut self, words: &[&str], rest: &str) {
         match *words {
             ["create", name] => self.world.add(name, table(rest), Phase::Joining),
-            ["drop", name] => self.world.shard(name).phase = Phase::Absent,
+            ["drop", name] => drop(self.world.shards.remove(name)),
             ["copy", name] => {
                 let todo = std::mem::take(&mut self.world.shard(name).todo);
                 todo.iter().for_each(|clauses| self.world.alter_shard(name, clauses));
