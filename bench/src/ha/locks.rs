@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 
 use self::shards::Shards;
 use super::{
-    place::RECOVERY_LIMIT,
+    deployment::RECOVERY_LIMIT,
     samples::{Limit, Samples, Table},
     scale::idle_worker::IdleWorker,
 };

@@ -125,7 +125,9 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[Routed<'_>]) -> Opti
         Ok(joined) => {
             let is_stricter = |shard: &&Routed<'_>| {
                 shard.structure.columns.iter().any(|own| {
-                    joined.column(&own.name).is_some_and(|it| it.nullable != own.nullable || it.charset != own.charset)
+                    joined
+                        .column(&own.name)
+                        .is_some_and(|(_, it)| it.nullable != own.nullable || it.charset != own.charset)
                 })
             };
             let text = format!("shards of {at} take fewer values than the others");

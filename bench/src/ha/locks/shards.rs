@@ -14,7 +14,7 @@ use dm_tests::wait;
 use dm_worker::{assignment, lock_client::LockClient};
 use tokio::time::{Instant, sleep};
 
-use crate::ha::place::RECOVERY_LIMIT;
+use crate::ha::deployment::RECOVERY_LIMIT;
 
 /// How often a worker asks while a table waits.
 const POLL: Duration = Duration::from_millis(200);
