@@ -65,12 +65,28 @@ pub async fn prove<'a>(
     target: impl Into<Since<'a>>,
     tail: Tail,
 ) -> Result<ProofResult> {
-    let target = target.into();
-    let (task, _warnings) = TaskConfig::parse(task_yaml).context("read the task")?;
+    let sources: Vec<_> = sources.into_iter().map(|(text, server)| (text, server.into())).collect();
+    prove_tasks(&[task_yaml], &sources, target.into(), tail).await
+}
+
+/// As [`prove`], for tasks that have the same sources, target and meta schema.
+///
+/// # Errors
+/// As [`prove`].
+pub async fn prove_tasks(
+    task_yamls: &[&str],
+    sources: &[(&str, Since<'_>)],
+    target: Since<'_>,
+    tail: Tail,
+) -> Result<ProofResult> {
+    let mut meta_schema = String::new();
     let mut subtasks = Vec::new();
     let mut checks_parents = false;
-    for (source_yaml, server) in sources {
-        let server = server.into();
+    for (task_yaml, (source_yaml, server)) in
+        task_yamls.iter().flat_map(|task| sources.iter().map(move |it| (task, it)))
+    {
+        let (task, _warnings) = TaskConfig::parse(task_yaml).context("read the task")?;
+        meta_schema.clone_from(&task.meta_schema);
         let (source, _warnings) = SourceConfig::parse(source_yaml).context("read a source")?;
         let subtask = SubtaskConfig::resolve(&task, &source, None).context("resolve a subtask")?;
         let value = subtask.target.session.get("foreign_key_checks");
@@ -79,12 +95,17 @@ pub async fn prove<'a>(
         subtasks.push(SubtaskLog {
             task: task.name.to_string(),
             source: source.source_id.to_string(),
-            rules: Rules { block_allow: rules.block_allow, router: rules.router, event_filter: rules.event_filter },
-            log: log(&server)?,
+            rules: Rules {
+                block_allow: rules.block_allow,
+                router: rules.router,
+                event_filter: rules.event_filter,
+                is_sharded: subtask.shard_mode.is_some(),
+            },
+            log: log(server)?,
         });
     }
     let config = Config {
-        meta_schema: task.meta_schema.clone(),
+        meta_schema,
         subtasks,
         tables: table_facts(target.server, checks_parents).await.context("ask for the target's keys")?,
         tail,

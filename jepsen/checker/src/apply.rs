@@ -8,12 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
+    columns::{self, Mapping},
     held::Fate,
     log::Place,
     rows::{Entry, KnownRow, Rows},
+    source::ExpectedChange,
     subtask::Subtask,
     tables::{Key, Step, TableId, Tables, difference, hash},
-    text::{self, Image},
+    text::Image,
     verdict::ProofResult,
 };
 
@@ -22,15 +24,6 @@ use crate::{
 struct Net {
     before: Option<Image>,
     after: Option<Image>,
-}
-
-/// A change in a source, and where it comes from.
-#[derive(Debug)]
-struct ExpectedChange {
-    transaction: u64,
-    end: Place,
-    source_table: usize,
-    step: Step,
 }
 
 /// What a comparison needs in addition to the rows.
@@ -52,26 +45,21 @@ fn mark(subtask: &Subtask, transaction: u64) -> u64 {
     subtask.index << 48 | transaction
 }
 
-/// Compares the rows. Then it updates the state: the transactions are committed, and the rows are as in the target.
+/// Compares the rows of the target with the changes that are `due` by `transactions`. Afterwards the known rows are as
+/// in the target.
 pub(crate) fn apply(
-    subtask: &mut Subtask,
+    subtask: &Subtask,
     transactions: &[u64],
+    due: Vec<ExpectedChange>,
     changes: Vec<Step>,
     ground: &mut Ground<'_>,
-) -> Result<(), text::Error> {
-    let mut wanted: BTreeMap<(TableId, Key), Vec<ExpectedChange>> = BTreeMap::new();
-    let mut bag: BTreeMap<(TableId, u64), (i64, i64, Image)> = BTreeMap::new();
-    for transaction in transactions {
-        commit(subtask, *transaction, &mut wanted, &mut bag, ground)?;
-    }
+) {
+    let mut keyless = Keyless::default();
     let mut found: BTreeMap<(TableId, Key), Net> = BTreeMap::new();
     ground.verdict.n_target_changes += changes.len() as u64;
     for step in changes {
         match step.key {
-            None => {
-                count(&mut bag, step.table, step.before, |(_, target, _)| *target -= 1);
-                count(&mut bag, step.table, step.after, |(_, target, _)| *target += 1);
-            }
+            None => keyless.target.push(step),
             Some(key) => {
                 observe(&step, ground);
                 let transaction = ground.rows.get(step.table, key).map_or(0, |entry| entry.transaction);
@@ -83,6 +71,21 @@ pub(crate) fn apply(
                     std::collections::btree_map::Entry::Occupied(mut slot) => slot.get_mut().after = step.after,
                 }
             }
+        }
+    }
+    let mut wanted: BTreeMap<(TableId, Key), Vec<ExpectedChange>> = BTreeMap::new();
+    for mut change in due {
+        let (table, key) = (change.step.table, change.step.key);
+        if let Some(mapping) = mapping(subtask, &change, ground) {
+            let net = key.and_then(|key| found.get(&(table, key)));
+            mapping.convert(&mut change.step.before, net.and_then(|net| net.before.as_ref()));
+            mapping.convert(&mut change.step.after, net.and_then(|net| net.after.as_ref()));
+            keyless.absent.extend(mapping.absent().map(|column| (table, column)));
+        }
+        match key {
+            Some(key) => wanted.entry((table, key)).or_default().push(change),
+            None if fate(subtask, &change, None, ground) == Fate::Left => ground.verdict.n_skipped_changes += 1,
+            None => keyless.source.push(change.step),
         }
     }
     let mut again = BTreeSet::new();
@@ -107,7 +110,9 @@ pub(crate) fn apply(
             )
         });
     }
-    for ((table, _), (source, target, image)) in bag.iter().filter(|(_, (source, target, _))| source != target) {
+    for ((table, _), (source, target, image)) in
+        keyless.count().iter().filter(|(_, (source, target, _))| source != target)
+    {
         let (what, at) = (ground.tables.describe(*table, image), ground.at);
         ground.verdict.violation(|| {
             format!(
@@ -117,74 +122,43 @@ pub(crate) fn apply(
             )
         });
     }
-    Ok(())
 }
 
-/// Collects the changes that the committed transactions must make.
-fn commit(
-    subtask: &mut Subtask,
-    number: u64,
-    wanted: &mut BTreeMap<(TableId, Key), Vec<ExpectedChange>>,
-    bag: &mut BTreeMap<(TableId, u64), (i64, i64, Image)>,
-    ground: &mut Ground<'_>,
-) -> Result<(), text::Error> {
-    let at = ground.at;
-    ground.verdict.n_transactions += 1;
-    subtask.n_transactions += 1;
-    if number <= subtask.low_watermark {
-        ground.verdict.violation(|| {
-            format!(
-                "{at}: {}: transaction {number} is committed again, low_watermark was {} already",
-                subtask.name, subtask.low_watermark
-            )
-        });
-        return Ok(());
-    }
-    if !subtask.source.reach(number, ground.tables)? {
-        ground.verdict.violation(|| format!("{at}: {}: transaction {number} is not in the source's log", subtask.name));
-        return Ok(());
-    }
-    let Some(transaction) = subtask.source.pending.get_mut(&number) else { return Ok(()) };
-    if transaction.is_committed || subtask.earlier.contains(&number) {
-        ground.verdict.violation(|| format!("{at}: {}: transaction {number} is committed twice", subtask.name));
-        return Ok(());
-    }
-    transaction.is_committed = true;
-    let end = transaction.end.clone();
-    let steps = std::mem::take(&mut transaction.steps);
-    subtask.n_changes += steps.len() as u64;
-    ground.verdict.n_changes += steps.len() as u64;
-    for (source_table, step) in steps {
-        match step.key {
-            Some(key) => wanted.entry((step.table, key)).or_default().push(ExpectedChange {
-                transaction: number,
-                end: end.clone(),
-                source_table,
-                step,
-            }),
-            None => {
-                // A table without a key is copied as a whole, at one place.
-                let copied = subtask.held_whole(subtask.source.table(source_table), step.table);
-                if copied.is_some_and(|newest| end <= *newest) {
-                    ground.verdict.n_skipped_changes += 1;
-                    continue;
-                }
-                count(bag, step.table, step.before, |(source, _, _)| *source -= 1);
-                count(bag, step.table, step.after, |(source, _, _)| *source += 1);
+/// `None` if the change is compared by position.
+fn mapping(subtask: &Subtask, change: &ExpectedChange, ground: &mut Ground<'_>) -> Option<Mapping> {
+    let (shard, table) = (change.columns.as_deref()?, ground.tables.name(change.step.table));
+    let target = ground.tables.columns.of(table).filter(|target| target != shard)?;
+    ground.verdict.n_other_columns += 1;
+    let (at, name, number) = (ground.at, &subtask.name, change.transaction);
+    let lacks = |column: &&str| {
+        ground.verdict.violation(|| format!("{at}: {name}: {table} lacks the column {column} of transaction {number}"));
+    };
+    Mapping::new(shard, &target).inspect_err(lacks).ok()
+}
+
+/// The changes of rows without a key in one transaction of the target.
+#[derive(Debug, Default)]
+struct Keyless {
+    source: Vec<Step>,
+    target: Vec<Step>,
+    /// Columns that a shard lacks. Nothing says from which shard a row of the target is, so no row is compared in them.
+    absent: BTreeSet<(TableId, usize)>,
+}
+
+impl Keyless {
+    /// For each row, how often the source adds it and how often the target does.
+    fn count(&self) -> BTreeMap<(TableId, u64), (i64, i64, Image)> {
+        let mut bag = BTreeMap::new();
+        for (steps, is_source) in [(&self.source, true), (&self.target, false)] {
+            for (table, image, n) in steps.iter().flat_map(|it| [(it.table, &it.before, -1), (it.table, &it.after, 1)])
+            {
+                let Some(image) = image else { continue };
+                let image = columns::without(image, |column| self.absent.contains(&(table, column)));
+                let (source, target, _) = bag.entry((table, hash(&image))).or_insert((0, 0, image));
+                *(if is_source { source } else { target }) += n;
             }
         }
-    }
-    Ok(())
-}
-
-fn count(
-    bag: &mut BTreeMap<(TableId, u64), (i64, i64, Image)>,
-    table: TableId,
-    image: Option<Image>,
-    by: impl FnOnce(&mut (i64, i64, Image)),
-) {
-    if let Some(image) = image {
-        by(bag.entry((table, hash(&image))).or_insert((0, 0, image)));
+        bag
     }
 }
 
@@ -291,11 +265,11 @@ fn compare(
     fates.contains(&Fate::Again)
 }
 
-fn image_of(step: &Step) -> &[u8] {
+pub(crate) fn image_of(step: &Step) -> &[u8] {
     step.after.as_ref().or(step.before.as_ref()).map(Vec::as_slice).unwrap_or_default()
 }
 
-fn fate(subtask: &Subtask, wanted: &ExpectedChange, entry: Option<Entry>, ground: &Ground<'_>) -> Fate {
+pub(crate) fn fate(subtask: &Subtask, wanted: &ExpectedChange, entry: Option<Entry>, ground: &Ground<'_>) -> Fate {
     if subtask.newest_copy.as_ref().is_none_or(|newest| wanted.end > *newest) {
         return Fate::Made;
     }
@@ -307,57 +281,6 @@ fn fate(subtask: &Subtask, wanted: &ExpectedChange, entry: Option<Entry>, ground
     let copied = copied.filter(|(of, _)| *of == subtask.index).map(|(_, place)| place);
     let is_coupled = ground.tables.facts(wanted.step.table).is_coupled;
     subtask.held(subtask.source.table(wanted.source_table), wanted.step.table, is_coupled).fate(&wanted.end, copied)
-}
-
-/// Everything up to `low_watermark` must be in the target. A transaction that is not committed must have no effect, or
-/// be in the copy.
-pub(crate) fn cover(subtask: &mut Subtask, low_watermark: u64, ground: &mut Ground<'_>) -> Result<(), text::Error> {
-    if low_watermark <= subtask.low_watermark {
-        return Ok(());
-    }
-    let at = ground.at;
-    if !subtask.source.reach(low_watermark, ground.tables)? {
-        ground.verdict.violation(|| {
-            format!("{at}: {}: low_watermark is {low_watermark}, the source's log ends before", subtask.name)
-        });
-    }
-    let above = subtask.source.pending.split_off(&(low_watermark + 1));
-    let covered = std::mem::replace(&mut subtask.source.pending, above);
-    missing(subtask, covered.into_iter(), "low_watermark covers it", ground);
-    subtask.low_watermark = low_watermark;
-    Ok(())
-}
-
-/// Transactions that should be in the target, but that no target transaction has committed.
-pub(crate) fn missing(
-    subtask: &Subtask,
-    transactions: impl Iterator<Item = (u64, crate::source::Transaction)>,
-    why: &str,
-    ground: &mut Ground<'_>,
-) {
-    for (number, transaction) in
-        transactions.filter(|(number, transaction)| !transaction.is_committed && !subtask.earlier.contains(number))
-    {
-        let mut lost = None;
-        for (source_table, step) in transaction.steps {
-            let entry = step.key.and_then(|key| ground.rows.get(step.table, key));
-            let wanted = ExpectedChange { transaction: number, end: transaction.end.clone(), source_table, step };
-            match fate(subtask, &wanted, entry, ground) {
-                Fate::Left | Fate::Either => ground.verdict.n_skipped_changes += 1,
-                Fate::Again | Fate::Made => lost = Some(wanted),
-            }
-        }
-        if let Some(lost) = lost {
-            let what = ground.tables.describe(lost.step.table, image_of(&lost.step));
-            let at = ground.at;
-            ground.verdict.violation(|| {
-                format!(
-                    "{at}: {}: transaction {number} (source {}) with a change of {what} was never committed, but {why}",
-                    subtask.name, transaction.end
-                )
-            });
-        }
-    }
 }
 
 /// The numbers as text for users, at most eight.

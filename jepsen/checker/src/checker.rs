@@ -6,16 +6,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_fence::StreamId;
 use dm_model::TableName;
 
 use crate::{
     apply::{self, Ground},
     copy::{self, Marked},
     ddl::Ddls,
+    due,
     log::{Log, Place},
     meta::{self, IntentImage, IntentState},
     rows::{KnownRow, Rows},
     source::{Rules, Source},
+    streams::{Move, Moves},
     subtask::{Fence, Subtask},
     tables::{Step, TableFacts, TableId, Tables},
     text::{self, Event, Reader, Row},
@@ -72,6 +75,7 @@ struct Checker {
     meta_schema: String,
     tail: Tail,
     is_safe: bool,
+    is_sharded: bool,
     reader: Reader,
     tables: Tables,
     rows: Rows,
@@ -93,6 +97,7 @@ struct Transaction {
     /// The transaction belongs to an applier of a subtask that is not checked.
     is_others: bool,
     marked: BTreeMap<(String, String), Marked>,
+    moves: BTreeMap<(String, String), Moves>,
     intents: Vec<IntentImage>,
     steps: Vec<Step>,
 }
@@ -100,6 +105,7 @@ struct Transaction {
 impl Checker {
     fn new(config: Config, target: Log) -> Self {
         let tables = Tables::new(config.tables);
+        let is_sharded = config.subtasks.iter().any(|subtask| subtask.rules.is_sharded);
         let subtasks = config.subtasks.into_iter().zip(0..).map(|(subtask, index)| {
             let source = Source::new(subtask.source.clone(), subtask.rules, subtask.log);
             let name = format!("{}/{}", subtask.task, subtask.source);
@@ -109,6 +115,7 @@ impl Checker {
             meta_schema: config.meta_schema,
             tail: config.tail,
             is_safe: config.is_safe,
+            is_sharded,
             reader: Reader::new(target),
             tables,
             rows: Rows::default(),
@@ -142,6 +149,9 @@ impl Checker {
     fn statement(&mut self, sql: &str) {
         let is_ours = self.subtasks.values().any(|subtask| subtask.epoch > 0);
         let at = self.reader.place().clone();
+        if self.is_sharded {
+            self.tables.columns.follow(sql, self.reader.schema(), self.reader.flavor());
+        }
         let Self { ddls, tables, rows, verdict, meta_schema, .. } = self;
         ddls.statement(sql, &at, is_ours, meta_schema, tables, rows, verdict);
     }
@@ -149,6 +159,10 @@ impl Checker {
     fn transaction(&mut self, rows: Vec<Row>) -> Result<(), text::Error> {
         let at = self.reader.place().clone();
         let sorted = self.sort(rows, &at);
+        for (task, source) in sorted.moves.keys().filter(|key| !sorted.fences.iter().any(|(fenced, _)| fenced == *key))
+        {
+            self.verdict.violation(|| format!("{at}: {task}/{source}: a table changes its stream without a fence"));
+        }
         if sorted.fences.is_empty() {
             for step in &sorted.steps {
                 if !sorted.is_others {
@@ -163,20 +177,18 @@ impl Checker {
             return Ok(());
         }
         self.verdict.n_fenced += 1;
-        let Transaction { fences, marked, steps, .. } = sorted;
-        #[allow(clippy::type_complexity, reason = "lives for one transaction")]
-        let mut owners: BTreeMap<(String, String), (Vec<u64>, Vec<(u64, Place)>, bool)> = BTreeMap::new();
+        let Transaction { fences, marked, mut moves, mut steps, .. } = sorted;
+        let mut owners: BTreeMap<(String, String), Vec<Fence>> = BTreeMap::new();
         for (key, fence) in fences {
-            let (transactions, reached, is_claim) = owners.entry(key).or_default();
-            transactions.extend(fence.transactions);
-            reached.extend(fence.reached);
-            *is_claim |= fence.is_claim;
+            owners.entry(key).or_default().push(fence);
         }
         if owners.len() > 1 {
             self.verdict.violation(|| format!("{at}: one transaction changes progress rows of several subtasks"));
         }
-        let mut steps = steps;
-        for (key, (transactions, reached, is_claim)) in owners {
+        for (key, fences) in owners {
+            let moves = moves.remove(&key).unwrap_or_default();
+            let transactions: Vec<u64> = fences.iter().flat_map(|it| it.transactions.iter().copied()).collect();
+            let reached = || fences.iter().filter_map(|it| Some((it.stream, it.reached.as_ref()?)));
             let copied = marked
                 .get(&key)
                 .and_then(|marked| marked.place.as_ref())
@@ -184,14 +196,14 @@ impl Checker {
             let Self { subtasks, tables, rows, copy_places, verdict, is_safe, ours, .. } = self;
             let Some(subtask) = subtasks.get_mut(&key) else { continue };
             let mut ground = Ground { tables, rows, copy_places, is_safe: *is_safe, at: &at, verdict };
-            for (low_watermark, place) in &reached {
-                locate(subtask, *low_watermark, place, &mut ground)?;
+            for (stream, (low_watermark, place)) in reached() {
+                locate(subtask, stream, *low_watermark, place, &mut ground)?;
             }
             let steps = std::mem::take(&mut steps);
             ours.extend(steps.iter().map(|step| step.table).filter(|_| !transactions.is_empty()));
-            if is_claim {
+            if fences.iter().any(|it| it.is_claim) {
                 ground.verdict.n_takeovers += 1;
-                if !steps.is_empty() || marked.contains_key(&key) {
+                if !steps.is_empty() || marked.contains_key(&key) || !moves.is_empty() {
                     ground.verdict.violation(|| format!("{at}: {}: a takeover writes rows", subtask.name));
                 }
             } else if !transactions.is_empty() {
@@ -200,15 +212,24 @@ impl Checker {
                         format!("{at}: {}: transactions are committed before any place is known", subtask.name)
                     });
                 }
-                apply::apply(subtask, &transactions, steps, &mut ground)?;
+                let mut changes = Vec::new();
+                for (stream, number) in fences.iter().flat_map(|it| it.transactions.iter().map(|n| (it.stream, *n))) {
+                    changes.extend(due::commit(subtask, stream, number, &moves, &mut ground)?);
+                }
+                apply::apply(subtask, &transactions, changes, steps, &mut ground);
+            } else if !steps.is_empty() && fences.iter().any(|it| it.stream == StreamId::TABLE_COPY) {
+                ground
+                    .verdict
+                    .violation(|| format!("{at}: {}: the copy of a single table cannot be proven", subtask.name));
             } else if let Some(marked) = marked.get(&key) {
                 ours.extend(&marked.tables);
                 copy::copy(subtask, marked, steps, copied, &mut ground)?;
             } else {
                 empty(subtask, steps, &mut ground);
             }
-            for (low_watermark, _) in reached {
-                apply::cover(subtask, low_watermark, &mut ground)?;
+            due::move_tables(subtask, &moves, &mut ground)?;
+            for (stream, (low_watermark, _)) in reached() {
+                due::cover(subtask, stream, *low_watermark, &mut ground)?;
             }
         }
         Ok(())
@@ -237,6 +258,7 @@ impl Checker {
             match name.table.as_str() {
                 "dm_applier_progress" => self.applier(&row, at, &mut sorted),
                 "dm_snapshot_chunk" => self.chunk(&row, at, &mut sorted),
+                "dm_table_stream" => self.table_stream(&row, at, &mut sorted),
                 "dm_ddl_intent" => {
                     let after = row.after.as_ref().map(|image| meta::intent(image));
                     match after {
@@ -245,7 +267,12 @@ impl Checker {
                             let is_ours = |intent: &IntentImage| {
                                 self.subtasks.contains_key(&(intent.task.clone(), intent.source.clone()))
                             };
-                            let after = after.filter(is_ours);
+                            // When a table is suspended, its intents only get another stream.
+                            let before = row.before.as_ref().and_then(|image| meta::intent(image));
+                            let detached = before
+                                .filter(|it| it.stream != StreamId::CONTROL)
+                                .map(|it| IntentImage { stream: StreamId::CONTROL, ..it });
+                            let after = after.filter(|it| is_ours(it) && Some(it) != detached.as_ref());
                             sorted.intents.extend(after.clone());
                             self.ddls.intent(after, at, &mut self.verdict);
                         }
@@ -296,10 +323,25 @@ impl Checker {
             return;
         };
         let n_before = subtask.appliers.len();
-        if let Some(fence) = subtask.applier(before.as_ref(), after.as_ref(), at, &mut self.verdict) {
+        let first = sorted.fences.first().map(|(_, fence)| fence.stream);
+        if let Some(fence) = subtask.applier(before.as_ref(), after.as_ref(), first, at, &mut self.verdict) {
             sorted.fences.push((key, fence));
         }
         self.verdict.n_appliers += subtask.appliers.len().saturating_sub(n_before) as u64;
+    }
+
+    fn table_stream(&mut self, row: &Row, at: &Place, sorted: &mut Transaction) {
+        let image = row.after.as_ref().or(row.before.as_ref());
+        let Some((key, table, written)) = image.and_then(|image| meta::table_stream(image)) else {
+            return self.unreadable(at, "the stream of a table");
+        };
+        if self.subtasks.contains_key(&key) {
+            sorted
+                .moves
+                .entry(key)
+                .or_default()
+                .insert(table, if row.after.is_some() { written } else { Move::ROW_DELETED });
+        }
     }
 
     fn chunk(&mut self, row: &Row, at: &Place, sorted: &mut Transaction) {
@@ -345,8 +387,8 @@ impl Checker {
             }
             subtask.source.finish(tables)?;
             let mut ground = Ground { tables, rows, copy_places, is_safe: *is_safe, at: &at, verdict };
-            let left = std::mem::take(&mut subtask.source.pending);
-            apply::missing(subtask, left.into_iter(), "the target is said to have it all", &mut ground);
+            let left = subtask.source.take_changes(0..=u64::MAX, |_, _| true);
+            due::missing(subtask, left, "the target is said to have it all", &mut ground);
             last_rows(subtask, &mut ground);
         }
         if *tail == Tail::Settled {
@@ -364,15 +406,16 @@ impl Checker {
 /// Compares the place that the row gives for `low_watermark` with the place where this transaction ends.
 fn locate(
     subtask: &mut Subtask,
+    stream: StreamId,
     low_watermark: u64,
     place: &Place,
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
     if !subtask.source.is_numbered() {
-        subtask.low_watermark = low_watermark;
+        subtask.streams.advance(stream, low_watermark);
         return subtask.source.begin(low_watermark, place, ground.tables);
     }
-    if low_watermark < subtask.low_watermark {
+    if low_watermark < subtask.streams.low_watermark(stream) {
         return Ok(());
     }
     if subtask.source.is_end_of(low_watermark, place, ground.tables)? == Some(false) {
@@ -413,6 +456,7 @@ fn empty(subtask: &mut Subtask, steps: Vec<Step>, ground: &mut Ground<'_>) {
 
 /// Compares the last row of every key that the source's log contains.
 fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
+    let other_columns = subtask.source.differing_targets(ground.tables);
     let mut differing: BTreeMap<TableId, u64> = BTreeMap::new();
     for (table, key, entry) in subtask.source.rows.iter() {
         if ground.rows.is_foggy(table) || subtask.source.rows.is_foggy(table) {
@@ -420,7 +464,7 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
         }
         let there = ground.rows.get(table, key).map(|entry| entry.row);
         let is_same = match (entry.row, there) {
-            (KnownRow::Is(a), Some(KnownRow::Is(b))) => a == b,
+            (KnownRow::Is(a), Some(KnownRow::Is(b))) => a == b || other_columns.contains(&table),
             (KnownRow::Is(_) | KnownRow::Present, Some(KnownRow::Present))
             | (KnownRow::Present, Some(KnownRow::Is(_))) => true,
             (KnownRow::Absent, Some(KnownRow::Absent) | None) => true,

@@ -40,6 +40,7 @@ pub(crate) fn copy(
     // The log shows a REPLACE as a delete and an insert, or as an update. This update may be of another row that had a
     // value of the other key. So only the new rows are counted.
     let n_rows: i128 = steps.iter().map(|step| i128::from(step.after.is_some())).sum();
+    let other_columns = subtask.source.differing_targets(ground.tables);
     let mut taken = BTreeSet::new();
     for step in steps {
         if !marked.tables.contains(&step.table) {
@@ -73,6 +74,7 @@ pub(crate) fn copy(
         let row = hash(image);
         let there = subtask.source.rows.get(step.table, key).map(|entry| entry.row).filter(|_| is_at_place);
         match there {
+            Some(KnownRow::Is(_)) if other_columns.contains(&step.table) => {}
             Some(KnownRow::Is(known)) if known == row => ground.verdict.n_confirmed += 1,
             Some(KnownRow::Is(_) | KnownRow::Absent) => {
                 let what = ground.tables.describe(step.table, image);

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_fence::DdlEffect;
+use dm_fence::{DdlEffect, StreamId};
+use dm_model::TableName;
 
 use crate::{
     log::Place,
     meta::{IntentImage, IntentState},
     rows::Rows,
-    source::{Effect, effect, first_word, is_ddl, names},
+    statement::{Effect, effect, first_word, is_ddl, names},
     tables::Tables,
     verdict::ProofResult,
 };
@@ -49,6 +50,8 @@ fn without_mark(sql: &str) -> &str {
 pub(crate) struct Ddls {
     open: BTreeMap<(String, String, u64, u64), Open>,
     executed: BTreeSet<String>,
+    /// The last statement that the control streams of all subtasks have executed on each merged table.
+    last_merged: BTreeMap<TableName, String>,
 }
 
 impl Ddls {
@@ -127,6 +130,15 @@ impl Ddls {
                             intent.task, intent.source, intent.piece, intent.transaction
                         )
                     });
+                }
+                if intent.stream == StreamId::CONTROL && *n_executed == 0 {
+                    verdict.n_merged_ddls += 1;
+                    let last = self.last_merged.insert(intent.target.clone(), intent.statement.clone());
+                    if last.as_ref() == Some(&intent.statement) {
+                        verdict.violation(|| {
+                            format!("{at}: {}/{}: the merged table gets {sql:?} again", intent.task, intent.source)
+                        });
+                    }
                 }
                 *n_executed += 1;
                 *is_over |= intent.effect != DdlEffect::Repeatable;

@@ -27,6 +27,19 @@
 //! - **The end** ([`Tail::Settled`]): every transaction of the source's log is in the target. For each key in the
 //!   source's log, the last row is equal in the target.
 //!
+//! # What is proven of streams and merged tables
+//!
+//! A table may leave the main stream. Then each stream commits its part of a transaction, and the rules above hold for
+//! each part. A change stays in memory until one stream has applied it, so no second one can.
+//!
+//! - A stream applies exactly the changes of the tables that `dm_table_stream` gives to it. That table is only written
+//!   under a fence.
+//! - When a table moves, it lacks no change before its `since`, and none that its next stream has passed.
+//! - Progress goes back only when the control stream resets a catch-up stream that has no table.
+//! - With `shard-mode`, values are compared by the names of their columns. The target must have every column that the
+//!   shard had. A column that the shard lacks is compared from the row's first change after the shard has got it.
+//! - A merged table does not get the same DDL twice in a row under two announcements, whichever subtasks make them.
+//!
 //! # What is proven of the full copy
 //!
 //! Chunks are written by transactions of their own. They may have been read at different places of the source's log.
@@ -53,17 +66,24 @@
 //! - Changes that are dropped by an expression filter or by an operator's command are reported as lost.
 //! - Sources that moved to another server, and XA transactions, are not supported. Neither is a transaction of more
 //!   than 32 MiB that is cut between rows with JSON, because the text does not show their size.
-//! - The effect of a DDL is only visible in later rows.
+//! - The effect of a DDL is only visible in later rows. The columns of a key must keep their positions.
+//! - The names of columns come from the DDL in the logs, read by the product's `dm-ddl`. If a log lacks the CREATE
+//!   TABLE, values are compared by position.
+//! - The copy of a single table while others replicate, and the DELETE for a truncated shard, are reported as violations.
 
 mod apply;
 mod checker;
+mod columns;
 mod copy;
 mod ddl;
+mod due;
 mod held;
 mod log;
 mod meta;
 mod rows;
 mod source;
+mod statement;
+mod streams;
 mod subtask;
 mod tables;
 mod text;

@@ -8,6 +8,7 @@ use dm_model::{TableName, UnixMillis};
 
 use crate::{
     log::Place,
+    streams::Move,
     text::value::{unquote, unsigned},
 };
 
@@ -57,6 +58,7 @@ pub(crate) struct IntentImage {
     pub(crate) source: String,
     pub(crate) transaction: u64,
     pub(crate) piece: u64,
+    pub(crate) stream: StreamId,
     pub(crate) state: IntentState,
     pub(crate) statement: String,
     pub(crate) target: TableName,
@@ -177,6 +179,14 @@ pub(crate) fn chunk(image: &[u8]) -> Option<ChunkImage> {
     })
 }
 
+/// A row of `dm_table_stream`: task and source, the table, and where it is.
+pub(crate) fn table_stream(image: &[u8]) -> Option<((String, String), TableName, Move)> {
+    let fields = Fields::new(image);
+    let to = fields.optional(5, |raw| u32::try_from(unsigned(raw)?).ok().map(StreamId))?;
+    let table = TableName::new(fields.text(3)?, fields.text(4)?);
+    Some(((fields.text(1)?, fields.text(2)?), table, Move { to, since: fields.number(6)? }))
+}
+
 pub(crate) fn intent(image: &[u8]) -> Option<IntentImage> {
     let fields = Fields::new(image);
     let state = match fields.number(8)? {
@@ -191,6 +201,7 @@ pub(crate) fn intent(image: &[u8]) -> Option<IntentImage> {
         source: fields.text(2)?,
         transaction: fields.number(3)?,
         piece: fields.number(4)?,
+        stream: StreamId(u32::try_from(fields.number(5)?).ok()?),
         state,
         statement: fields.text(9)?,
         target: TableName::new(fields.text(10)?, fields.text(11)?),

@@ -6,8 +6,12 @@
 //! with more than [`Source::SLICE_BYTES`] of row images, counts as several. The log is read only as far as needed, so
 //! the memory contains only transactions that the target has not committed yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::RangeInclusive,
+};
 
+use dm_model::TableName;
 use dm_rules::{
     EventName,
     block_allow::BlockAllowList,
@@ -16,8 +20,10 @@ use dm_rules::{
 };
 
 use crate::{
+    columns::{Columns, Names},
     log::{Log, Place},
     rows::Rows,
+    statement::{Effect, effect, is_ddl, names},
     tables::{Step, TableId, Tables},
     text::{self, Event, Reader},
 };
@@ -28,17 +34,37 @@ pub struct Rules {
     pub block_allow: BlockAllowList,
     pub router: Router,
     pub event_filter: EventFilter,
+    /// The task has `shard-mode`, so a table may have other columns than its target.
+    pub is_sharded: bool,
+}
+
+/// A change in a source.
+#[derive(Debug)]
+struct Change {
+    /// A number for [`Source::table`].
+    source_table: usize,
+    columns: Option<Names>,
+    step: Step,
+}
+
+/// A change that is due in the target, and its transaction.
+#[derive(Debug)]
+pub(crate) struct ExpectedChange {
+    pub(crate) transaction: u64,
+    pub(crate) end: Place,
+    pub(crate) source_table: usize,
+    pub(crate) columns: Option<Names>,
+    pub(crate) step: Step,
 }
 
 /// A transaction of a source.
 #[derive(Debug)]
-pub(crate) struct Transaction {
-    /// The changes in the order of the source, each with the number of its source table.
-    pub(crate) steps: Vec<(usize, Step)>,
+struct Transaction {
+    /// The changes that no stream has applied yet, in the order of the source.
+    steps: Vec<Change>,
     /// The statement, if the transaction is one.
-    pub(crate) statement: Option<String>,
-    pub(crate) end: Place,
-    pub(crate) is_committed: bool,
+    statement: Option<String>,
+    end: Place,
 }
 
 /// The target of a source table.
@@ -47,6 +73,8 @@ struct Route {
     table: TableId,
     /// Values that are added to each row, as the text shows them.
     extracted: Vec<u8>,
+    /// The names of a row's values, including these.
+    columns: Option<Names>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +91,8 @@ pub(crate) struct Source {
     rules: Rules,
     routes: Vec<Option<Option<Route>>>,
     phase: Phase,
-    steps: Vec<(usize, Step)>,
+    columns: Columns,
+    steps: Vec<Change>,
     n_raw_rows: u32,
     n_raw_bytes: u64,
     slice_bytes: u64,
@@ -74,7 +103,7 @@ pub(crate) struct Source {
     /// Transactions that were taken since the first copy but have no number yet.
     held: VecDeque<Transaction>,
     /// Transactions with a number that are still needed.
-    pub(crate) pending: BTreeMap<u64, Transaction>,
+    pending: BTreeMap<u64, Transaction>,
     /// The number of the next transaction; `None` until the start of the stream is known.
     next: Option<u64>,
     /// The end of the last transaction that was taken.
@@ -101,6 +130,7 @@ impl Source {
             rules,
             routes: Vec::new(),
             phase: Phase::Between,
+            columns: Columns::default(),
             steps: Vec::new(),
             n_raw_rows: 0,
             n_raw_bytes: 0,
@@ -127,13 +157,43 @@ impl Source {
     }
 
     /// A source table by its number in the steps.
-    pub(crate) fn table(&self, number: usize) -> &dm_model::TableName {
+    pub(crate) fn table(&self, number: usize) -> &TableName {
         self.reader.table(number)
     }
 
     /// The target table of a source table; `None` if it is not replicated.
-    pub(crate) fn target_of(&self, table: &dm_model::TableName, tables: &mut Tables) -> Option<TableId> {
-        route(&self.rules, &self.id, table, tables).map(|route| route.table)
+    pub(crate) fn target_of(&self, table: &TableName, tables: &mut Tables) -> Option<TableId> {
+        self.route(table, tables).map(|route| route.table)
+    }
+
+    /// The target tables whose columns differ from those of one of their shards.
+    pub(crate) fn differing_targets(&self, tables: &Tables) -> Vec<TableId> {
+        let differs = |route: &&Route| {
+            let target = tables.columns.of(tables.name(route.table));
+            route.columns.as_deref().zip(target).is_some_and(|(shard, target)| shard != target)
+        };
+        self.routes.iter().flatten().flatten().filter(differs).map(|route| route.table).collect()
+    }
+
+    /// Takes changes out of transactions that are read. Each change is returned once. `is_due` gets the number of its
+    /// transaction and its source table.
+    pub(crate) fn take_changes(
+        &mut self,
+        numbers: RangeInclusive<u64>,
+        is_due: impl Fn(u64, &TableName) -> bool,
+    ) -> Vec<ExpectedChange> {
+        let (mut due, mut emptied) = (Vec::new(), Vec::new());
+        for (number, Transaction { steps, end, .. }) in self.pending.range_mut(numbers) {
+            let taken = steps.extract_if(.., |it| is_due(*number, self.reader.table(it.source_table)));
+            for Change { source_table, columns, step } in taken {
+                due.push(ExpectedChange { transaction: *number, end: end.clone(), source_table, columns, step });
+            }
+            emptied.extend(steps.is_empty().then_some(*number));
+        }
+        for number in emptied {
+            self.pending.remove(&number);
+        }
+        due
     }
 
     /// Rows were copied at this place, so the changes up to it must lead to the copied rows.
@@ -226,7 +286,7 @@ impl Source {
         let Some(transaction) = self.ahead.pop_front() else { return Ok(None) };
         self.taken = transaction.end.clone();
         if self.is_recording {
-            for (_, step) in &transaction.steps {
+            for Change { step, .. } in &transaction.steps {
                 self.rows.follow(step, 0);
             }
             if let Some(statement) = &transaction.statement {
@@ -273,10 +333,12 @@ impl Source {
                         if self.n_raw_rows > 0 {
                             self.cut(None);
                         }
+                        self.follow(&sql, tables);
                         self.cut(Some(sql));
                     }
                     Phase::Between | Phase::Announced => {
                         self.phase = Phase::Between;
+                        self.follow(&sql, tables);
                         self.cut(is_ddl(&sql).then_some(sql));
                     }
                 },
@@ -296,6 +358,14 @@ impl Source {
         Ok(())
     }
 
+    /// Later rows have the columns that this statement leaves.
+    fn follow(&mut self, sql: &str, tables: &mut Tables) {
+        if self.rules.is_sharded {
+            self.columns.follow(sql, self.reader.schema(), self.reader.flavor());
+            self.routes = (0..self.routes.len()).map(|it| Some(self.route(self.reader.table(it), tables))).collect();
+        }
+    }
+
     fn drop_open(&mut self, phase: Phase) {
         self.phase = phase;
         self.steps.clear();
@@ -310,7 +380,6 @@ impl Source {
             steps: std::mem::take(&mut self.steps),
             statement,
             end: self.reader.place().clone(),
-            is_committed: false,
         });
     }
 
@@ -319,8 +388,10 @@ impl Source {
             self.routes.resize(row.table + 1, None);
         }
         let name = self.reader.table(row.table);
-        let route = self.routes[row.table].get_or_insert_with(|| route(&self.rules, &self.id, name, tables));
-        let Some(route) = route else { return };
+        if self.routes[row.table].is_none() {
+            self.routes[row.table] = Some(self.route(name, tables));
+        }
+        let Some(Some(route)) = &self.routes[row.table] else { return };
         let kind = match (&row.before, &row.after) {
             (None, _) => EventName::Insert,
             (Some(_), Some(_)) => EventName::Update,
@@ -337,82 +408,29 @@ impl Source {
         };
         let mut steps = Vec::with_capacity(2);
         tables.steps(route.table, extend(row.before), extend(row.after), &mut steps);
-        self.steps.extend(steps.into_iter().map(|step| (row.table, step)));
+        self.steps.extend(steps.into_iter().map(|step| Change {
+            source_table: row.table,
+            columns: route.columns.clone(),
+            step,
+        }));
     }
-}
 
-fn route(rules: &Rules, source: &str, table: &dm_model::TableName, tables: &mut Tables) -> Option<Route> {
-    if !rules.block_allow.allows_table(table) {
-        return None;
+    fn route(&self, table: &TableName, tables: &mut Tables) -> Option<Route> {
+        if !self.rules.block_allow.allows_table(table) {
+            return None;
+        }
+        // An ambiguous route stops the subtask, so nothing is replicated.
+        let target = self.rules.router.route_table(table, &self.id).ok()?;
+        let mut extracted = Vec::new();
+        for (_, value) in &target.extracted {
+            extracted.extend_from_slice(b"\n'");
+            extracted.extend_from_slice(value.as_bytes());
+            extracted.push(b'\'');
+        }
+        let added = target.extracted.iter().map(|(name, _)| name.to_lowercase());
+        let columns = self.columns.of(table).map(|own| own.into_iter().chain(added).collect());
+        Some(Route { table: tables.id(&target.table), extracted, columns })
     }
-    // An ambiguous route stops the subtask, so nothing is replicated.
-    let target = rules.router.route_table(table, source).ok()?;
-    let mut extracted = Vec::new();
-    for (_, value) in &target.extracted {
-        extracted.extend_from_slice(b"\n'");
-        extracted.extend_from_slice(value.as_bytes());
-        extracted.push(b'\'');
-    }
-    Some(Route { table: tables.id(&target.table), extracted })
-}
-
-pub(crate) fn is_ddl(sql: &str) -> bool {
-    let first = first_word(sql);
-    ["CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME"].iter().any(|word| first.eq_ignore_ascii_case(word))
-}
-
-/// What a statement may do to existing rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effect {
-    /// It changes their columns.
-    Structure,
-    /// It adds, removes or moves rows.
-    Rows,
-    /// It affects all rows of a schema.
-    Schema,
-}
-
-pub(crate) fn effect(sql: &str) -> Effect {
-    let first = first_word(sql);
-    if first.eq_ignore_ascii_case("DROP")
-        && ["DATABASE", "SCHEMA"].iter().any(|word| second_word(sql).eq_ignore_ascii_case(word))
-    {
-        return Effect::Schema;
-    }
-    let renames = first.eq_ignore_ascii_case("ALTER")
-        && (names(sql, "RENAME") || names(sql, "rename") || names(sql, "PARTITION"));
-    if renames || !["ALTER", "CREATE"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
-        let is_index = second_word(sql).eq_ignore_ascii_case("INDEX");
-        return if is_index { Effect::Structure } else { Effect::Rows };
-    }
-    Effect::Structure
-}
-
-fn second_word(sql: &str) -> &str {
-    let first = first_word(sql);
-    let at = sql.find(first).unwrap_or_default() + first.len();
-    sql[at..].trim_start().split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default()
-}
-
-/// The first word of a statement, without comments before it.
-pub(crate) fn first_word(sql: &str) -> &str {
-    let mut rest = sql.trim_start();
-    while let Some((_, after)) =
-        rest.strip_prefix("/*").filter(|rest| !rest.starts_with('!')).and_then(|r| r.split_once("*/"))
-    {
-        rest = after.trim_start();
-    }
-    rest.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default()
-}
-
-/// Whether a statement contains this name as a word.
-pub(crate) fn names(sql: &str, name: &str) -> bool {
-    let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
-    !name.is_empty()
-        && sql.match_indices(name).any(|(at, _)| {
-            !sql[..at].chars().next_back().is_some_and(is_word)
-                && !sql[at + name.len()..].chars().next().is_some_and(is_word)
-        })
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use crate::{
     log::Place,
     meta::{ChunkImage, ChunkState, ProgressImage},
     source::Source,
+    streams::Streams,
     tables::TableId,
     verdict::ProofResult,
 };
@@ -28,11 +29,9 @@ pub(crate) struct Subtask {
     pub(crate) appliers: BTreeMap<(StreamId, u64), ProgressImage>,
     /// The newest epoch in any progress row.
     pub(crate) epoch: u64,
-    /// Every transaction up to this one was committed, or has no effect.
-    pub(crate) low_watermark: u64,
-    /// Transactions above `low_watermark` that were committed before the target's log begins.
+    pub(crate) streams: Streams,
+    /// Transactions above `low_watermark` that the main stream had committed before the target's log begins.
     pub(crate) earlier: BTreeSet<u64>,
-    pub(crate) n_transactions: u64,
     pub(crate) n_changes: u64,
     pub(crate) chunks: BTreeMap<(TableName, u64), ChunkImage>,
     /// The places at which the chunks of a source table were read.
@@ -45,10 +44,11 @@ pub(crate) struct Subtask {
 /// What a change of a progress row says about its transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fence {
+    pub(crate) stream: StreamId,
     pub(crate) epoch: u64,
     /// The source transactions that it commits, in ascending order.
     pub(crate) transactions: Vec<u64>,
-    /// A new owner has raised the epoch of the row, or the row is new.
+    /// A new owner has raised the epoch of the row, or the row is a new one of the main stream.
     pub(crate) is_claim: bool,
     /// `low_watermark` and its place, if one of them is new.
     pub(crate) reached: Option<(u64, Place)>,
@@ -62,9 +62,8 @@ impl Subtask {
             source,
             appliers: BTreeMap::new(),
             epoch: 0,
-            low_watermark: 0,
+            streams: Streams::default(),
             earlier: BTreeSet::new(),
-            n_transactions: 0,
             n_changes: 0,
             chunks: BTreeMap::new(),
             copied: BTreeMap::new(),
@@ -73,11 +72,13 @@ impl Subtask {
         }
     }
 
-    /// Processes a change of a progress row. Returns `None` if the row was deleted.
+    /// Processes a change of a progress row. Returns `None` if the row was deleted. `first` is the stream whose
+    /// row the transaction has changed first, if this is a further one.
     pub(crate) fn applier(
         &mut self,
         before: Option<&ProgressImage>,
         after: Option<&ProgressImage>,
+        first: Option<StreamId>,
         at: &Place,
         verdict: &mut ProofResult,
     ) -> Option<Fence> {
@@ -87,7 +88,14 @@ impl Subtask {
             }
             return None;
         };
-        let who = format!("{} applier {}", self.name, after.applier);
+        let (stream, epoch) = (after.stream, after.epoch);
+        let who = format!("{} stream {stream} applier {}", self.name, after.applier);
+        let reached = after.place.clone().map(|place| (after.low_watermark, place));
+        let is_reset =
+            first == Some(StreamId::CONTROL) && self.streams.is_free_catch_up(stream) && after.done.is_empty();
+        if is_reset {
+            self.streams.reset(stream, after.low_watermark);
+        }
         if after.slice_rows > 0 {
             self.source.slice_rows = after.slice_rows;
         }
@@ -105,8 +113,13 @@ impl Subtask {
                 });
             }
             self.epoch = self.epoch.max(after.epoch);
-            let reached = after.place.clone().map(|place| (after.low_watermark, place));
-            return Some(Fence { epoch: after.epoch, transactions: Vec::new(), is_claim: true, reached });
+            return Some(Fence {
+                stream,
+                epoch,
+                transactions: Vec::new(),
+                is_claim: stream == StreamId::MAIN,
+                reached,
+            });
         };
         if known.as_ref().is_some_and(|known| known != before) {
             verdict.violation(|| {
@@ -117,7 +130,7 @@ impl Subtask {
                 )
             });
         }
-        if known.is_none() {
+        if known.is_none() && stream == StreamId::MAIN {
             self.earlier.extend(before.done.iter().map(|transaction| transaction.0));
         }
         if after.row_version != before.row_version + 1 {
@@ -133,9 +146,17 @@ impl Subtask {
             });
         }
         self.epoch = self.epoch.max(after.epoch);
+        if is_reset && epoch == before.epoch {
+            return Some(Fence { stream, epoch, transactions: Vec::new(), is_claim: false, reached });
+        }
+        Some(self.progress(before, after, &format!("{at}: {who}"), verdict))
+    }
+
+    /// What a row commits. `who` names the place and the row.
+    fn progress(&self, before: &ProgressImage, after: &ProgressImage, who: &str, verdict: &mut ProofResult) -> Fence {
         if after.low_watermark < before.low_watermark {
             verdict.violation(|| {
-                format!("{at}: {who}: low_watermark falls from {} to {}", before.low_watermark, after.low_watermark)
+                format!("{who}: low_watermark falls from {} to {}", before.low_watermark, after.low_watermark)
             });
         }
         let mut lost = before.done.minus(&after.done);
@@ -143,7 +164,7 @@ impl Subtask {
         if !lost.is_empty() {
             verdict.violation(|| {
                 format!(
-                    "{at}: {who}: the committed-above set forgets transactions {lost}, which low_watermark {} does not cover",
+                    "{who}: the committed-above set forgets transactions {lost}, which low_watermark {} does not cover",
                     after.low_watermark
                 )
             });
@@ -154,22 +175,21 @@ impl Subtask {
             .minus(&before.done)
             .iter()
             .map(|transaction| transaction.0)
-            .filter(|transaction| !self.is_committed(*transaction))
+            .filter(|transaction| !self.is_committed(after.stream, *transaction))
             .collect();
         let is_claim = after.epoch > before.epoch;
         if is_claim && (after.done != before.done || after.low_watermark != before.low_watermark) {
-            verdict.violation(|| format!("{at}: {who}: a takeover changes what is committed"));
+            verdict.violation(|| format!("{who}: a takeover changes what is committed"));
         }
         let is_new = (after.low_watermark, &after.place) != (before.low_watermark, &before.place);
         let reached = after.place.clone().filter(|_| is_new).map(|place| (after.low_watermark, place));
-        Some(Fence { epoch: after.epoch, transactions, is_claim, reached })
+        Fence { stream: after.stream, epoch: after.epoch, transactions, is_claim, reached }
     }
 
     /// Returns true if the target's log contains it already. A row that lists it again does not commit it.
-    fn is_committed(&self, transaction: u64) -> bool {
-        transaction <= self.low_watermark
-            || self.earlier.contains(&transaction)
-            || self.source.pending.get(&transaction).is_some_and(|pending| pending.is_committed)
+    pub(crate) fn is_committed(&self, stream: StreamId, transaction: u64) -> bool {
+        self.streams.has_passed(stream, transaction)
+            || (stream == StreamId::MAIN && self.earlier.contains(&transaction))
     }
 
     /// Processes a change of a chunk's row. Returns how many rows it adds, and where they were read. `target`: the

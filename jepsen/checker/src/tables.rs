@@ -10,7 +10,7 @@ use std::{
 
 use dm_model::TableName;
 
-use crate::text::Image;
+use crate::{columns::Columns, text::Image};
 
 /// What the caller knows about a target table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -46,6 +46,8 @@ pub(crate) struct Tables {
     names: Vec<TableName>,
     facts: Vec<TableFacts>,
     by_name: BTreeMap<TableName, TableId>,
+    /// As of the place in the target's log that was read last. Only followed for tasks with `shard-mode`.
+    pub(crate) columns: Columns,
 }
 
 impl Tables {

@@ -8,7 +8,7 @@ pub(crate) mod value;
 
 use std::{collections::BTreeMap, io::BufRead};
 
-use dm_model::TableName;
+use dm_model::{Flavor, TableName};
 
 use crate::log::{Log, Place};
 
@@ -60,6 +60,7 @@ pub(crate) struct Reader {
     log: Log,
     file: Option<OpenFile>,
     is_mysql: bool,
+    schema: String,
     place: Place,
     line: Vec<u8>,
     n_lines: u64,
@@ -101,6 +102,7 @@ impl Reader {
             log,
             file: None,
             is_mysql: false,
+            schema: String::new(),
             place: Place::default(),
             line: Vec::new(),
             n_lines: 0,
@@ -116,6 +118,15 @@ impl Reader {
     /// The end of the event that was read last.
     pub(crate) fn place(&self) -> &Place {
         &self.place
+    }
+
+    /// The default schema of the statement that was read last.
+    pub(crate) fn schema(&self) -> &str {
+        &self.schema
+    }
+
+    pub(crate) fn flavor(&self) -> Flavor {
+        if self.is_mysql { Flavor::MySql } else { Flavor::MariaDb }
     }
 
     /// A table by its number in the rows.
@@ -182,7 +193,10 @@ impl Reader {
                     Some(query(&sql))
                 }
                 // A setting before the statement.
-                Some(_) => {
+                Some(setting) => {
+                    if let Some(name) = setting.strip_prefix(b"use `").and_then(|rest| rest.strip_suffix(b"`")) {
+                        self.schema = String::from_utf8_lossy(name).replace("``", "`");
+                    }
                     sql.clear();
                     None
                 }

@@ -32,6 +32,14 @@ pub struct ProofResult {
     /// The number of DDL pieces that the target executed more than once. If an answer was lost, harmless ones are
     /// repeated.
     pub n_ddls_repeated: u64,
+    /// The number of DDL pieces that were executed on merged tables for the shard-DDL lock.
+    pub n_merged_ddls: u64,
+    /// The part of `n_changes` that catch-up streams have applied.
+    pub n_caught_up: u64,
+    /// The part of `n_changes` whose shard had other columns than the target.
+    pub n_other_columns: u64,
+    /// How often a table has returned to the main stream.
+    pub n_returns: u64,
     /// The number of keys whose last row was compared with the source's last row.
     pub n_final_rows: u64,
     pub n_violations: u64,
@@ -66,6 +74,9 @@ impl fmt::Display for ProofResult {
         )?;
         if self.n_chunks > 0 {
             write!(f, ", {} rows in {} chunks ({} confirmed)", self.n_copied, self.n_chunks, self.n_confirmed)?;
+        }
+        if self.n_returns > 0 {
+            write!(f, ", {} row changes in {} catch-ups of tables", self.n_caught_up, self.n_returns)?;
         }
         if self.n_violations > 0 {
             write!(f, "; {} violations", self.n_violations)?;

@@ -5,6 +5,9 @@
 //! 20). Then come (2, 21) at 110, (1, 20) at 120, (3, 10) at 130 and (2, 22) at 140. Rows up to id 1 were read at 100,
 //! the others at 130.
 
+#[path = "mixed/streams.rs"]
+mod streams;
+
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use dm_checker::{Config, Log, LogFile, ProofResult, Rules, SubtaskLog, TableFacts, Tail, check};
@@ -198,7 +201,7 @@ fn target(transactions: &[Fenced]) -> Log {
     log(text)
 }
 
-fn judge(history: &[(u64, Change)], transactions: &[Fenced], is_coupled: bool) -> ProofResult {
+fn rules() -> Rules {
     let route = |table: &str, target: &str| route::Rule {
         schema_pattern: "app".into(),
         table_pattern: table.into(),
@@ -208,12 +211,11 @@ fn judge(history: &[(u64, Change)], transactions: &[Fenced], is_coupled: bool) -
     };
     let rules = [route("k", "k"), route("s1", "m"), route("s2", "m"), route("b1", "bag"), route("b2", "bag")];
     let router = route::Router::compile(&rules, CaseSensitivity::Insensitive).unwrap();
-    let subtask = SubtaskLog {
-        task: "t".into(),
-        source: "one".into(),
-        rules: Rules { router, ..Default::default() },
-        log: source(history),
-    };
+    Rules { router, ..Default::default() }
+}
+
+fn judge(history: &[(u64, Change)], transactions: &[Fenced], is_coupled: bool) -> ProofResult {
+    let subtask = SubtaskLog { task: "t".into(), source: "one".into(), rules: rules(), log: source(history) };
     let tables = ["k", "m"].map(|table| (TableName::new("there", table), TableFacts { key: vec![0], is_coupled }));
     let config = Config {
         meta_schema: "dm_meta".into(),

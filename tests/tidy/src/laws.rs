@@ -83,7 +83,7 @@ pub const LAWS: &[Law] = &[
             "dm-shard",
         ],
     ),
-    law("dm-checker", Pure, &["dm-model", "dm-rules", "dm-fence"]),
+    law("dm-checker", Pure, &["dm-model", "dm-ddl", "dm-rules", "dm-fence"]),
     law("dmctl", Io, &["dm-model", "dm-config", "dm-ddl", "dm-proto", "dm-runtime"]),
 ];
 
