@@ -14,7 +14,8 @@ BIN := $(CARGO_TARGET_DIR)/debug
 setup:
 	@.ci/setup
 
-build: setup
+build:
+	@.ci/setup demo
 	cargo build --locked -p dm-master -p dm-worker -p dmctl -p dm-demo
 
 # A three-master cluster migrates sharded MariaDB data while writers write, and survives the loss of its leader and a worker.
@@ -26,7 +27,7 @@ demo: build
 PROFILE ?= smoke
 SEED ?= 1
 TIME ?= 3600
-jepsen: build
+jepsen: setup build
 	cargo build --locked -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
@@ -59,7 +60,7 @@ sim: setup
 # The crash matrix, whole: an owner killed or frozen at every named point, in 816 cells; `make test` runs 102 of them. SEED draws
 # other moments; CELLS='commit kill' runs only cells whose text has that. docs/proofs.md.
 CELLS ?= all
-matrix: build
+matrix: setup build
 	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) cargo test --locked -p dm-faulty --test matrix -- --nocapture nothing_is_lost
 
 # The differential run for TIME seconds: random histories of DDL and rows on every pair of servers in turn, source and target compared.
@@ -98,7 +99,7 @@ release: setup
 	@ls $(CACHE)/target-package/release/dm-master $(CACHE)/target-package/release/dm-worker $(CACHE)/target-package/release/dmctl
 
 # A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
-monitoring: build
+monitoring: setup build
 	@$(BIN)/dm-demo --rows 5000 --tx-rate 50 --prometheus
 
 # Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/operations/install.md.
