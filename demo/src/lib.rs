@@ -1,6 +1,6 @@
 //! The demo: a cluster of three masters and two workers merges sharded MariaDB data while writers write. In the
-//! meantime the leadership is transferred, and then the leader and the busy worker are killed. At the end every row is
-//! compared.
+//! meantime the leadership is transferred, three DDLs are rolled over the shards, and the leader and the busy worker
+//! are killed. At the end every row is compared.
 //!
 //! Only the comparison decides the result. If a phase does not end in time, the demo fails, and the folder with all
 //! logs is kept.
@@ -11,6 +11,7 @@ pub mod monitoring;
 pub mod place;
 pub mod progress;
 pub mod report;
+pub mod rollout;
 pub mod shop;
 pub mod writer;
 
@@ -27,6 +28,8 @@ use self::{
     place::Place,
     progress::{Console, Phase},
     report::Report,
+    rollout::Rollout,
+    shop::Alter,
     writer::Writer,
 };
 
@@ -72,7 +75,7 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     let writers = start_writers(place, options).await?;
     let prober = Prober::start(probe::masters(&place.cluster()?.master_addrs())?);
     let mut faults = Faults::default();
-    let outcome = migrate(place, console, prober, &mut faults).await;
+    let outcome = migrate(place, &writers, console, prober, &mut faults).await;
     // Writers are stopped in any case: their errors may explain a failure.
     let phase = console.phase("stopping the writers");
     let mut written = writer::Counts::default();
@@ -134,6 +137,7 @@ struct Snapshot {
 /// From the first source to the last fault. Also gives the number of the prober's writes.
 async fn migrate(
     place: &mut Place,
+    writers: &[Writer],
     console: &Console,
     prober: Prober,
     faults: &mut Faults,
@@ -146,6 +150,9 @@ async fn migrate(
     let n_rows = snapshot(place, console, &prober, faults).await?;
     let snapshot = Snapshot { n_rows, duration: begun.elapsed() };
 
+    Rollout::begin(Alter::AddPriority, place, writers, console).await?.finish(place).await?;
+
+    let rename = Rollout::begin(Alter::RenameNote, place, writers, console).await?;
     let phase = console.phase("killing the leader (SIGKILL)");
     faults.kill_leader(place, &prober).await?;
     // Its writes keep three unoptimised masters busy. On a small machine, a worker's failover would wait for them.
@@ -154,13 +161,17 @@ async fn migrate(
     let phase = console.phase("waiting until changes flow again");
     appliers::wait_flow(place, CALM).await?;
     phase.done("they do");
+    rename.show_lock(place, "the new leader has the lock").await?;
+    rename.finish(place).await?;
 
+    let drop_column = Rollout::begin(Alter::DropAttributes, place, writers, console).await?;
     let phase = console.phase("killing the worker of source-1 (SIGKILL)");
     faults.kill_worker(place, "source-1").await?;
     phase.done(&faults.last_line());
     let phase = console.phase("waiting until changes flow again");
     appliers::wait_flow(place, CALM).await?;
     phase.done("they do");
+    drop_column.finish(place).await?;
     Ok((snapshot, n_probes))
 }
 

@@ -20,10 +20,10 @@ struct Flags {
     #[arg(long)]
     prometheus: bool,
     /// rows of each of the eight shards before the task starts
-    #[arg(long, default_value_t = 130_000)]
+    #[arg(long, default_value_t = 12_500)]
     rows: u64,
     /// transactions per second of each of the two writers, at most
-    #[arg(long, default_value_t = 400)]
+    #[arg(long, default_value_t = 40)]
     tx_rate: u32,
     /// seed of the writers
     #[arg(long, default_value_t = 1)]

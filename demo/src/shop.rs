@@ -47,6 +47,24 @@ const N_EVENTS: u64 = 20_000;
 /// `kind` of the rows that are there before is below this.
 pub const N_KINDS: u64 = 1_000;
 
+/// The changes of structure that every shard gets, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Alter {
+    AddPriority,
+    RenameNote,
+    DropAttributes,
+}
+
+impl Alter {
+    pub fn clause(self) -> &'static str {
+        match self {
+            Self::AddPriority => "ADD COLUMN priority INT NOT NULL DEFAULT 3",
+            Self::RenameNote => "RENAME COLUMN note TO remark",
+            Self::DropAttributes => "DROP COLUMN attributes",
+        }
+    }
+}
+
 impl Shop {
     pub fn orders(&self, shard: u64) -> String {
         format!("{}.orders_{shard}", self.schema)
@@ -149,7 +167,7 @@ pub async fn write_markers(place: &Place) -> Result<Ends> {
         for shard in shop.shards {
             let id = shard * SHARD_STRIDE + MARKER_ID;
             conn.query_drop(format!(
-                "INSERT INTO {} VALUES ({id}, 'the end', NULL, 0, 'new', NOW(6), NOW(3), NULL, NULL, '')",
+                "INSERT INTO {} (id, customer, amount, state, placed_at, token) VALUES ({id}, 'the end', 0, 'new', NOW(6), '')",
                 shop.orders(shard)
             ))
             .await?;

@@ -8,9 +8,13 @@ use std::{collections::VecDeque, fmt, time::Duration};
 use anyhow::{Context, Result};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use tokio::{sync::watch, task::JoinHandle, time::MissedTickBehavior};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinHandle,
+    time::MissedTickBehavior,
+};
 
-use super::shop::{self, FRESH_IDS, N_KINDS, SHARD_STRIDE, Shop};
+use super::shop::{self, Alter, FRESH_IDS, N_KINDS, SHARD_STRIDE, Shop};
 
 /// What was written: statements by kind, and the rows they changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,6 +62,7 @@ impl fmt::Display for Counts {
 #[derive(Debug)]
 pub struct Writer {
     stop: watch::Sender<bool>,
+    alters: mpsc::Sender<(u64, Alter)>,
     task: JoinHandle<Result<Counts>>,
 }
 
@@ -76,8 +81,17 @@ impl Writer {
         let conn = shop::connect(opts).await?;
         let (stop, stopped) = watch::channel(false);
         let script = Script::new(shop, n_shard_rows, seed);
-        let task = tokio::spawn(write(conn, script, tx_per_second, stopped));
-        Ok(Self { stop, task })
+        let (alters, alters_rx) = mpsc::channel(1);
+        let task = tokio::spawn(write(conn, script, tx_per_second, stopped, alters_rx));
+        Ok(Self { stop, alters, task })
+    }
+
+    /// Makes it alter a shard between two transactions, and use the new columns from then on.
+    ///
+    /// # Errors
+    /// It has ended; [`Writer::stop`] says why.
+    pub async fn alter(&self, shard: u64, alter: Alter) -> Result<()> {
+        self.alters.send((shard, alter)).await.context("reach a writer")
     }
 
     /// Stops behind the transaction in flight.
@@ -95,11 +109,17 @@ async fn write(
     mut script: Script,
     tx_per_second: u32,
     stopped: watch::Receiver<bool>,
+    mut alters: mpsc::Receiver<(u64, Alter)>,
 ) -> Result<Counts> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / tx_per_second.max(1));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !*stopped.borrow() {
         pace.tick().await;
+        if let Ok((shard, alter)) = alters.try_recv() {
+            let sql = format!("ALTER TABLE {} {}", script.shop.orders(shard), alter.clause());
+            conn.query_drop(&sql).await.with_context(|| format!("execute {sql}"))?;
+            script.altered.push((shard, alter));
+        }
         let sql = script.transaction();
         script.counts.n_rows += execute(&mut conn, &sql).await.with_context(|| format!("execute {sql}"))?;
         script.counts.n_transactions += 1;
@@ -129,6 +149,8 @@ struct Script {
     n_fresh: u64,
     /// Rows of its own that may still be there.
     own: VecDeque<(u64, u64)>,
+    /// Which shard has got which change.
+    altered: Vec<(u64, Alter)>,
     counts: Counts,
 }
 
@@ -140,7 +162,15 @@ const NAMES: [&str; 6] = ["Zoë", "José", "Łukasz", "李雷", "O''Hara", "Üna
 impl Script {
     fn new(shop: &'static Shop, n_shard_rows: u64, seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed);
-        Self { shop, n_shard_rows, random, n_fresh: 0, own: VecDeque::new(), counts: Counts::default() }
+        Self {
+            shop,
+            n_shard_rows,
+            random,
+            n_fresh: 0,
+            own: VecDeque::new(),
+            altered: Vec::new(),
+            counts: Counts::default(),
+        }
     }
 
     fn transaction(&mut self) -> String {
@@ -168,7 +198,11 @@ impl Script {
                 let set = match self.random.random_range(0..4) {
                     0 => format!("amount = amount + {}.0625", self.random.random_range(0..100)),
                     1 => format!("state = {}, changed_at = NOW(3)", self.random.random_range(1..=4)),
+                    2 if self.has(shard, Alter::RenameNote) => format!("remark = {}, weight = NULL", self.text()),
                     2 => format!("note = {}, weight = NULL", self.text()),
+                    _ if self.has(shard, Alter::AddPriority) => {
+                        format!("customer = {}, priority = priority + 1", self.text())
+                    }
                     _ => format!("customer = {}, placed_at = NOW(6), attributes = NULL", self.text()),
                 };
                 format!("UPDATE {} SET {set} WHERE id = {id}", self.shop.orders(shard))
@@ -195,9 +229,12 @@ impl Script {
         let random = &mut self.random;
         let (amount, state) = (random.random_range(-9_999_999..9_999_999), random.random_range(1..=4));
         let (weight, token): (f64, u128) = (random.random_range(-1e9..1e9), random.random());
+        let attributes = format!("'{{\"by\": \"writer\", \"n\": {id}}}', ");
+        let attributes = if self.has(shard, Alter::DropAttributes) { "" } else { &attributes };
+        let priority = if self.has(shard, Alter::AddPriority) { ", 1" } else { "" };
         format!(
             "INSERT INTO {} VALUES ({id}, {customer}, {note}, {amount} / 1000, {state}, NOW(6), NOW(3), \
-             '{{\"by\": \"writer\", \"n\": {id}}}', {weight:e}, x'{token:032x}')",
+             {attributes}{weight:e}, x'{token:032x}'{priority})",
             self.shop.orders(shard)
         )
     }
@@ -236,6 +273,10 @@ impl Script {
         }
         let shard = self.some_shard();
         (shard, shard * SHARD_STRIDE + self.random.random_range(1..=self.n_shard_rows))
+    }
+
+    fn has(&self, shard: u64, alter: Alter) -> bool {
+        self.altered.contains(&(shard, alter))
     }
 
     fn some_shard(&mut self) -> u64 {

@@ -4,7 +4,7 @@ use std::process::Command;
 
 #[test]
 fn the_demo_ends_well() {
-    run(&["--rows", "20000", "--tx-rate", "100", "--prometheus"]);
+    run(&["--rows", "8000", "--prometheus"]);
 }
 
 #[test]
@@ -18,5 +18,6 @@ fn run(args: &[&str]) {
     let output = Command::new(env!("CARGO_BIN_EXE_dm-demo")).args(args).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(said.contains("the new leader has the lock"), "{said}");
     assert!(said.contains("lost: 0\ndoubled: 0"), "{said}");
 }

@@ -1,6 +1,7 @@
 # The task of the demo: the shards of two shops are merged into one. ${…} is filled in by dm-demo.
 name: "demo"
 task-mode: all
+shard-mode: optimistic
 meta-schema: "dm_meta"
 
 target-database:

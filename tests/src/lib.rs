@@ -30,6 +30,7 @@ pub mod process;
 pub mod progress_rows;
 pub mod rows;
 pub mod server;
+pub mod shard_state;
 pub mod subtask;
 pub mod wait;
 

@@ -8,7 +8,7 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 const NO_SUCH_SCHEMA: u16 = 1049;
 const NO_SUCH_TABLE: u16 = 1146;
 
-/// All appliers of a source together.
+/// All appliers of a source's main stream together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appliers {
     pub epoch: u64,
@@ -33,7 +33,7 @@ pub async fn read(conn: &mut Conn, task: &str, source: &str) -> Result<Option<Ap
             "SELECT MAX(epoch), SUM(row_version) + 0e0, MAX(low_watermark), \
              SUBSTRING(MAX(CONCAT(LPAD(low_watermark, 20, '0'), COALESCE(low_watermark_file, ''))), 21), \
              CAST(SUBSTRING(MAX(CONCAT(LPAD(low_watermark, 20, '0'), LPAD(COALESCE(low_watermark_off, 0), 20, '0'))), 21) AS UNSIGNED) \
-             FROM dm_meta.dm_applier_progress WHERE task = '{task}' AND source = '{source}'"
+             FROM dm_meta.dm_applier_progress WHERE task = '{task}' AND source = '{source}' AND stream = 0"
         ))
         .await;
     let row: Option<Row> = match answer {

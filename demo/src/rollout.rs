@@ -1,0 +1,117 @@
+//! Rolls a DDL over the eight shards while they are written, and shows the masters' lock table in the middle.
+//!
+//! It fails if the target changes too early, or if a lock or a waiting table is left.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use dm_tests::{shard_state, wait};
+use mysql_async::prelude::Queryable;
+
+use super::{
+    place::{Place, TASK},
+    progress::Console,
+    shop::{self, Alter, SHOPS},
+    writer::Writer,
+};
+
+/// Both sources have altered and other shards when the lock table is shown.
+const FIRST: [u64; 5] = [1, 5, 2, 6, 3];
+const REST: [u64; 3] = [7, 4, 8];
+/// Between two shards, and between two questions.
+const PACE: Duration = Duration::from_millis(200);
+/// Replication may still have to apply what was written during the snapshot.
+const LIMIT: Duration = Duration::from_secs(180);
+
+/// A DDL that some of the shards have got.
+#[derive(Debug)]
+pub struct Rollout<'a> {
+    alter: Alter,
+    /// In the order of [`SHOPS`].
+    writers: &'a [Writer],
+    console: &'a Console,
+}
+
+impl<'a> Rollout<'a> {
+    /// Alters the first shards.
+    ///
+    /// # Errors
+    /// As [`Rollout::show_lock`].
+    pub async fn begin(alter: Alter, place: &Place, writers: &'a [Writer], console: &'a Console) -> Result<Self> {
+        let rollout = Self { alter, writers, console };
+        rollout.alter(&FIRST).await?;
+        let effect = match alter {
+            Alter::AddPriority => "the target has the column, and all shards go on",
+            Alter::RenameNote => "these wait, and all other tables go on",
+            Alter::DropAttributes => "the target keeps the column, and all shards go on",
+        };
+        rollout.show_lock(place, effect).await?;
+        Ok(rollout)
+    }
+
+    /// Prints the lock table as soon as it has the first shards.
+    ///
+    /// # Errors
+    /// They do not arrive, or the target has the wrong columns.
+    pub async fn show_lock(&self, place: &Place, comment: &str) -> Result<()> {
+        let phase = self.console.phase(&format!("{} on {} of 8 shards", self.alter.clause(), FIRST.len()));
+        let dmctl = place.dmctl()?;
+        let table = wait::until_every(PACE, "the altered shards in the lock table", LIMIT, || async {
+            let is_altered = self.is_in_target(place).await?;
+            let comes_first = self.alter == Alter::AddPriority;
+            wait::always(comes_first || !is_altered, || "the target has changed before the last shard".to_owned())?;
+            let answer = dmctl.ok(&["shard-ddl-lock", TASK]).await?;
+            ensure!(answer["locks"][0]["synced"].as_array().map(Vec::len) == Some(FIRST.len()), "{answer}");
+            let table = dmctl.run(&["shard-ddl-lock", TASK, "--output", "table"]).await?;
+            ensure!(table.code == Some(0), "{}{}", table.stdout, table.stderr);
+            Ok((is_altered == comes_first).then_some(table.stdout))
+        })
+        .await?;
+        phase.done(comment);
+        self.console.line(&format!("$ dmctl shard-ddl-lock\n{}", table.trim_end()).replace('\n', "\n          "));
+        Ok(())
+    }
+
+    /// Alters the other shards, and waits until all are back in the main stream.
+    ///
+    /// # Errors
+    /// They are not in time.
+    pub async fn finish(self, place: &Place) -> Result<()> {
+        let phase = self.console.phase(&format!("the same on the other {}", REST.len()));
+        self.alter(&REST).await?;
+        let dmctl = place.dmctl()?;
+        wait::until_every(PACE, "the end of the lock", LIMIT, || async {
+            ensure!(self.is_in_target(place).await?, "the target has not changed");
+            let mut conn = shop::connect(place.target().root_opts()).await?;
+            shard_state::ensure_nothing_waits(&dmctl, &mut conn, TASK).await.map(Some)
+        })
+        .await?;
+        phase.done("the target is altered, no lock is left, no table waits");
+        Ok(())
+    }
+
+    async fn alter(&self, shards: &[u64]) -> Result<()> {
+        for shard in shards {
+            for (_, writer) in SHOPS.iter().zip(self.writers).filter(|(shop, _)| shop.shards.contains(shard)) {
+                writer.alter(*shard, self.alter).await?;
+            }
+            tokio::time::sleep(PACE).await;
+        }
+        Ok(())
+    }
+
+    async fn is_in_target(&self, place: &Place) -> Result<bool> {
+        let mut conn = shop::connect(place.target().root_opts()).await?;
+        let sql =
+            "SELECT column_name FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = 'orders'";
+        let columns: Vec<String> = conn.query(sql).await?;
+        conn.disconnect().await?;
+        let has = |name: &str| columns.iter().any(|it| it == name);
+        ensure!(has("id"), "the target does not show its columns");
+        Ok(match self.alter {
+            Alter::AddPriority => has("priority"),
+            Alter::RenameNote => has("remark"),
+            Alter::DropAttributes => !has("attributes"),
+        })
+    }
+}
