@@ -2,11 +2,16 @@
 //!
 //! Source `k` has the schema `bank_k` with these tables: `accounts` (merged into `bank.accounts` in the target),
 //! `entries` (without a key), `tokens` (counters that small transactions increase), and `ticks` (with which lag and
-//! interruptions are measured). It does no I/O.
+//! interruptions are measured). For each shard mode it has a schema such as `optimistic_k` with four shards, which are
+//! merged into `optimistic.items`. It does no I/O.
 
 use std::net::Ipv4Addr;
 
 pub const TASK: &str = "drill";
+/// The name and the `shard-mode` of each task. The first one also has the bank.
+pub const TASKS: [(&str, &str); 2] = [(TASK, "optimistic"), ("drill-pessimistic", "pessimistic")];
+/// Shards of each source in each task.
+pub const N_SHARDS: u64 = 4;
 pub const META: &str = "dm_meta";
 pub const N_SOURCES: u64 = 2;
 /// Accounts of each source.
@@ -25,12 +30,38 @@ pub fn account(k: u64, n: u64) -> u64 {
     k * 10_000 + n
 }
 
+/// A shard of `items`.
+#[derive(Debug, Clone)]
+pub struct Shard {
+    /// Its source.
+    pub k: u64,
+    pub schema: String,
+    pub table: String,
+    /// The id of a row that is never deleted. The ids of its other rows follow.
+    pub first_id: u64,
+}
+
+impl Shard {
+    /// The shards of all sources in the task with this mode.
+    pub fn all(mode: &str) -> Vec<Self> {
+        let shard = |n| {
+            let k = n / N_SHARDS + 1;
+            Self { k, schema: format!("{mode}_{k}"), table: format!("items_{n}"), first_id: n * 1000 }
+        };
+        (0..N_SOURCES * N_SHARDS).map(shard).collect()
+    }
+
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.schema, self.table)
+    }
+}
+
 /// The statements that create the tables and rows of a source.
 pub fn statements(k: u64) -> Vec<String> {
     let rows = |n: u64, row: &dyn Fn(u64) -> String| (0..n).map(row).collect::<Vec<_>>().join(", ");
     let accounts = rows(N_ACCOUNTS, &|n| format!("({}, {FIRST_BALANCE}, 0)", account(k, n)));
     let tokens = rows(N_TOKENS, &|n| format!("({n}, 0)"));
-    vec![
+    let mut statements = vec![
         format!("CREATE DATABASE bank_{k} CHARACTER SET utf8mb4"),
         format!(
             "CREATE TABLE bank_{k}.accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL, n_changes BIGINT NOT NULL)"
@@ -43,7 +74,16 @@ pub fn statements(k: u64) -> Vec<String> {
         format!("INSERT INTO bank_{k}.accounts VALUES {accounts}"),
         format!("INSERT INTO bank_{k}.tokens VALUES {tokens}"),
         format!("INSERT INTO bank_{k}.ticks VALUES ({k}, 0)"),
-    ]
+    ];
+    for (_, mode) in TASKS {
+        statements.push(format!("CREATE DATABASE {mode}_{k} CHARACTER SET utf8mb4"));
+        for shard in Shard::all(mode).iter().filter(|shard| shard.k == k) {
+            let (name, id) = (shard.name(), shard.first_id);
+            statements.push(format!("CREATE TABLE {name} (id BIGINT PRIMARY KEY, n BIGINT NOT NULL, a INT, b INT)"));
+            statements.push(format!("INSERT INTO {name} VALUES ({id}, 0, 1, 2)"));
+        }
+    }
+    statements
 }
 
 pub fn source_yaml(k: u64, host: Ipv4Addr, port: u16) -> String {
@@ -53,21 +93,23 @@ pub fn source_yaml(k: u64, host: Ipv4Addr, port: u16) -> String {
     )
 }
 
-pub fn task_yaml(host: Ipv4Addr, port: u16) -> String {
+pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
+    let schemas = if task == TASK { format!("(bank|{mode})") } else { mode.to_owned() };
     let instances: String = (1..=N_SOURCES)
         .map(|k| {
             format!(
-                "  - source-id: {}\n    route-rules: [accounts]\n    block-allow-list: bank\n    mydumper-config-name: few\n    \
+                "  - source-id: {}\n    route-rules: [accounts, items]\n    block-allow-list: bank\n    mydumper-config-name: few\n    \
                  loader-config-name: few\n    syncer-config-name: few\n",
                 source_id(k)
             )
         })
         .collect();
     format!(
-        "name: {TASK}\ntask-mode: all\nmeta-schema: {META}\nignore-checking-items: [\"all\"]\n\
+        "name: {task}\nshard-mode: {mode}\ntask-mode: all\nmeta-schema: {META}\nignore-checking-items: [\"all\"]\n\
          target-database: {{host: {host}, port: {port}, user: dm, password: dm}}\nmysql-instances:\n{instances}\
-         routes:\n  accounts: {{schema-pattern: \"bank_*\", table-pattern: accounts, target-schema: bank, target-table: accounts}}\n\
-         block-allow-list: {{bank: {{do-dbs: [\"~^bank_[12]$\"]}}}}\nmydumpers: {{few: {{threads: 2}}}}\n\
+         routes:\n  accounts: {{schema-pattern: \"bank_*\", table-pattern: accounts, target-schema: bank, target-table: accounts}}\n  \
+         items: {{schema-pattern: \"{mode}_*\", table-pattern: \"items_*\", target-schema: {mode}, target-table: items}}\n\
+         block-allow-list: {{bank: {{do-dbs: [\"~^{schemas}_[12]$\"]}}}}\nmydumpers: {{few: {{threads: 2}}}}\n\
          loaders: {{few: {{pool-size: 2}}}}\nsyncers: {{few: {{worker-count: 3, batch: 20}}}}\n"
     )
 }

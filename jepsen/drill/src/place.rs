@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context, Result};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
-    binlog_text::{self, ProofResult, Tail},
+    binlog_text::{self, ProofResult, Since, Tail},
     cluster::Dmctl,
     http,
     server::LossyProxy,
@@ -57,7 +57,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// Starts servers and nodes, creates the rows and starts the task. Returns when both subtasks replicate.
+    /// Starts servers and nodes, creates the rows and starts the tasks. Returns when all subtasks replicate.
     ///
     /// # Errors
     /// Something does not start.
@@ -125,9 +125,11 @@ impl Place {
             let file = self.write(&format!("source-{k}.yaml"), &self.source_yaml(k)?)?;
             dmctl.ok(&["operate-source", "create", &file]).await.context("add a source")?;
         }
-        let file = self.write("task.yaml", &self.task_yaml())?;
-        dmctl.ok(&["start-task", &file]).await.context("start the task")?;
-        wait::until("both subtasks to replicate", START_LIMIT, || async { Ok(self.replicates().await?.then_some(())) })
+        for (task, mode) in data::TASKS {
+            let file = self.write(&format!("{mode}.yaml"), &self.task_yaml(task, mode))?;
+            dmctl.ok(&["start-task", &file]).await.context("start a task")?;
+        }
+        wait::until("all subtasks to replicate", START_LIMIT, || async { Ok(self.replicates().await?.then_some(())) })
             .await
     }
 
@@ -136,27 +138,31 @@ impl Place {
     /// # Errors
     /// The masters do not answer.
     pub async fn replicates(&self) -> Result<bool> {
-        let answer = self.status().await?;
-        let states = answer["sources"].as_array().context("read query-status")?;
-        let n_running = states
-            .iter()
-            .map(|state| &state["subTaskStatus"][0])
-            .filter(|state| state["stage"] == "Running" && state["unit"] == "Sync")
-            .count();
-        Ok(n_running as u64 == N_SOURCES)
+        let mut n_running = 0;
+        for (task, _) in data::TASKS {
+            let answer = self.status_of(task).await?;
+            let states = answer["sources"].as_array().context("read query-status")?;
+            n_running += states
+                .iter()
+                .map(|state| &state["subTaskStatus"][0])
+                .filter(|state| state["stage"] == "Running" && state["unit"] == "Sync")
+                .count();
+        }
+        Ok(n_running == self.sources.len() * data::TASKS.len())
     }
 
-    /// The answer of `query-status`.
+    /// The answer of `query-status` for the task with the bank.
     ///
     /// # Errors
     /// The masters do not answer.
     pub async fn status(&self) -> Result<Value> {
+        self.status_of(data::TASK).await
+    }
+
+    async fn status_of(&self, task: &str) -> Result<Value> {
         let dmctl = self.dmctl();
         let asked =
-            tokio::time::timeout(
-                Duration::from_secs(10),
-                async move { dmctl.json(&["query-status", data::TASK]).await },
-            );
+            tokio::time::timeout(Duration::from_secs(10), async move { dmctl.json(&["query-status", task]).await });
         asked.await.context("wait for query-status")?
     }
 
@@ -171,8 +177,8 @@ impl Place {
         Ok(data::source_yaml(k, *at.ip(), at.port()))
     }
 
-    fn task_yaml(&self) -> String {
-        data::task_yaml(*self.target_at.ip(), self.target_at.port())
+    fn task_yaml(&self, task: &str, mode: &str) -> String {
+        data::task_yaml(task, mode, *self.target_at.ip(), self.target_at.port())
     }
 
     /// The nodes. The lock must never be held while waiting.
@@ -286,8 +292,9 @@ impl Place {
         for (k, server) in (1..).zip(&self.sources) {
             sources.push((self.source_yaml(k)?, server.lock().await));
         }
-        let sources = sources.iter().map(|(text, server)| (text.as_str(), &**server));
-        binlog_text::prove(&self.task_yaml(), sources, &*target, tail).await
+        let sources: Vec<_> = sources.iter().map(|(text, server)| (text.as_str(), Since::from(&**server))).collect();
+        let tasks = data::TASKS.map(|(task, mode)| self.task_yaml(task, mode));
+        binlog_text::prove_tasks(&tasks.each_ref().map(String::as_str), &sources, Since::from(&*target), tail).await
     }
 
     /// The last lines of the logs of all nodes.
@@ -309,7 +316,7 @@ impl Place {
         for (name, text) in logs {
             fs::write(folder.join(format!("{name}.log")), text).with_context(|| format!("keep the log of {name}"))?;
         }
-        for name in ["task.yaml", "source-1.yaml", "source-2.yaml"] {
+        for name in ["optimistic.yaml", "pessimistic.yaml", "source-1.yaml", "source-2.yaml"] {
             fs::copy(self.folder.path().join(name), folder.join(name)).with_context(|| format!("keep {name}"))?;
         }
         for (name, server) in

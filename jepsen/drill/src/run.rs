@@ -3,6 +3,8 @@
 //! Differences, interruptions and faults without an effect are part of the outcome, and so is an incomplete run: what
 //! was recorded until then is kept and checked.
 
+mod merged;
+
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -12,7 +14,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_tests::{
-    binlog_text::Tail,
+    binlog_text::{ProofResult, Tail},
     rows::{
         Differences,
         read::{self, TableAt},
@@ -25,7 +27,7 @@ use tokio::task::JoinHandle;
 
 use super::{
     check::{self, Finding, append, bank, control, coverage, log_scan, register, revision, votes},
-    data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES},
+    data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES, Shard, TASKS},
     figures::{self, Series},
     history::{Asked, Operation},
     net::Network,
@@ -35,11 +37,13 @@ use super::{
     play::{self, Gauges},
     report::Outcome,
     samples::{self, Samples, Seen},
-    workload::{Record, churn, prober, register as register_clients, source},
+    workload::{Record, churn, prober, register as register_clients, shards, source},
 };
 
 /// How long the target may need to apply the last changes.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+/// A comparison takes CPU time from the workers.
+const SETTLE_PACE: Duration = Duration::from_millis(500);
 
 /// The options of a run that are not part of its plan.
 pub struct Options<'a> {
@@ -63,7 +67,7 @@ pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
         Err(error) => broken_off(plan, &error.context("start the cluster")),
         Ok(place) => {
             let place = Arc::new(place);
-            say(&format!("up after {:.1} s: both subtasks replicate", wall.elapsed().as_secs_f64()));
+            say(&format!("up after {:.1} s: all subtasks replicate", wall.elapsed().as_secs_f64()));
             let mut outcome = drill(plan, &place, say).await.unwrap_or_else(|error| broken_off(plan, &error));
             if let Err(error) = place.keep_logs(&out.join("logs")).await {
                 outcome.findings.push(unknown("run: logs are kept", &error));
@@ -99,6 +103,7 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
         writing.stop();
         record.stop();
     })?;
+    let shard_clients = TASKS.map(|(_, mode)| shards::start(place, &writing, mode, plan.seed));
     let churn =
         (plan.move_every_ms > 0).then(|| churn::start(place, &writing, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
@@ -106,6 +111,7 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     writing.stop();
     join_all(clients).await;
+    let n_alters: Result<usize> = join_all(shard_clients).await.into_iter().map(|ended| ended?).sum();
     let n_moved = match churn {
         Some(churn) => Some(churn.await.unwrap_or_default()),
         None => None,
@@ -127,11 +133,15 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
         played.as_ref().err().map(|error| unknown(TO_ITS_END, error)).into_iter().collect();
     findings.extend([coverage::check_effects(plan.steps.len(), &happened), coverage::check_recovery(&happened)]);
     findings.extend(n_moved.map(coverage::check_churn));
-    findings.extend([
-        linearizable(history.clone()).await,
-        revision::check(&history),
-        prove(place, settled.is_ok()).await,
-    ]);
+    if played.is_ok() {
+        findings.push(merged::check(place).await);
+    }
+    let proof = place.prove(if settled.is_ok() { Tail::Settled } else { Tail::Open }).await;
+    findings.extend(match n_alters {
+        Ok(n_alters) => proof.as_ref().ok().map(|proof| coverage::check_shards(n_alters, proof)),
+        Err(error) => Some(unknown("run: shards are written and altered", &error)),
+    });
+    findings.extend([linearizable(history.clone()).await, revision::check(&history), exactly_once(proof)]);
     // If the run was not executed to its end, source and target need not be equal.
     if played.is_ok() {
         findings.push(rows(settled));
@@ -179,9 +189,9 @@ async fn linearizable(history: Vec<Operation>) -> Finding {
     checked.unwrap_or_else(|error| unknown(register::NAME, &error))
 }
 
-/// Waits until all rows are equal and both subtasks run.
+/// Waits until all rows are equal and all subtasks run.
 async fn settle(place: &Place) -> Result<Differences> {
-    let settled = wait::until("the target to have all rows", SETTLE_LIMIT, || async {
+    let settled = wait::until_every(SETTLE_PACE, "the target to have all rows", SETTLE_LIMIT, || async {
         let found = compare(place).await?;
         anyhow::ensure!(
             found.is_equal(),
@@ -193,7 +203,7 @@ async fn settle(place: &Place) -> Result<Differences> {
         Ok(Some(found))
     })
     .await?;
-    wait::until("both subtasks to run", SETTLE_LIMIT, || async { Ok(place.replicates().await?.then_some(())) }).await?;
+    wait::until("all subtasks to run", SETTLE_LIMIT, || async { Ok(place.replicates().await?.then_some(())) }).await?;
     Ok(settled)
 }
 
@@ -202,6 +212,11 @@ async fn compare(place: &Place) -> Result<Differences> {
     let target = |schema: &str, table: &str| TableAt::new(place.target_opts(), schema, table);
     let mut accounts = Vec::new();
     let mut found = Differences::default();
+    for (_, mode) in TASKS {
+        let at = |shard: Shard| Ok(TableAt::new(place.source_opts(shard.k)?, shard.schema, shard.table));
+        let shards = Shard::all(mode).into_iter().map(at).collect::<Result<Vec<_>>>()?;
+        found.add(read::keyed(&shards, &target(mode, "items"), "id").await?);
+    }
     for k in 1..=N_SOURCES {
         let (opts, schema) = (place.source_opts(k)?, format!("bank_{k}"));
         let source = |table: &str| TableAt::new(opts.clone(), schema.as_str(), table);
@@ -228,10 +243,9 @@ fn rows(settled: Result<Differences>) -> Finding {
 }
 
 /// Checker 6, which includes S1 to S5 and S8.
-async fn prove(place: &Place, is_settled: bool) -> Finding {
+fn exactly_once(proof: Result<ProofResult>) -> Finding {
     const NAME: &str = "6 binlog to binlog: exactly once, fence, order";
-    let tail = if is_settled { Tail::Settled } else { Tail::Open };
-    match place.prove(tail).await {
+    match proof {
         Ok(verdict) => {
             let n_seen = usize::try_from(verdict.n_fenced).unwrap_or(usize::MAX);
             let looked_at = format!(

@@ -4,9 +4,11 @@
 //! All clients share the record of operations and process numbers. Each client continues after every error; an
 //! operation with an unknown result is `info`. When clients are stopped, they finish their current operation.
 
+pub mod alters;
 pub mod churn;
 pub mod prober;
 pub mod register;
+pub mod shards;
 pub mod source;
 
 use std::{

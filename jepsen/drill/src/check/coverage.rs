@@ -2,6 +2,7 @@
 //!
 //! It does no I/O. If a planned fault had no effect, the run proves nothing and does not pass.
 
+use dm_tests::binlog_text::ProofResult;
 use serde::{Deserialize, Serialize};
 
 use super::{CheckOutcome, Finding};
@@ -76,6 +77,17 @@ pub fn check_churn(n_moved: u64) -> Finding {
     )
 }
 
+/// Checks that the target's binlog shows each part of a shard merge. `n_alters` were rolled over all shards of a table.
+pub fn check_shards(n_alters: usize, proof: &ProofResult) -> Finding {
+    let ProofResult { n_merged_ddls, n_returns, n_caught_up, n_other_columns, .. } = *proof;
+    let looked_at = format!(
+        "{n_alters} ALTERs rolled out, {n_merged_ddls} DDLs on merged tables, {n_caught_up} row changes in {n_returns} \
+         catch-ups, {n_other_columns} from shards with other columns than the target"
+    );
+    let n_seen = if [n_merged_ddls, n_returns, n_caught_up, n_other_columns].contains(&0) { 0 } else { n_alters };
+    Finding::new("coverage: shards are altered and catch up", n_seen, looked_at, Vec::new())
+}
+
 /// Checks that the cluster recovered from each fault.
 pub fn check_recovery(happened: &[Happened]) -> Finding {
     let violations = happened
@@ -104,6 +116,15 @@ mod tests {
             takeover_ms: Vec::new(),
             trouble: None,
         }
+    }
+
+    #[test]
+    fn shards_that_never_caught_up_are_no_pass() {
+        let all =
+            ProofResult { n_merged_ddls: 1, n_returns: 1, n_caught_up: 1, n_other_columns: 1, ..Default::default() };
+        assert!(check_shards(4, &all).passed());
+        assert!(!check_shards(4, &ProofResult { n_merged_ddls: 0, ..all.clone() }).passed());
+        assert!(!check_shards(4, &ProofResult { n_caught_up: 0, ..all }).passed());
     }
 
     #[test]

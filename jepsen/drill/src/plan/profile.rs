@@ -67,6 +67,7 @@ fn smoke() -> Vec<Fault> {
         Fault::Pause { who: Role::SecondOwner },
         partition(Cut::OwnerDeaf),
         Fault::LoseCommits { n: 3, part: LostPart::Answer },
+        Fault::KillSessions,
         Fault::Clock { who: Role::Leader, offset_s: 3600 },
         Fault::TransferStorm { pause_ms: 300 },
         Fault::KillDatabase { which: Database::Target },
