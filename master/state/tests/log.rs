@@ -137,6 +137,11 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             }],
         }),
         35 => Command::PutOperator(PutOperator { subtask: id, at, action: OperatorAction::Skip }),
+        36 if a == 0 => {
+            let holder = state.subtasks().find(|subtask| !subtask.operators.is_empty());
+            let subtask = holder.map_or(id, |subtask| subtask.id.clone());
+            Command::RemoveOperators(RemoveOperators { subtask, selection: Selection::All })
+        }
         36 => Command::RemoveOperators(RemoveOperators { subtask: id, selection: Selection::At(at) }),
         37 => Command::ConsumeOperators(ConsumeOperators {
             epoch: epoch(&id),
