@@ -26,9 +26,9 @@ const UNREADABLE: Code = Code::new(
     "Create or change the table in the target yourself, and report the statement",
 );
 /// Where no statement in the target can give the source's rows.
-pub(super) const COPY_AGAIN: &str = "Only the source knows the rows after this statement, so copy the table again: `stop-task`, \
-    add the table to `ignore-tables`, and `start-task`. Then drop it in the target, and migrate it with a second task in mode \
-    `all`. Or give the target's table the structure and the rows that the source's had after this statement, and `binlog skip`.";
+pub(super) const COPY_AGAIN: &str = "Only the source knows the rows after this statement, so copy the table again: \
+    `dmctl table copy <task> <schema.table>`. Or give the target's table the structure and the rows that the source's had after \
+    this statement, and `binlog skip`.";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
