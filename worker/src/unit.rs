@@ -14,6 +14,7 @@ mod schema_defaults;
 pub mod snapshot;
 pub mod source;
 pub mod sync;
+pub mod table_snapshot;
 pub mod target;
 
 use std::{sync::Arc, time::Duration};
@@ -121,7 +122,7 @@ async fn run_units(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, Lea
     for unit in units(ownership.config.mode) {
         match unit {
             Unit::Copy => Box::pin(snapshot::run(&mut ownership, stop)).await?,
-            Unit::Replicate => return Box::pin(sync::run(ownership, stop)).await,
+            Unit::Replicate => return Box::pin(sync::run(ownership, &snapshot::SingleTables, stop)).await,
         }
         crate::fail_point::pass("unit-change");
     }

@@ -14,6 +14,7 @@ mod plan;
 mod prepared;
 mod progress;
 mod round;
+mod single_tables;
 mod source;
 mod target;
 mod view;
@@ -46,6 +47,7 @@ use mysql_async::Conn;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+pub use self::single_tables::SingleTables;
 use self::{copy::locked, error::Error, known::PlannedTable, options::Options, progress::Meter, round::RoundEnd};
 use super::{
     config::checks_foreign_keys,

@@ -19,6 +19,7 @@ mod start;
 mod status;
 mod streams;
 mod structures;
+mod table_copy;
 mod trailing_copy;
 
 use dm_model::{Stage, UnitKind};
@@ -28,10 +29,11 @@ use self::{streams::Streams, trailing_copy::TrailingCopy};
 use super::{
     end::{Leave, Stop, UnitEnd},
     ownership::Ownership,
+    table_snapshot::Snapshots,
 };
 
 /// Replicates until it is told to end, or until a person or a takeover is needed.
-pub async fn run(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, Leave> {
+pub async fn run(mut ownership: Ownership, snapshots: &'static dyn Snapshots, stop: &Stop) -> Result<UnitEnd, Leave> {
     ownership.context.cell.announce(|view| {
         view.stage = Stage::Running;
         view.unit = Some(UnitKind::Sync);
@@ -51,7 +53,7 @@ pub async fn run(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, Leave
     let streams = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
-        streams = Box::pin(Streams::new(ownership, begin, stop)) => streams?,
+        streams = Box::pin(Streams::new(ownership, begin, snapshots, stop)) => streams?,
     };
     let ended = Box::pin(streams.run(&copy)).await;
     copy.end(&ended, stop).await;

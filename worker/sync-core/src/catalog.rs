@@ -50,6 +50,8 @@ pub enum TargetKnowledge {
 
 #[derive(Debug, Default)]
 pub struct Catalog {
+    /// See [`Mapping::of_keys`].
+    needs_only_keys: bool,
     routes: BTreeMap<TableName, Route>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
     asked: BTreeSet<TableName>,
@@ -71,6 +73,11 @@ pub struct Compiled {
 }
 
 impl Catalog {
+    /// For the stream that runs before a table's copy.
+    pub(crate) fn for_keys() -> Self {
+        Self { needs_only_keys: true, ..Self::default() }
+    }
+
     pub fn route(&mut self, config: &Config, source: &TableName) -> Result<Route, Error> {
         if let Some(route) = self.routes.get(source) {
             return Ok(route.clone());
@@ -191,8 +198,11 @@ impl Catalog {
         target: &Table,
         map: Arc<dm_binlog::Table>,
     ) -> Result<Arc<Mapping>, Error> {
-        let mapping = build(config, routed, source, target)
-            .map_err(|source| Error::Map { table: routed.source.clone(), source })?;
+        let mapping = match self.needs_only_keys {
+            true => Mapping::of_keys(&spec(config, routed, source, target)),
+            false => build(config, routed, source, target),
+        };
+        let mapping = mapping.map_err(|source| Error::Map { table: routed.source.clone(), source })?;
         let compiled = Compiled { mapping: Arc::clone(&mapping), map };
         self.mappings.insert(routed.source.clone(), compiled);
         Ok(mapping)
@@ -243,7 +253,12 @@ pub fn build(
 ) -> Result<Arc<Mapping>, crate::mapping::Error> {
     let is_filtered = config.expression_filters_of(&routed.source).next().is_some();
     let build = if config.merges.is_sharded { Mapping::of_shard } else { Mapping::build };
-    build(&Spec {
+    build(&spec(config, routed, source, target))
+        .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
+}
+
+fn spec<'a>(config: &Config, routed: &'a Routed, source: &'a Table, target: &'a Table) -> Spec<'a> {
+    Spec {
         source: &routed.source,
         source_structure: source,
         target: &routed.target,
@@ -253,6 +268,5 @@ pub fn build(
         parent_keys: config.parent_keys,
         logs_generated: config.flavor != Flavor::MariaDb,
         ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
-    })
-    .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
+    }
 }

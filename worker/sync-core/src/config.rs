@@ -7,15 +7,16 @@ use std::{
 
 use dm_checkpoint::replay::Replay;
 use dm_ddl::{Timestamps, tracker::SchemaDefaults, translate::Translator};
-use dm_fence::{ProgressRow, Resume, Slicing, StreamId};
-use dm_model::{Flavor, SourceId, TableName};
+use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
+use dm_model::{Flavor, Location, SourceId, TableName};
 use dm_rules::{
     OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
 };
 
 use crate::{
-    batch::StoredStructure, error_op::Operator, expression_filter::ExpressionFilters, literal::Dialect,
-    overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode, table_stream::TableStream, views::Views, xa::Xid,
+    batch::StoredStructure, chunk::timeline::SnapshotPosition, error_op::Operator,
+    expression_filter::ExpressionFilters, literal::Dialect, overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode,
+    table_stream::TableStream, views::Views, xa::Xid,
 };
 
 /// The rules of a subtask.
@@ -153,4 +154,34 @@ pub struct StreamRole {
     pub tables: Vec<TableStream>,
     /// Everything that can be read goes into one batch, so that an insert and the later delete of its row cancel out.
     pub combines: bool,
+    pub before_copy: Option<BeforeCopy>,
+}
+
+/// A stream that reads up to the snapshot of a table's copy. It executes no DDL, and of its tables only the keys count.
+#[derive(Debug, Clone)]
+pub struct BeforeCopy {
+    pub snapshot: SnapshotPosition,
+    /// The main stream has committed everything up to here.
+    pub main_watermark: SequenceNumber,
+}
+
+impl BeforeCopy {
+    /// Whether a stream that has read up to here has read exactly the snapshot's transactions.
+    pub fn is_at(&self, server: &str, read: &Location) -> bool {
+        let SnapshotPosition { server: own, location } = &self.snapshot;
+        (own == server && read.position == location.position)
+            || (read.gtid.as_ref().is_some_and(|set| !set.is_empty()) && read.gtid == location.gtid)
+    }
+
+    /// Whether it has read at least these.
+    pub(crate) fn is_reached(&self, server: &str, read: &Location) -> bool {
+        let SnapshotPosition { server: own, location } = &self.snapshot;
+        let has_all = || {
+            read.gtid
+                .as_ref()
+                .zip(location.gtid.as_ref())
+                .is_some_and(|(read, all)| !all.is_empty() && read.contains_set(all))
+        };
+        self.is_at(server, read) || if own == server { read.position > location.position } else { has_all() }
+    }
 }

@@ -4,6 +4,7 @@
 //! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's
 //! row may be written here while streams run: the row of any other table belongs to its stream.
 
+mod copy;
 mod lock;
 mod refusal;
 
@@ -17,8 +18,9 @@ use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis};
 use dm_shard::MergedTable;
 
-use self::refusal::Retries;
+use self::{copy::Attempts, refusal::Retries};
 pub use self::{
+    copy::CopyWait,
     lock::{LockChanges, execution_number},
     refusal::{Reaction, RefusalKind},
 };
@@ -44,6 +46,7 @@ pub struct Coordinator {
     /// What the lock says that tables wait for.
     waits: BTreeMap<TableName, String>,
     retries: BTreeMap<TableName, Retries>,
+    copies: BTreeMap<TableName, Attempts>,
     /// Counts the commits that it was told.
     revision: u64,
 }
@@ -67,6 +70,7 @@ impl Coordinator {
             merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
             waits: BTreeMap::new(),
             retries: BTreeMap::new(),
+            copies: BTreeMap::new(),
             revision: 0,
         };
         coordinator.committed(stored);
@@ -86,6 +90,9 @@ impl Coordinator {
             self.waits.remove(&row.table);
             if !row.is_away() {
                 self.retries.remove(&row.table);
+            }
+            if !row.is_to_copy() {
+                self.copies.remove(&row.table);
             }
             self.rows.insert(row.table.clone(), row);
         }

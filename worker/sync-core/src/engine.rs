@@ -35,7 +35,7 @@ use self::{
     reader::{Reader, Server, Turn},
 };
 pub use crate::{
-    config::{Config, Limits, Merges, SourceCharsets, Start, StreamRole},
+    config::{BeforeCopy, Config, Limits, Merges, SourceCharsets, Start, StreamRole},
     stop::{Error, RunError, Span},
     views::Views,
     watermark::Reached,

@@ -41,6 +41,7 @@ pub mod stop;
 pub mod stored;
 pub mod stream;
 pub mod structures;
+pub mod table_copy;
 pub mod table_stream;
 pub mod tool_table;
 pub mod transaction;

@@ -116,6 +116,8 @@ pub enum Error {
     ShardDdl { table: TableName, why: &'static str },
     #[error("the statement needs {table} as it was at this position, but the table was copied later")]
     CopiedLater { table: TableName },
+    #[error("the statement may remove rows of {table} or change their keys")]
+    BeforeCopy { table: TableName },
     #[error("foreign keys connect {table} with {other}, which is not replicated from the same position")]
     FamilySplit { table: TableName, other: TableName },
     #[error("the source is another server ({found}, was {expected}) and has no GTIDs to go on by")]
@@ -313,7 +315,7 @@ impl Coded for Error {
                 Level::High,
                 "change the target by hand so that it fits all its shards, then use `binlog skip`",
             ),
-            Self::CopiedLater { .. } | Self::FamilySplit { .. } => Code::new(
+            Self::CopiedLater { .. } | Self::BeforeCopy { .. } | Self::FamilySplit { .. } => Code::new(
                 60701,
                 SyncUnit,
                 Internal,

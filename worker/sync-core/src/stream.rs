@@ -70,6 +70,11 @@ impl Stream {
         &self.server_uuid
     }
 
+    /// The server that the position of [`read`](Self::read) belongs to; empty when that is not known.
+    pub(crate) fn server_of_read(&self) -> &str {
+        if self.is_foreign { "" } else { &self.server_uuid }
+    }
+
     /// End of the last complete transaction: where to open the stream again.
     pub fn read(&self) -> &Location {
         &self.read

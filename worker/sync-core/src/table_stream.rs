@@ -26,6 +26,25 @@ pub struct AwayReason {
     /// Tables that have to be in the same stream, because a foreign key or a DDL connects them with it.
     pub partners: Vec<TableName>,
     pub since: UnixMillis,
+    pub rows: TargetRows,
+}
+
+/// What the target has of a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TargetRows {
+    /// The rows that its progress says.
+    Replicated,
+    /// The keys that its progress says. Other columns may have any value.
+    Keys,
+    /// As `Keys`, and the progress rows of the copy's stream count, too.
+    Replaying,
+    None,
+    /// Those that the batches in `dm_table_copy` name.
+    Inserted,
+    /// A copy has begun to replace them.
+    Partial,
+    /// Its progress does not tell: some of its changes were never applied.
+    Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,8 +63,13 @@ pub enum TableState {
     Refused(Box<Report>),
     /// It cannot go on from where it is. Only a new copy brings it back.
     SetAside(String),
-    /// It has to be copied. `is_new`: the target has none of its rows.
-    Copy { is_new: bool },
+    /// It has to be copied.
+    Copy {
+        /// The copy has not begun, and the table could also go on without it.
+        can_resume: bool,
+        /// Nobody has asked to delete rows that its target table may have.
+        is_added: bool,
+    },
 }
 
 /// A DDL of a merged table. The table's progress and its stored structure include it already.
@@ -72,7 +96,11 @@ pub enum Owner {
 
 impl TableStream {
     pub fn new(table: TableName, progress: TableProgress, state: TableState, since: UnixMillis) -> Self {
-        Self { table, progress, reason: AwayReason { state, is_paused: false, partners: Vec::new(), since } }
+        Self {
+            table,
+            progress,
+            reason: AwayReason { state, is_paused: false, partners: Vec::new(), since, rows: TargetRows::Replicated },
+        }
     }
 
     /// `None` while it is suspended.
@@ -82,6 +110,10 @@ impl TableStream {
 
     pub fn is_away(&self) -> bool {
         self.stream() != Some(StreamId::MAIN)
+    }
+
+    pub fn is_to_copy(&self) -> bool {
+        matches!(self.reason.state, TableState::Copy { .. })
     }
 
     #[must_use]

@@ -37,6 +37,7 @@ use super::{
 };
 use crate::unit::{
     end::{Leave, Stop},
+    table_snapshot::RowBatch,
     target::writer::{Refusal, Writer},
 };
 
@@ -260,7 +261,11 @@ impl ReadEnd {
 
 /// A batch that is being filled.
 #[derive(Default)]
-struct OpenBatch {
+pub(super) struct OpenBatch {
+    /// See [`RowBatch::conditions`].
+    conditions: Vec<Vec<u8>>,
+    /// That of the open statement.
+    pub(super) condition: Vec<u8>,
     statements: Vec<SqlWrite>,
     /// The statement to which rows are added; empty when there is none.
     sql: Vec<u8>,
@@ -270,7 +275,7 @@ struct OpenBatch {
 }
 
 impl OpenBatch {
-    fn add(
+    pub(super) fn add(
         &mut self,
         values: &[Option<&[u8]>],
         table: &TableCopy,
@@ -298,7 +303,7 @@ impl OpenBatch {
         Ok(())
     }
 
-    fn is_full(&self, n_shrinks: u32) -> bool {
+    pub(super) fn is_full(&self, n_shrinks: u32) -> bool {
         let divisor = 4_usize.pow(n_shrinks);
         self.n_rows >= TRANSACTION_ROWS / divisor || self.n_bytes >= TRANSACTION_BYTES / divisor
     }
@@ -306,7 +311,13 @@ impl OpenBatch {
     fn close_statement(&mut self) {
         if std::mem::take(&mut self.n_rows_of_statement) > 0 {
             self.statements.push(SqlWrite::new(std::mem::take(&mut self.sql)));
+            self.conditions.push(std::mem::take(&mut self.condition));
         }
+    }
+
+    pub(super) fn into_rows(mut self) -> RowBatch {
+        self.close_statement();
+        RowBatch { inserts: self.statements, conditions: self.conditions, n_rows: self.n_rows as u64 }
     }
 
     fn finish(mut self, last_key: Option<Vec<u8>>, is_last: bool) -> Batch {

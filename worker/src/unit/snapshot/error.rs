@@ -143,6 +143,8 @@ pub enum Error {
     Unordered(#[from] Unordered),
     #[error("tables of the source come and go faster than they can be listed")]
     ListMoves,
+    #[error("{table} was altered in the source while it was copied")]
+    Altered { table: TableName },
     /// The cause would show the value.
     #[error("a value of chunk {chunk} of {table} is not what its column's type says")]
     Value { table: TableName, chunk: u32 },
@@ -179,9 +181,12 @@ impl Error {
             Self::Read(mysql_async::Error::Server(error)) if matches!(error.code, 1412 | 1146 | 1054) => Retry::Backoff,
             Self::Read(error) => dm_mysql::retry(error),
             // A replica may only be behind.
-            Self::ListMoves | Self::NoView(_) | Self::SeveralServers | Self::NotSeen { .. } | Self::Prepared { .. } => {
-                Retry::Backoff
-            }
+            Self::ListMoves
+            | Self::Altered { .. }
+            | Self::NoView(_)
+            | Self::SeveralServers
+            | Self::NotSeen { .. }
+            | Self::Prepared { .. } => Retry::Backoff,
             Self::Structure { .. }
             | Self::Translate { .. }
             | Self::Route(_)
@@ -215,6 +220,7 @@ impl Coded for Error {
             | Self::Plan { .. }
             | Self::SeveralServers
             | Self::ListMoves
+            | Self::Altered { .. }
             | Self::Value { .. } => READ,
             Self::NotSeen { .. } | Self::Unordered(_) => gtid_check::MISSING,
             Self::Mapping { source: chunk::Error::Mapping(error), .. } => error.code(),

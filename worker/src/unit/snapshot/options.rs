@@ -8,6 +8,7 @@ use dm_config::{
     SubtaskConfig,
     task::{OnDuplicate, extra_args::ExtraArgs},
 };
+use dm_sync_core::sqlgen;
 
 use super::error::Error;
 use crate::unit::config::n_appliers;
@@ -52,6 +53,13 @@ impl Options {
     pub(super) fn chunk_bytes_of(&self, estimate: dm_sync_core::chunk::Estimate) -> u64 {
         let row_bytes = estimate.n_bytes / estimate.n_rows.max(1);
         self.chunk_bytes.min(self.chunk_rows.saturating_mul(row_bytes.max(1)))
+    }
+}
+
+pub(super) fn statement_bytes(config: &SubtaskConfig) -> usize {
+    match config.dump.statement_size_bytes {
+        0 => sqlgen::MAX_BYTES,
+        n_bytes => usize::try_from(n_bytes).unwrap_or(sqlgen::MAX_BYTES).clamp(1 << 10, sqlgen::MAX_BYTES),
     }
 }
 

@@ -22,7 +22,6 @@ use dm_sync_core::{
     },
     literal::Dialect,
     mapping::Spec,
-    sqlgen,
 };
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;
@@ -243,10 +242,7 @@ impl Snapshot<'_> {
             }
         }
         let n_pairs = view.readers.len().min(jobs.len()).min(self.rows.len());
-        let statement_bytes = match self.ownership.config.dump.statement_size_bytes {
-            0 => sqlgen::MAX_BYTES,
-            n_bytes => usize::try_from(n_bytes).unwrap_or(sqlgen::MAX_BYTES).clamp(1 << 10, sqlgen::MAX_BYTES),
-        };
+        let statement_bytes = super::options::statement_bytes(&self.ownership.config);
         // Ends the pairs of this round, but not the unit.
         let stop = Stop { drain: self.stop.drain.child_token(), kill: self.stop.kill.clone() };
         let round = Arc::new(Round {

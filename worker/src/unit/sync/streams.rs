@@ -6,6 +6,7 @@
 
 mod catch_up;
 mod control;
+mod copy;
 mod lock;
 mod members;
 mod suspension;
@@ -40,6 +41,7 @@ use tokio::{
 use self::{
     catch_up::Round,
     control::{Control, StoredStream},
+    copy::RunningCopy,
     lock::{LockEvent, LockWork},
 };
 use super::{
@@ -56,6 +58,7 @@ use crate::{
         end::{Leave, Stop, UnitEnd},
         ownership::Ownership,
         source::log_end::{self, SourceEnd},
+        table_snapshot::Snapshots,
     },
 };
 
@@ -77,6 +80,8 @@ pub(super) struct Streams {
     core: Coordinator,
     control: Control,
     lock: LockWork,
+    snapshots: &'static dyn Snapshots,
+    copy: Option<RunningCopy>,
     /// What the main stream begins with, unless something has changed since.
     first: Option<StoredStream>,
     running: BTreeMap<StreamId, Handle>,
@@ -102,7 +107,12 @@ enum Turn {
 }
 
 impl Streams {
-    pub(super) async fn new(ownership: Ownership, mut begin: Begin, stop: &Stop) -> Result<Self, Leave> {
+    pub(super) async fn new(
+        ownership: Ownership,
+        mut begin: Begin,
+        snapshots: &'static dyn Snapshots,
+        stop: &Stop,
+    ) -> Result<Self, Leave> {
         let ownership = Arc::new(ownership);
         let config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
         let config = Arc::new(Config { replay: begin.replay.take(), ..config });
@@ -133,6 +143,8 @@ impl Streams {
             source_zone: begin.source_zone,
             control,
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
+            snapshots,
+            copy: None,
             first: Some(StoredStream { resume, rows, structures, prepared, intents }),
             running: BTreeMap::new(),
             rounds: BTreeMap::new(),
@@ -212,6 +224,7 @@ impl Streams {
         for stream in StreamId::CATCH_UP {
             self.steer(stream).await?;
         }
+        Box::pin(self.steer_copy()).await?;
         self.clean_up().await?;
         self.ask_lock();
         self.control.keep_alive().await;
@@ -312,6 +325,9 @@ impl Streams {
     /// Waits until every task has ended. A DDL on a merged table goes on in the target, and the next owner adopts it.
     async fn close(mut self) {
         self.lock.abort().await;
+        if let Some(copy) = self.copy.take() {
+            self.stop.kill.run_until_cancelled(copy.end()).await;
+        }
         join_all(self.running.values_mut().map(Handle::close)).await;
         self.note_all();
         let Self { control, source_end, tasks, stop, .. } = self;

@@ -44,6 +44,7 @@ pub struct Writer {
 #[derive(Clone, Copy)]
 enum Work<'a> {
     Rows(&'a [SqlWrite]),
+    EndDdl(&'a DdlPiece, &'a Intent),
     Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, tell: &'a (dyn Fn(RunningDdl) + Send + Sync) },
 }
 
@@ -97,7 +98,17 @@ impl Writer {
     /// connection that the next owner ends before it does anything else. Its intent belongs to no transaction: it is
     /// only read by whoever executes the same statement again.
     pub async fn ddl(&mut self, target: &TableName, statement: String) -> Result<(), Refusal> {
-        let piece = DdlPiece {
+        self.ddl_piece(&self.repeatable(target, statement), None, &|_| {}).await
+    }
+
+    /// Ends such a statement of an earlier writer, if it still runs.
+    pub async fn end_ddl(&mut self, sent: &Intent) -> Result<(), Refusal> {
+        let piece = self.repeatable(&sent.target, sent.statement.clone());
+        self.attempt(&self.row.touch(), Work::EndDdl(&piece, sent)).await.map(drop)
+    }
+
+    fn repeatable(&self, target: &TableName, statement: String) -> DdlPiece {
+        DdlPiece {
             transaction: self.row.low_watermark,
             piece: 0,
             statement,
@@ -106,8 +117,7 @@ impl Writer {
             position: BinlogPosition::default(),
             settings: DdlSettings::default(),
             ignorable: &[],
-        };
-        self.ddl_piece(&piece, None, &|_| {}).await
+        }
     }
 
     /// Executes a DDL, or goes on with the intent that was `found` of it. `tell` is called while the target executes it.
@@ -128,6 +138,7 @@ impl Writer {
         for n_tries in 1.. {
             let outcome = match work {
                 Work::Rows(statements) => self.applier.execute(update, statements).await,
+                Work::EndDdl(piece, sent) => self.applier.skip_ddl(piece, Some(sent), update, &[]).await,
                 Work::Ddl { piece, tell, .. } => self.applier.execute_ddl(piece, &mut run, update, &[], tell).await,
             };
             self.is_doubtful |= !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });

@@ -43,7 +43,11 @@ pub enum Verb {
 
 impl Copy {
     pub fn build(spec: &Spec<'_>) -> Result<Self, Error> {
-        let mapping = Mapping::build(spec)?;
+        Ok(Self::with_mapping(spec, Mapping::build(spec)?))
+    }
+
+    /// `mapping` was built from `spec`.
+    pub fn with_mapping(spec: &Spec<'_>, mapping: Arc<Mapping>) -> Self {
         let key = ChunkKey::of(spec.source_structure);
         let mut select_list = Vec::new();
         let mut columns = Vec::new();
@@ -60,7 +64,7 @@ impl Copy {
         }
         let key_columns = key.as_ref().map(|key| key_plans(spec.source_structure, key)).unwrap_or_default();
         select_list.extend(key.iter().flat_map(|key| key_list(spec.source_structure, key)));
-        Ok(Self {
+        Self {
             mapping,
             structure: spec.source_structure.clone(),
             key,
@@ -68,7 +72,7 @@ impl Copy {
             select_list: select_list.join(","),
             columns,
             key_columns,
-        })
+        }
     }
 
     /// The mapping of the rows.
@@ -115,14 +119,29 @@ impl Copy {
         let mut separator = b'(';
         for column in &self.columns {
             sql.push(std::mem::replace(&mut separator, b','));
-            match column {
-                TextColumn::Selected { kind, plan } => match (*kind, values.next().copied().flatten()) {
-                    // Only the bounds of chunks have to be hexadecimal, which takes twice the space.
-                    (TextKind::Binary { pad_to }, Some(bytes)) => push_binary(sql, bytes, pad_to),
-                    (kind, value) => write_text(kind, plan, value, sql)?,
-                },
-                TextColumn::Constant(literal) => sql.extend_from_slice(literal),
+            write_column(column, values.next().copied().flatten(), sql)?;
+        }
+        sql.push(b')');
+        Ok(())
+    }
+
+    /// Extends a condition, which is empty at first, so that it also finds this row in the target. It stays empty if the
+    /// target has no unique key without NULL.
+    pub fn add_to_condition(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {
+        let Some(key) = self.mapping.unique_keys().first().filter(|key| key.not_null) else { return Ok(()) };
+        let is_first = sql.pop().is_none();
+        for (nth, at) in key.columns.iter().enumerate() {
+            let name = self.mapping.columns().nth(*at).unwrap_or_default();
+            // All servers use the index for OR; for rows in IN, MariaDB does not.
+            match (key.columns.len(), nth, is_first) {
+                (1, _, true) => write_to(sql, format_args!("{name} IN (")),
+                (1, _, false) => sql.push(b','),
+                (_, 0, true) => write_to(sql, format_args!("({name}=")),
+                (_, 0, false) => write_to(sql, format_args!(") OR ({name}=")),
+                _ => write_to(sql, format_args!(" AND {name}=")),
             }
+            // Selected columns come before constant ones.
+            write_column(&self.columns[*at], values.get(*at).copied().flatten(), sql)?;
         }
         sql.push(b')');
         Ok(())
@@ -140,4 +159,16 @@ impl Copy {
         let start = values.len() - self.key_columns.len();
         key_bound(&self.key_columns, values.get(start..).unwrap_or_default()).map(Some)
     }
+}
+
+fn write_column(column: &TextColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), Error> {
+    match column {
+        TextColumn::Selected { kind, plan } => match (*kind, value) {
+            // Only the bounds of chunks have to be hexadecimal, which takes twice the space.
+            (TextKind::Binary { pad_to }, Some(bytes)) => push_binary(sql, bytes, pad_to),
+            (kind, value) => write_text(kind, plan, value, sql)?,
+        },
+        TextColumn::Constant(literal) => sql.extend_from_slice(literal),
+    }
+    Ok(())
 }

@@ -54,19 +54,21 @@ impl Coordinator {
                     };
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
-                Some((TableState::SetAside(_) | TableState::Copy { .. }, _)) => {
+                Some((TableState::SetAside(_) | TableState::Copy { can_resume: false, .. }, _)) => {
                     (Some(id(structure)), MemberState::SetAside)
                 }
                 Some(_) | None => (Some(id(structure)), MemberState::Active),
             };
             report.members.push(Member { table: table.clone(), target, structure, state });
         }
+        self.report_copies(&mut report);
         report
     }
 
     /// Whether the next answer is needed soon.
     pub fn waits_for_lock(&self) -> bool {
         self.rows().any(|row| matches!(row.reason.state, TableState::AtShardDdl(_)))
+            || self.is_a_copy_joining()
             || self.merged.values().any(|merged| merged.executing.is_some())
     }
 
@@ -85,13 +87,15 @@ impl Coordinator {
             }
         }
         for (table, verdict) in answer.verdicts {
+            if self.take_verdict_for_copy(&table, &verdict, &mut changes.passed) {
+                continue;
+            }
             let row = self.rows.get(&table);
             match (verdict, row.map(|row| &row.reason.state)) {
                 (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
                     changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
                 }
-                (Verdict::Skip { .. }, _)
-                | (Verdict::SetAside { .. }, Some(TableState::SetAside(_) | TableState::Copy { .. })) => {}
+                (Verdict::Skip { .. }, _) | (Verdict::SetAside { .. }, Some(TableState::SetAside(_))) => {}
                 (Verdict::SetAside { reason }, _) => drop(changes.set_aside.insert(table, reason)),
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }

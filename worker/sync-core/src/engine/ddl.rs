@@ -5,6 +5,7 @@
 //! of its log, while the target changes when the transaction is executed. A statement that no rule covers stops the run
 //! with an error that says what an operator can do.
 
+mod before_copy;
 mod decision;
 mod merged;
 mod renames;
@@ -47,6 +48,9 @@ impl Reader {
             return Ok(Flow::Done);
         }
         self.take_stored_structures();
+        if self.before_copy.is_some() {
+            return self.follow_before_copy(event, src_ts).map(|()| Flow::Done);
+        }
         let named = self.named_tables(&event);
         if let Some(flow) = self.leave_to_other_stream(&named, src_ts)? {
             return Ok(flow);

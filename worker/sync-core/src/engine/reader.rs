@@ -39,7 +39,7 @@ pub(super) use self::{
     events::Flow,
     query::{DdlEvent, Text},
 };
-use super::{Blocked, Command, Config, Counters, Error, RunError, Span, Start};
+use super::{BeforeCopy, Blocked, Command, Config, Counters, Error, RunError, Span, Start};
 use crate::{
     as_of::LaterStatement,
     batch::{DdlSession, StoredStructure},
@@ -179,6 +179,7 @@ pub(super) struct Reader {
     /// The answer to `ReadArchived`.
     from_archive: Option<(SequenceNumber, Option<Vec<u8>>)>,
     pub(super) away: AwayTables,
+    pub(super) before_copy: Option<BeforeCopy>,
     pub(super) catalog: Catalog,
     pub(super) structures: Structures,
     undos: Vec<Undo>,
@@ -223,8 +224,9 @@ impl Reader {
             xa: None,
             to_archive: None,
             from_archive: None,
+            catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
+            before_copy: role.before_copy.clone(),
             away: AwayTables::new(role),
-            catalog: Catalog::default(),
             structures,
             numbering: Numbering::new(resume),
             undos: Vec::new(),

@@ -41,7 +41,7 @@ impl Engine {
     }
 
     pub(super) fn is_at_limit(&self) -> bool {
-        self.limit.is_some_and(|limit| self.last_read() >= limit)
+        self.limit.is_some_and(|limit| self.last_read() >= limit || self.reader.has_reached_snapshot())
             && (self.reader.is_between_transactions()
                 || matches!(self.reader.blocked_on(), Some(Blocked::TableAway(_))))
     }

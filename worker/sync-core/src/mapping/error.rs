@@ -18,6 +18,8 @@ pub enum Error {
     ExtractedMissing { column: String, target: TableName },
     #[error("no column of {source_table} can be written to {target}")]
     NothingToWrite { source_table: TableName, target: TableName },
+    #[error("{source_table} and {target} share no unique key without NULL")]
+    NoKey { source_table: TableName, target: TableName },
     #[error("cannot render column `{column}` of {table}")]
     Value {
         table: TableName,
@@ -50,6 +52,7 @@ impl Coded for Error {
             | Self::ColumnMissing { .. }
             | Self::ExtractedMissing { .. }
             | Self::NothingToWrite { .. }
+            | Self::NoKey { .. }
             | Self::Value { .. }
             | Self::NoImage { .. } => NOT_MATCH,
         }

@@ -59,7 +59,7 @@ impl Strictness {
 }
 
 /// True when the target's column can store every value of the source's column unchanged.
-fn holds_all(spec: &Spec<'_>, source: &Column, target: &Column) -> bool {
+pub(super) fn holds_all(spec: &Spec<'_>, source: &Column, target: &Column) -> bool {
     let charset = |table: &Table, column: &Column| Charset::of_column(table, column, spec.dialect);
     // utf8mb4 has all characters, but they may take more of a TEXT's bytes.
     let is_widened = name_of(spec.target_structure, target) == Some("utf8mb4")

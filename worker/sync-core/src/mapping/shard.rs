@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_ddl::table::{self, DataType, Index, IndexKind};
 use dm_model::name::quote_identifier;
 
-use super::{Column, Error, From, Mapping, RowKeys, Spec, index_columns, plan};
+use super::{Column, Error, From, Mapping, RowKeys, Spec, index_columns, lenient::holds_all, plan};
 
 impl Mapping {
     pub fn of_shard(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
@@ -34,6 +34,29 @@ impl Mapping {
         mapping.upsertable = plan::upsertable(&target, &mapping.columns, &mapping.unique_keys);
         mapping.replaceable &= mapping.upsertable;
         Ok(Arc::new(mapping))
+    }
+
+    /// For a shard whose values a copy overwrites afterwards. Only its key has to fit: other columns that do not are left out.
+    pub(crate) fn of_keys(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
+        let mut source = spec.source_structure.clone();
+        let keys: Vec<usize> =
+            source.identity_indexes().filter_map(|key| source.index_columns(key)).flatten().collect();
+        for (at, column) in source.columns.iter_mut().enumerate() {
+            let target = spec.target_structure.column(&column.name);
+            if !target.is_some_and(|(_, target)| keys.contains(&at) || holds_all(spec, column, target)) {
+                // No column of the target has an empty name.
+                (column.name, column.left_out) = (String::new(), true);
+            }
+        }
+        let mapping = Self::of_shard(&Spec { source_structure: &source, ..*spec })?;
+        let is_key = |at: &usize| match &mapping.columns[*at].from {
+            From::Row { column, .. } => keys.contains(column),
+            From::Constant { .. } => true,
+        };
+        if !mapping.unique_keys.first().is_some_and(|key| key.not_null && key.columns.iter().all(is_key)) {
+            return Err(Error::NoKey { source_table: spec.source.clone(), target: spec.target.clone() });
+        }
+        Ok(mapping)
     }
 
     /// A row with one of its keys may belong to another source table.

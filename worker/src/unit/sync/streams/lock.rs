@@ -22,6 +22,7 @@ use dm_shard::{Answer, Execution, MergedTable};
 use dm_sync_core::{
     coordinator::execution_number,
     engine::{Input, merged_steps},
+    table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
 };
 use tokio::{task::JoinSet, time::Instant};
@@ -144,7 +145,8 @@ impl Streams {
             let tables: Vec<TableName> = changes.set_aside.keys().cloned().collect();
             warn!(?tables, "shards are set aside until they are copied again");
             let set_aside = |row: &mut TableStream| {
-                row.reason.state = TableState::SetAside(changes.set_aside.get(&row.table).cloned().unwrap_or_default());
+                let why = changes.set_aside.get(&row.table).cloned().unwrap_or_default();
+                give_up_binlog(row, TableState::SetAside(why));
             };
             self.suspend(&tables, Vec::new(), set_aside).await?;
         }

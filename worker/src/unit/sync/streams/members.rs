@@ -10,7 +10,10 @@ use dm_sync_core::{batch::StoredStructure, engine::Config, spelling::Spelling, s
 use tracing::warn;
 
 use super::{Begin, structures::Reader};
-use crate::unit::{end::Leave, ownership::Ownership, sync::log_ahead::LogAhead};
+use crate::{
+    assignment::TableAction,
+    unit::{end::Leave, ownership::Ownership, sync::log_ahead::LogAhead},
+};
 
 /// The structures that are not stored yet, as of the main stream's watermark.
 pub(super) async fn learn(
@@ -25,7 +28,10 @@ pub(super) async fn learn(
     }
     let spelling = Spelling::new(config);
     let known = begin.structures.iter().map(|it| &it.table).chain(begin.away.iter().map(|it| &it.table));
-    let known: BTreeSet<TableName> = known.map(|table| spelling.of_table(table)).collect();
+    // A table that is added gets its structure from its copy.
+    let commands = ownership.context.desired.borrow().table_commands.clone();
+    let added = commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
+    let known: BTreeSet<TableName> = known.chain(added).map(|table| spelling.of_table(table)).collect();
     let mut source = Reader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
     for table in begin.replicated.iter().map(|table| spelling.of_table(table)).collect::<Vec<_>>() {

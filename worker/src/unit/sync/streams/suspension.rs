@@ -77,17 +77,9 @@ impl Streams {
             let done = vec![fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
             match action {
                 TableAction::Suspend => self.suspend(&[table], done, |row| row.reason.is_paused = true).await?,
-                TableAction::Resume => {
-                    let rows = self.core.resumed(&table).into_iter().collect();
-                    self.commit(rows, done).await?;
-                }
-                TableAction::Copy | TableAction::Add => {
-                    let is_new = matches!(action, TableAction::Add);
-                    let to_copy = |row: &mut TableStream| {
-                        (row.reason.state, row.reason.is_paused) = (TableState::Copy { is_new }, false);
-                    };
-                    self.suspend(&[table], done, to_copy).await?;
-                }
+                TableAction::Resume => self.resume_table(&table, done).await?,
+                TableAction::Copy => self.copy_again(table, done).await?,
+                TableAction::Add => self.add_table(table, done).await?,
             }
             self.last_command = Some(id);
         }
@@ -111,6 +103,7 @@ impl Streams {
             statements.push(intent::detach(&self.ownership.target, stream, resume.low_watermark));
             closed.insert(stream, resume);
         }
+        self.end_copy_of(tables).await?;
         let mut rows = self.core.suspended(tables, &closed, clock::wall());
         rows.iter_mut().filter(|row| tables.contains(&row.table)).for_each(change);
         self.commit(rows, statements).await

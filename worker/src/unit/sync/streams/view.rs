@@ -87,8 +87,7 @@ impl Streams {
     fn describe(&self, row: &TableStream, source: &SourceEnd) -> AwayTable {
         let (state, mut reason, command) = self.explain(row);
         let position = self.place(row).1.position.clone();
-        let needs_log = !matches!(state, AwayState::Copying)
-            && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
+        let needs_log = !row.is_to_copy() && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
         match source.files.iter().position(|file| file.name == position.file) {
             Some(0) if needs_log && source.files.len() > 1 => {
                 reason.push_str("; it needs the source's oldest binlog: do not purge it")
@@ -140,7 +139,7 @@ impl Streams {
                 (AwayState::Suspended, reason, command("resume"))
             }
             TableState::Refused(report) => (AwayState::Suspended, report.to_string(), command("resume")),
-            TableState::Copy { .. } => (AwayState::Copying, "it is copied".to_owned(), String::new()),
+            TableState::Copy { .. } => self.explain_copy(&row.table, command("copy")),
         }
     }
 }

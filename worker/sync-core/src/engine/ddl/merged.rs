@@ -5,7 +5,7 @@
 
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
 use dm_fence::DdlEffect;
-use dm_model::{KnownFault, TableName, name::quote_identifier};
+use dm_model::{KnownFault, TableName};
 use dm_shard::Execution;
 
 use super::{
@@ -17,8 +17,8 @@ use crate::{
     catalog::TargetKnowledge,
     changed_tables::changed_tables,
     engine::{Config, Error},
-    literal::text::push_quoted,
     sharing::TargetObject,
+    table_copy::mark_condition,
 };
 
 /// One statement of an [`Execution`], in the target's dialect.
@@ -143,14 +143,8 @@ impl Judge<'_> {
                 .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
             return Vec::new();
         };
-        let condition = |(column, value): &(String, String)| {
-            let mut literal = Vec::new();
-            push_quoted(&mut literal, value);
-            format!("{} = {}", quote_identifier(column), String::from_utf8_lossy(&literal))
-        };
-        let conditions: Vec<String> = own.iter().map(condition).collect();
         vec![Part {
-            sql: format!("DELETE FROM {target} WHERE {}; COMMIT", conditions.join(" AND ")),
+            sql: format!("DELETE FROM {target} WHERE {}; COMMIT", mark_condition(&own)),
             targets: vec![target],
             target_schemas: Vec::new(),
             effect: DdlEffect::Repeatable,

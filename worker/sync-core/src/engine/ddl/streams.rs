@@ -220,7 +220,7 @@ impl Reader {
 }
 
 /// None for a statement that cannot be read: it stops the run by itself.
-fn pieces(event: &DdlEvent<'_>) -> Vec<Piece> {
+pub(super) fn pieces(event: &DdlEvent<'_>) -> Vec<Piece> {
     let statement = event.parsed.as_ref().ok().filter(|statement| statement.treatment() == Treatment::Ddl);
     statement.and_then(|statement| event.pieces(statement).ok()).unwrap_or_default()
 }

@@ -1,0 +1,280 @@
+//! Starts and ends the copies of single tables, one family at a time.
+//!
+//! However a copy ends, its progress rows are closed and its tables' rows are read again. Its errors stop no other table.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_fence::{ReadPoint, StreamId, TableProgress};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::fence::{SqlWrite, stream};
+use dm_runtime::clock;
+use dm_sync_core::{
+    batch::Metadata,
+    coordinator::CopyWait,
+    engine::{Blocked, Config},
+    table_copy::{CopyOrder, give_up_binlog},
+    table_stream::{TableState, TableStream, TargetRows},
+};
+use tokio::{
+    sync::{Mutex, watch},
+    task::JoinSet,
+    time::timeout,
+};
+use tracing::{Instrument, warn};
+
+use super::{BUG, Streams, config, structures};
+use crate::{
+    status::AwayState,
+    unit::{
+        end::{Leave, UnitEnd},
+        sync::table_copy::{CopyEnd, CopyJob, WRITER},
+        target::writer::Writer,
+    },
+};
+
+/// A copy that has to end gets this long to finish its transaction.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// Dropping it cancels the copy.
+pub(super) struct RunningCopy {
+    family: Vec<TableName>,
+    task: JoinSet<Result<CopyEnd, Leave>>,
+    writer: Arc<Mutex<Writer>>,
+    progress: watch::Receiver<String>,
+}
+
+impl RunningCopy {
+    pub(super) async fn end(mut self) {
+        let between_writes = timeout(GRACE, self.writer.lock()).await.ok();
+        self.task.shutdown().await;
+        let is_idle = between_writes.is_some();
+        drop(between_writes);
+        if let Some(writer) = Arc::into_inner(self.writer).filter(|_| is_idle) {
+            writer.into_inner().close().await;
+        }
+    }
+}
+
+impl Streams {
+    /// `table copy`. The rest of its family follows when the copy is due.
+    pub(super) async fn copy_again(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
+        let change = |row: &mut TableStream| {
+            to_copy(row);
+            row.reason.is_paused = false;
+        };
+        self.suspend(std::slice::from_ref(&table), done, change).await?;
+        self.core.forget_attempts(&table);
+        Ok(())
+    }
+
+    /// Its parents leave the main stream at once, because their cascades would miss the table.
+    pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
+        // The copy reports why a structure cannot be read.
+        let structure = structures::Reader::new(self.ownership.source.connector.clone()).read(&table).await;
+        let mut family = structure.ok().flatten().map(|it| self.core.parents_of(&table, &it)).unwrap_or_default();
+        family.push(table.clone());
+        let rows = self.core.rows_of_added(&table);
+        let change = |row: &mut TableStream| {
+            if row.table == table {
+                (row.reason.state, row.reason.rows) = (TableState::Copy { can_resume: false, is_added: true }, rows);
+                row.reason.partners.extend(family.iter().cloned());
+            }
+        };
+        self.suspend(&family, done, change).await
+    }
+
+    /// `table resume`.
+    pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
+        let mut rows = Vec::new();
+        if self.copy.as_ref().is_none_or(|copy| !copy.family.contains(table)) {
+            rows =
+                self.core.without_refused_copy(table).unwrap_or_else(|| self.core.resumed(table).into_iter().collect());
+            self.core.forget_attempts(table);
+        }
+        self.commit(rows, done).await
+    }
+
+    /// Does what is due for copies.
+    pub(super) async fn steer_copy(&mut self) -> Result<(), Leave> {
+        if let Some(ended) = self.copy.as_mut().and_then(|copy| copy.task.try_join_next()) {
+            let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
+            Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
+        }
+        let dropped = match self.running.get(&StreamId::MAIN).and_then(|main| main.status.blocked_on.clone()) {
+            Some(Blocked::TableAway(table)) => Some(table),
+            Some(_) | None => None,
+        };
+        if let Some(table) = dropped.as_ref().filter(|it| self.core.row(it).is_some_and(can_give_up)) {
+            return self.give_up_copy(table).await;
+        }
+        let Some(family) = self.copy.is_none().then(|| self.core.due_family(clock::wall())).flatten() else {
+            return Ok(());
+        };
+        if let Some(table) = family.iter().find(|table| self.core.target_of(table).is_none()) {
+            return self.give_up_copy(table).await;
+        }
+        let others: Vec<TableName> =
+            family.iter().filter(|it| !self.core.row(it).is_some_and(TableStream::is_to_copy)).cloned().collect();
+        if !others.is_empty() {
+            // One of them may be on its way back for a DROP DATABASE.
+            return if dropped.is_some() { Ok(()) } else { self.suspend(&others, Vec::new(), to_copy).await };
+        }
+        match self.core.copy_order(&family) {
+            Ok(order) => self.start_copy(family, order).await?,
+            Err(error) => self.core.copy_failed(&family, &error, clock::wall()),
+        }
+        Ok(())
+    }
+
+    async fn start_copy(&mut self, family: Vec<TableName>, order: CopyOrder) -> Result<(), Leave> {
+        // The rows may still say what an earlier owner has replayed.
+        let replayed: Vec<TableName> =
+            self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();
+        if !replayed.is_empty() {
+            return self.close_copy(&replayed).await;
+        }
+        let reset = stream::reset(
+            &self.ownership.target,
+            StreamId::TABLE_COPY,
+            WRITER + 1,
+            self.config.slicing,
+            &ReadPoint::default(),
+        );
+        self.control.write(&reset).await?;
+        let Some(row) = self.control.load(StreamId::TABLE_COPY).await?.rows.pop() else { return Ok(()) };
+        let writer = Arc::new(Mutex::new(self.ownership.writer(row)));
+        let (progress_tx, progress) = watch::channel(String::new());
+        let job = CopyJob {
+            ownership: Arc::clone(&self.ownership),
+            config: Arc::new(Config {
+                operators: config::operators(&self.desired.borrow().operators),
+                ..(*self.config).clone()
+            }),
+            copied: self.copied.clone(),
+            snapshots: self.snapshots,
+            order,
+            is_in_safe_mode: self.running.values().any(|handle| handle.status.safe_mode),
+            writer: Arc::clone(&writer),
+            progress: progress_tx,
+        };
+        let mut task = JoinSet::new();
+        task.spawn(Box::pin(job.run()).in_current_span());
+        self.copy = Some(RunningCopy { family, task, writer, progress });
+        Ok(())
+    }
+
+    async fn on_copy_end(&mut self, ended: Result<CopyEnd, Leave>) -> Result<(), Leave> {
+        let ended = match ended {
+            Err(Leave::End(UnitEnd::Failed(failure))) => Err(failure.report),
+            ended => Ok(ended?),
+        };
+        let family = self.copy.as_ref().map(|copy| copy.family.clone()).unwrap_or_default();
+        self.end_copy_of(&family).await?;
+        match ended {
+            Ok(CopyEnd::Complete) => {}
+            Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&family, shards, clock::wall()),
+            Ok(CopyEnd::NeedsParents(parents)) => {
+                let change = |row: &mut TableStream| {
+                    if !row.is_to_copy() {
+                        to_copy(row);
+                    }
+                    row.reason.partners.extend(family.first().cloned());
+                };
+                self.suspend(&parents, Vec::new(), change).await?;
+            }
+            Err(error) => {
+                warn!(tables = ?family, %error, "the copy of tables has failed");
+                self.core.copy_failed(&family, &error, clock::wall());
+            }
+        }
+        Ok(())
+    }
+
+    /// Call it before the rows of these tables or of their families are written.
+    pub(super) async fn end_copy_of(&mut self, tables: &[TableName]) -> Result<(), Leave> {
+        let core = &self.core;
+        let Some(copy) = self.copy.take_if(|copy| core.family(tables).iter().any(|it| copy.family.contains(it))) else {
+            return Ok(());
+        };
+        let family = copy.family.clone();
+        Box::pin(copy.end()).await;
+        Box::pin(self.close_copy(&family)).await
+    }
+
+    async fn close_copy(&mut self, family: &[TableName]) -> Result<(), Leave> {
+        self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
+        let mut suspended = structures::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;
+        let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
+        suspended.retain(|row| family.contains(&row.table));
+        stored.structures.retain(|entry| family.contains(&entry.table));
+        let mut replayed: Vec<TableStream> =
+            suspended.iter().filter(|row| row.reason.rows == TargetRows::Replaying).cloned().collect();
+        for row in &mut replayed {
+            row.progress = row.progress.clone().union(&TableProgress::of_stream(&stored.resume));
+            row.reason.rows = TargetRows::Keys;
+        }
+        self.core.committed(Metadata { structures: stored.structures, suspended });
+        self.commit(replayed, Vec::new()).await
+    }
+
+    /// The table goes on where the main stream is: that drops its schema next, or the task has left the table out.
+    async fn give_up_copy(&mut self, table: &TableName) -> Result<(), Leave> {
+        self.end_copy_of(std::slice::from_ref(table)).await?;
+        let is_needless = |row: &&TableStream| can_give_up(row) || self.core.target_of(table).is_none();
+        let Some((row, main)) = self.core.row(table).filter(is_needless).zip(self.running.get(&StreamId::MAIN)) else {
+            return Ok(());
+        };
+        warn!(%table, "the table is not copied: its schema is dropped, or it has left the task");
+        let reached = &main.status.reached;
+        let start =
+            ReadPoint { number: reached.low_watermark, location: reached.location.clone(), source_uuid: String::new() };
+        let progress = TableProgress { since: main.last_read().next(), gtids: None, ..TableProgress::at(start) };
+        let row = TableStream::new(table.clone(), progress, TableState::Ready, row.reason.since);
+        self.commit(vec![row], Vec::new()).await
+    }
+
+    /// The state, the reason, and what an operator can type. `again` is the command that copies the table.
+    pub(super) fn explain_copy(&self, table: &TableName, again: String) -> (AwayState, String, String) {
+        let progress =
+            self.copy.as_ref().filter(|copy| copy.family.contains(table)).map(|copy| copy.progress.borrow().clone());
+        match (progress.filter(|text| !text.is_empty()), self.core.copy_wait(table)) {
+            (Some(progress), _) => (AwayState::Copying, progress, String::new()),
+            (None, None) => (AwayState::Copying, "it waits for its copy".to_owned(), String::new()),
+            (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {
+                (AwayState::SetAside, format!("its copy has failed: {error}"), again)
+            }
+            (None, Some(CopyWait::Failed(error))) => {
+                (AwayState::Copying, format!("its copy is tried again: {error}"), String::new())
+            }
+            (None, Some(CopyWait::Lock(reason))) => (
+                AwayState::WaitingForLock,
+                reason.to_owned(),
+                format!("shard-ddl-lock {}", self.ownership.context.id.task),
+            ),
+            (None, Some(CopyWait::Structure(reason))) => {
+                (AwayState::SetAside, format!("{reason} It is copied when its structure fits."), again)
+            }
+        }
+    }
+}
+
+fn to_copy(row: &mut TableStream) {
+    let can_resume = match row.reason.state {
+        TableState::Copy { can_resume, .. } => can_resume,
+        TableState::AtShardDdl(_) | TableState::SetAside(_) => false,
+        TableState::Applied(_)
+        | TableState::Ready
+        | TableState::AtJointDdl
+        | TableState::DuplicateKey(_)
+        | TableState::Refused(_) => true,
+    };
+    give_up_binlog(row, TableState::Copy { can_resume, is_added: false });
+}
+
+/// Rows without their values must not stay in a merged table unnoticed.
+fn can_give_up(row: &TableStream) -> bool {
+    row.is_to_copy() && !matches!(row.reason.rows, TargetRows::Keys | TargetRows::Replaying)
+}

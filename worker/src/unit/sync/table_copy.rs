@@ -1,0 +1,178 @@
+//! One try to copy a table and its family while the streams run (table-copy.md).
+//!
+//! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. While it runs, it
+//! owns its tables' rows in `dm_table_stream`. It may be cancelled anywhere: these rows always say what the target has.
+
+mod replay;
+mod rows;
+mod survey;
+
+use std::sync::Arc;
+
+use dm_ddl::table::Table;
+use dm_fence::{IntentState, ReadPoint, StreamId, TableProgress};
+use dm_model::{TableName, error::Report};
+use dm_mysql::{
+    Purpose,
+    fence::{SqlWrite, intent},
+    schema::TableEntry,
+};
+use dm_runtime::clock;
+use dm_sync_core::{
+    batch::StoredStructure,
+    engine::Config,
+    overlap_filter::Copied,
+    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents},
+    table_stream::{TableState, TableStream},
+};
+use mysql_async::Conn;
+use tokio::sync::{Mutex, watch};
+use tracing::info;
+
+use super::structures;
+use crate::unit::{
+    end::Leave,
+    ownership::Ownership,
+    table_snapshot::{Snapshots, SourceTables},
+    target::writer::{Refusal, Writer},
+};
+
+/// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Those before it apply the binlog.
+pub(super) const WRITER: u16 = 4;
+
+pub(super) struct CopyJob {
+    pub(super) ownership: Arc<Ownership>,
+    pub(super) config: Arc<Config>,
+    pub(super) copied: Copied,
+    pub(super) snapshots: &'static dyn Snapshots,
+    pub(super) order: CopyOrder,
+    pub(super) is_in_safe_mode: bool,
+    /// Whoever holds it can cancel the job between two transactions.
+    pub(super) writer: Arc<Mutex<Writer>>,
+    /// A sentence for `query-status`.
+    pub(super) progress: watch::Sender<String>,
+}
+
+#[derive(Debug)]
+pub(super) enum CopyEnd {
+    Complete,
+    /// These tables belong to the family, too.
+    NeedsParents(Vec<TableName>),
+    /// These shards have to join their groups first.
+    NeedsLock(Vec<(TableName, Table)>),
+}
+
+/// How one table is copied.
+struct Plan {
+    due: DueTable,
+    /// `None` when it is gone.
+    source: Option<(TableEntry, Table)>,
+    kind: TargetKind,
+    method: Method,
+    /// The rows of its batches after this one are in the target, and have to be deleted.
+    void_batch: u64,
+}
+
+impl Plan {
+    fn structure(&self) -> Option<Table> {
+        self.source.as_ref().map(|(_, now)| self.due.to_store(now))
+    }
+}
+
+impl CopyJob {
+    pub(super) async fn run(self) -> Result<CopyEnd, Leave> {
+        Box::pin(self.end_old_ddl()).await?;
+        let mut plans = Box::pin(self.survey()).await?;
+        let family: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
+        let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
+        for plan in &mut plans {
+            if let TableState::Copy { can_resume, .. } = &mut plan.due.row.reason.state {
+                *can_resume = false;
+            }
+            begun.push(self.put(&plan.due.row));
+            let (table, Some(now)) = (&plan.due.row.table, plan.structure()) else { continue };
+            missing.extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(|it| !family.contains(it)));
+            if self.config.merges.is_sharded && plan.kind != TargetKind::Own && plan.due.joined.as_ref() != Some(&now) {
+                shards.push((table.clone(), now));
+            }
+        }
+        if !missing.is_empty() {
+            return Ok(CopyEnd::NeedsParents(missing));
+        }
+        self.write(&begun).await?;
+        if !shards.is_empty() {
+            return Ok(CopyEnd::NeedsLock(shards));
+        }
+        Box::pin(self.copy(&plans, &family)).await?;
+        Ok(CopyEnd::Complete)
+    }
+
+    async fn copy(&self, plans: &[Plan], family: &[TableName]) -> Result<(), Leave> {
+        let main = self.main_watermark().await?;
+        self.tell("it takes a snapshot of the source".to_owned());
+        let tables: SourceTables = plans.iter().map(|plan| (plan.due.row.table.clone(), plan.source.clone())).collect();
+        let mut snapshot = self.snapshots.open(Arc::clone(&self.ownership), tables).await?;
+        let position = snapshot.position();
+        let point = Box::pin(self.read_to_snapshot(plans, main, position)).await?;
+        let mut complete = Vec::new();
+        for plan in plans {
+            Box::pin(self.copy_table(plan, snapshot.as_mut(), &point)).await?;
+            let (table, progress) = (plan.due.row.table.clone(), TableProgress::at(point.clone()));
+            let mut row = TableStream::new(table, progress, TableState::Ready, clock::wall());
+            row.reason.partners.extend(family.first().cloned());
+            complete.push(self.put(&row));
+            complete.extend(self.put_structure(plan, &point));
+        }
+        drop(snapshot);
+        self.write(&complete).await?;
+        info!(tables = ?family, location = %point.location, "tables are copied");
+        for plan in plans {
+            self.remove_batches(plan, u64::MAX).await?;
+        }
+        Ok(())
+    }
+
+    /// A DDL of an earlier try must not take effect after the rows of this one.
+    async fn end_old_ddl(&self) -> Result<(), Leave> {
+        for intent in intent::read(&mut self.connect().await?, &self.ownership.target).await? {
+            if intent.stream == StreamId::TABLE_COPY && intent.state == IntentState::Sent {
+                self.writer.lock().await.end_ddl(&intent).await.map_err(Refusal::into_leave)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn put(&self, row: &TableStream) -> SqlWrite {
+        structures::put_table(&self.ownership.target, row)
+    }
+
+    fn put_structure(&self, plan: &Plan, point: &ReadPoint) -> Vec<SqlWrite> {
+        let (table, structure) = (plan.due.row.table.clone(), plan.structure().map(Arc::new));
+        let stored = StoredStructure { table, from_sequence_number: point.number, structure, tool_table: None };
+        structures::put(&self.ownership.target, &[stored], &[])
+    }
+
+    async fn write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, Leave> {
+        self.try_write(statements).await.map_err(Refusal::into_leave)
+    }
+
+    async fn try_write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, Refusal> {
+        Box::pin(self.writer.lock().await.write(statements)).await
+    }
+
+    async fn connect(&self) -> Result<Conn, Leave> {
+        Ok(Box::pin(self.ownership.target.connector().for_purpose(Purpose::Check).connect()).await?)
+    }
+
+    fn tell(&self, progress: String) {
+        self.progress.send_replace(progress);
+    }
+}
+
+fn failed(error: Error) -> Leave {
+    Report::from(error).into()
+}
+
+fn not_now(why: impl Into<String>) -> Leave {
+    failed(Error::NotNow(why.into()))
+}

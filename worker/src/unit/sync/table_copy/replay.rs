@@ -1,0 +1,148 @@
+//! Reads the binlog up to exactly the snapshot, which gives the snapshot a sequence number.
+//!
+//! The stream only counts, unless a shard needs the keys that it has gained and lost while it was away.
+
+use std::sync::Arc;
+
+use dm_fence::{ProgressRow, ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
+use dm_model::error::Retry;
+use dm_mysql::fence::stream;
+use dm_sync_core::{
+    chunk::timeline::SnapshotPosition,
+    coordinator::RefusalKind,
+    engine::{BeforeCopy, Config, Start, StreamRole},
+    table_copy::{Error, Method},
+    table_stream::{TableState, TableStream, TargetRows},
+};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::{CopyJob, Plan, WRITER, failed, not_now, structures};
+use crate::unit::{
+    end::{Leave, Stop, UnitEnd},
+    sync::driver::{Driver, Setup, StreamEnd, StreamEvent},
+};
+
+impl CopyJob {
+    pub(super) async fn main_watermark(&self) -> Result<ReadPoint, Leave> {
+        let rows = stream::rows(&mut self.connect().await?, &self.ownership.target, StreamId::MAIN).await?;
+        Ok(TableProgress::of_stream(&self.resume(&rows, StreamId::MAIN)?).start)
+    }
+
+    /// `main` was read before the snapshot was taken.
+    pub(super) async fn read_to_snapshot(
+        &self,
+        plans: &[Plan],
+        main: ReadPoint,
+        snapshot: SnapshotPosition,
+    ) -> Result<ReadPoint, Leave> {
+        let limit = BeforeCopy { snapshot, main_watermark: main.number };
+        let (mut start, mut tables, mut statements) = (main, Vec::new(), Vec::new());
+        for plan in plans {
+            let mut row = plan.due.row.clone();
+            if plan.method == Method::Overwrite {
+                start = std::cmp::min_by_key(start, row.progress.start.clone(), |point| point.number);
+                row.reason.rows = TargetRows::Replaying;
+                statements.push(self.put(&row));
+                row.reason.state = TableState::Applied(StreamId::TABLE_COPY);
+            }
+            tables.push(row);
+        }
+        statements.extend(stream::reset(
+            &self.ownership.target,
+            StreamId::TABLE_COPY,
+            WRITER,
+            self.config.slicing,
+            &start,
+        ));
+        self.write(&statements).await?;
+
+        let setup = self.setup(tables, limit.clone()).await?;
+        let (told, mut events) = mpsc::unbounded_channel();
+        // It ends with its handle.
+        let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
+        let mut handle = Driver::spawn(Arc::clone(&self.ownership), setup, &stop, told);
+        let mut held = handle.read_until(SequenceNumber(u64::MAX));
+        let reached = loop {
+            // A stream tells its end before it drops `held`.
+            tokio::select! {
+                biased;
+                Some((_, event)) = events.recv() => match event {
+                    StreamEvent::Committed(_) => {}
+                    StreamEvent::Status { status, .. } => {
+                        let (read, end) = (&status.read.position, &limit.snapshot.location.position);
+                        self.tell(format!("it reads the binlog up to its snapshot at {end}, and is at {read}"));
+                    }
+                    StreamEvent::Ended(end) => break Err(error_of(*end, plans)),
+                },
+                held = &mut held => break held.map_err(|_| not_now("its stream ended unexpectedly")),
+            }
+        };
+        handle.close().await;
+        let point = reached?.point;
+        // A server sends a transaction a moment before a snapshot shows it.
+        if !limit.is_at(&point.source_uuid, &point.location)
+            || plans.iter().any(|it| it.due.row.progress.last() > point.number)
+        {
+            return Err(not_now(format!("the binlog does not lead to the snapshot at {}", limit.snapshot.location)));
+        }
+        Ok(point)
+    }
+
+    async fn setup(&self, tables: Vec<TableStream>, limit: BeforeCopy) -> Result<Setup, Leave> {
+        let (mut conn, target) = (self.connect().await?, &self.ownership.target);
+        let mut rows = stream::rows(&mut conn, target, StreamId::TABLE_COPY).await?;
+        rows.retain(|row| row.applier < WRITER);
+        let structures = structures::load(&mut conn, target).await?;
+        let _closed = conn.disconnect().await;
+        // The rows are ours only if nobody has taken them over before they were read.
+        self.write(&[]).await?;
+        // Children get their rows from the snapshot.
+        let mut config = Config { cascades: false, safe_mode: Vec::new(), ..(*self.config).clone() };
+        config.limits.n_appliers = config.limits.n_appliers.min(WRITER);
+        let start = Start {
+            resume: self.resume(&rows, StreamId::TABLE_COPY)?,
+            rows,
+            structures,
+            copied: self.copied.clone(),
+            children: Vec::new(),
+            prepared: Vec::new(),
+            role: StreamRole {
+                stream: StreamId::TABLE_COPY,
+                tables,
+                combines: self.order.n_failures % 2 == 1,
+                before_copy: Some(limit),
+            },
+        };
+        Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new() })
+    }
+
+    fn resume(&self, rows: &[ProgressRow], stream: StreamId) -> Result<Resume, Leave> {
+        let mut resume =
+            dm_fence::resume(rows, stream).ok_or_else(|| not_now(format!("stream {stream} has no progress rows")))?;
+        resume.location.gtid.take_if(|_| !self.ownership.config.enable_gtid);
+        Ok(resume)
+    }
+}
+
+fn error_of(end: StreamEnd, plans: &[Plan]) -> Leave {
+    let report = match end.outcome {
+        Err(Leave::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure.report,
+        Err(leave) => return leave,
+        Ok(_) => return not_now("its stream ended unexpectedly"),
+    };
+    let why = format!("{} {}", report.message, report.raw_cause);
+    let (tables, kind) = end.refused.unzip();
+    let is_meant = |plan: &&Plan| {
+        plan.method == Method::Overwrite && tables.as_ref().is_none_or(|it| it.contains(&plan.due.row.table))
+    };
+    match (plans.iter().find(is_meant), kind) {
+        (None, _) => not_now(format!("the main stream has to pass this first: {why}")),
+        (Some(_), Some(RefusalKind::DuplicateKey)) => not_now(format!("another shard has one of its keys: {why}")),
+        // The lock may have changed the target.
+        (Some(plan), Some(RefusalKind::Row)) => {
+            failed(Error::Rows { table: plan.due.row.table.clone(), why, retry: Retry::Backoff })
+        }
+        (Some(plan), Some(RefusalKind::Ddl) | None) => failed(plan.due.refusal(why)),
+    }
+}

@@ -1,0 +1,197 @@
+//! Prepares one table's target, and writes the snapshot's rows.
+//!
+//! Every row is written by a plain INSERT, so a key that another shard has is an error and never a lost row.
+
+use dm_ddl::table::Table;
+use dm_fence::{ReadPoint, TableProgress};
+use dm_model::{
+    TableName,
+    error::{Chain, Retry},
+};
+use dm_mysql::{
+    error_number,
+    fence::{SqlWrite, table_copy},
+};
+use dm_sync_core::{
+    chunk::copy::Copy,
+    literal::Dialect,
+    mapping::Mapping,
+    table_copy::{Error, Fit, Method, TargetKind, mark_condition},
+    table_stream::TargetRows,
+};
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+use super::{CopyJob, Plan, failed};
+use crate::unit::{
+    end::Leave,
+    table_snapshot::{RowBatch, RowRequest, TableSnapshot},
+    target::writer::Refusal,
+};
+
+const ROWS_PER_DELETE: u64 = 10_000;
+/// A batch's number is the version of the writer's progress row, and this many bits that count its transaction's inserts.
+const INSERT_BITS: u32 = 16;
+
+impl CopyJob {
+    pub(super) async fn copy_table(
+        &self,
+        plan: &Plan,
+        snapshot: &mut dyn TableSnapshot,
+        point: &ReadPoint,
+    ) -> Result<(), Leave> {
+        let (table, target) = (&plan.due.row.table, &plan.due.target);
+        info!(%table, target = %target.table, method = ?plan.method, "copying a table");
+        self.tell(format!("it removes old rows of {table} from the target"));
+        self.remove_batches(plan, plan.void_batch).await?;
+        let mut row = plan.due.row.clone();
+        row.progress = TableProgress::at(point.clone());
+        row.reason.rows = match plan.method {
+            Method::Refill => TargetRows::Partial,
+            Method::Insert => TargetRows::Inserted,
+            Method::Overwrite => TargetRows::Keys,
+            Method::Leave => {
+                warn!(%table, "the table is gone from the source: the target keeps the rows that it has");
+                return Ok(());
+            }
+        };
+        let Some(now) = plan.structure() else {
+            self.write(&[self.put(&row)]).await?;
+            return if plan.kind == TargetKind::Own {
+                self.drop_target(plan).await
+            } else {
+                self.delete_rows(plan).await
+            };
+        };
+        let mut there = snapshot.ensure_target(table, target).await?;
+        if plan.kind != TargetKind::Own {
+            // A shard that does not fit keeps its old rows.
+            self.compile(plan, &now, &there)?;
+        }
+        self.write(&[self.put(&row)]).await?;
+        self.delete_rows(plan).await?;
+        if plan.kind == TargetKind::Own {
+            Box::pin(self.fit(plan, &now, &there)).await?;
+            there = snapshot.ensure_target(table, target).await?;
+        }
+        // The next try changes the target from this structure on.
+        self.write(&self.put_structure(plan, point)).await?;
+        let (batches, received) = mpsc::channel(1);
+        let copy = self.compile(plan, &now, &there)?;
+        let request = RowRequest {
+            copy,
+            needs_conditions: plan.method != Method::Refill,
+            n_shrinks: self.order.n_refusals,
+            batches,
+        };
+        let (read, written) = tokio::join!(snapshot.read(request), self.write_rows(plan, received));
+        written.and(read)
+    }
+
+    fn compile(&self, plan: &Plan, now: &Table, there: &Table) -> Result<Copy, Leave> {
+        let spec = plan.due.spec(&self.config, now, there);
+        let mapping = if self.config.merges.is_sharded { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
+        let refused =
+            |error| Error::Rows { table: spec.source.clone(), why: Chain(&error).to_string(), retry: Retry::Never };
+        Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
+    }
+
+    async fn write_rows(&self, plan: &Plan, mut batches: mpsc::Receiver<RowBatch>) -> Result<(), Leave> {
+        let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
+        let mut n_copied = 0;
+        loop {
+            self.tell(format!("{n_copied} of about {} rows of {table} are copied", n_expected.max(n_copied)));
+            let Some(RowBatch { inserts, conditions, n_rows }) = batches.recv().await else { return Ok(()) };
+            let first = self.writer.lock().await.row().row_version << INSERT_BITS;
+            let mut statements = Vec::new();
+            for (number, condition) in (first..).zip(&conditions) {
+                match plan.method {
+                    Method::Overwrite => statements.push(delete(&plan.due.target.table, condition)),
+                    Method::Insert => {
+                        statements.push(table_copy::put_batch(&self.ownership.target, table, number, condition))
+                    }
+                    Method::Refill | Method::Leave => {}
+                }
+            }
+            statements.extend(inserts);
+            self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?;
+            n_copied += n_rows;
+        }
+    }
+
+    /// Also deletes the rows that the batches after `void` have inserted.
+    pub(super) async fn remove_batches(&self, plan: &Plan, void: u64) -> Result<(), Leave> {
+        let (fence, table) = (&self.ownership.target, &plan.due.row.table);
+        let (mut conn, mut last) = (self.connect().await?, 0);
+        while let Some((number, condition)) = table_copy::next_batch(&mut conn, fence, table, last).await? {
+            if number > void && condition.is_empty() {
+                return Err(failed(
+                    plan.due.refusal("its copy was interrupted, and the target has no unique key without NULL"),
+                ));
+            }
+            let mut statements = vec![table_copy::remove_batch(fence, table, number)];
+            statements.extend((number > void).then(|| delete(&plan.due.target.table, &condition)));
+            self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?;
+            last = number;
+        }
+        let _closed = conn.disconnect().await;
+        Ok(())
+    }
+
+    async fn delete_rows(&self, plan: &Plan) -> Result<(), Leave> {
+        let target = &plan.due.target;
+        let condition = match plan.kind {
+            TargetKind::Unmarked => return Ok(()),
+            TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
+            TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
+        };
+        let limit = ROWS_PER_DELETE >> (2 * self.order.n_refusals);
+        let statements = [delete(&target.table, format!("{condition} LIMIT {limit}").as_bytes())];
+        while self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?.first() != Some(&0) {}
+        Ok(())
+    }
+
+    async fn fit(&self, plan: &Plan, now: &Table, there: &Table) -> Result<(), Leave> {
+        let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
+        // TiDB refuses many combinations of clauses.
+        let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
+        for clauses in fit.clauses(there).chunks(n_together) {
+            match self.ddl(target, format!("ALTER TABLE {target} {}", clauses.join(", "))).await {
+                Ok(()) => {}
+                Err(Refusal::Leave(leave)) => return Err(leave),
+                Err(Refusal::Data { .. }) if fit.is_plain(there) => return self.drop_target(plan).await,
+                Err(Refusal::Data { number, message }) => {
+                    let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
+                    return Err(failed(Error::Structure { table, target: target.clone(), why }));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn drop_target(&self, plan: &Plan) -> Result<(), Leave> {
+        let target = &plan.due.target.table;
+        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(Refusal::into_leave)
+    }
+
+    async fn ddl(&self, target: &TableName, statement: String) -> Result<(), Refusal> {
+        info!(%statement, "the target is changed for a table's copy");
+        Box::pin(self.writer.lock().await.ddl(target, statement)).await
+    }
+}
+
+fn delete(target: &TableName, condition: &[u8]) -> SqlWrite {
+    SqlWrite::new([format!("DELETE FROM {target} WHERE ").as_bytes(), condition].concat())
+}
+
+/// In a merged table a row may be on its way between shards, or the lock may have changed the structure.
+fn of_rows(plan: &Plan, refusal: Refusal) -> Leave {
+    match refusal {
+        Refusal::Leave(leave) => leave,
+        Refusal::Data { number, message } => {
+            let may_pass = plan.kind != TargetKind::Own || error_number::is_too_large(number);
+            let retry = if may_pass { Retry::Backoff } else { Retry::Never };
+            failed(Error::Rows { table: plan.due.row.table.clone(), why: format!("error {number}{message}"), retry })
+        }
+    }
+}

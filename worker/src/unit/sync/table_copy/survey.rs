@@ -1,0 +1,112 @@
+//! Asks both servers what a copy has to know, and finds each table's method. No row of a table is changed here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::{
+    fence::{structure, table_copy, table_stream},
+    schema::{self, TableEntry},
+};
+use dm_sync_core::{
+    catalog::is_replicated,
+    spelling::Spelling,
+    table_copy::{DueTable, EmptyTarget, Found, Method, TargetKind},
+    table_stream::{TableStream, TargetRows},
+};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{CopyJob, Plan, failed, not_now, structures::Reader};
+use crate::unit::{end::Leave, target::triggers};
+
+impl CopyJob {
+    pub(super) async fn survey(&self) -> Result<Vec<Plan>, Leave> {
+        let (config, fence) = (&self.config, &self.ownership.target);
+        let mut entries = self.source_tables().await?;
+        let known: BTreeSet<TableName> = self.order.known.iter().chain(entries.keys()).cloned().collect();
+        let mut conn = self.connect().await?;
+        let targets = self.order.tables.iter().map(|due| due.target.table.clone()).collect();
+        if let Some(found) = triggers::find(&mut conn, &targets, &self.ownership.takeover.facts).await? {
+            return Err(Report::of(&found, Retry::Never).into());
+        }
+        let away = table_stream::load_of_task(&mut conn, fence).await?;
+        let away: Vec<_> = away
+            .into_iter()
+            .map(|(source, table, progress, reason)| (source, TableStream { table, progress, reason }))
+            .collect();
+        let last_batches = table_copy::last_batches(&mut conn, fence).await?;
+        let if_empty = EmptyTarget::new(&away, last_batches);
+        let (mut from, mut to) =
+            (Reader::new(self.ownership.source.connector.clone()), Reader::new(fence.connector().clone()));
+        let mut plans = Vec::new();
+        for mut due in self.order.tables.clone() {
+            let target = due.target.table.clone();
+            let (now, there) = (from.read(&due.row.table).await?, to.read(&target).await?);
+            let source = entries.remove(&due.row.table).zip(now);
+            let is_away_elsewhere =
+                away.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
+            let others_have = is_away_elsewhere
+                || structure::others_have(&mut conn, fence, &target.schema, Some(&target.table)).await?;
+            let kind = due.target_kind(config, &known, others_have);
+            let is_target_empty = there.is_none() || is_empty(&mut conn, &target).await?;
+            let void_batch = match kind {
+                TargetKind::Unmarked => {
+                    self.note_emptiness(&mut conn, &mut due, is_target_empty.then_some(&if_empty)).await?
+                }
+                TargetKind::Own | TargetKind::Marked => u64::MAX,
+            };
+            let found = Found {
+                kind,
+                source: source.as_ref().map(|(_, now)| now),
+                target: there.as_ref(),
+                is_target_empty,
+                has_family: self.order.tables.len() > 1,
+                has_condition: self.snapshots.has_condition(&self.ownership),
+            };
+            let method = due.method(config, found).map_err(failed)?;
+            // With REPLACE another shard can take a key that this one still has.
+            if self.is_in_safe_mode && method == Method::Overwrite {
+                return Err(not_now("a shard is not copied again while the task writes in safe mode"));
+            }
+            plans.push(Plan { due, source, kind, method, void_batch });
+        }
+        let _closed = conn.disconnect().await;
+        Ok(plans)
+    }
+
+    async fn source_tables(&self) -> Result<BTreeMap<TableName, TableEntry>, Leave> {
+        let all = schema::tables(&mut self.ownership.source.check_connection().await?, None).await?;
+        let named =
+            all.into_iter().filter(TableEntry::is_table).map(|it| (Spelling::new(&self.config).of_table(&it.name), it));
+        Ok(named.filter(|(name, _)| is_replicated(&self.config, name)).collect())
+    }
+
+    /// Finds out whether a merged table was emptied while the shard was away. Returns [`Plan::void_batch`].
+    async fn note_emptiness(
+        &self,
+        conn: &mut Conn,
+        due: &mut DueTable,
+        empty: Option<&EmptyTarget>,
+    ) -> Result<u64, Leave> {
+        let (fence, source) = (&self.ownership.target, self.config.source.as_str());
+        if let Some(empty) = empty {
+            self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;
+        }
+        let notes: Vec<EmptyTarget> = table_copy::load_empty(conn, fence, &due.target.table).await?;
+        if due.row.reason.rows == TargetRows::Inserted {
+            return Ok(notes.iter().map(|note| note.last_batch(source)).max().unwrap_or_default());
+        }
+        if empty.is_some() || notes.iter().any(|note| note.covers(source, &due.row)) {
+            due.row.reason.rows = TargetRows::None;
+        }
+        Ok(u64::MAX)
+    }
+}
+
+async fn is_empty(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<bool> {
+    let sql = format!("SELECT 1 FROM {table} LIMIT 1");
+    let found = conn.query_first::<u8, _>(&sql).await;
+    found.map(|row| row.is_none()).map_err(|source| dm_mysql::Error::Execute { sql, source })
+}

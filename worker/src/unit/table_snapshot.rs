@@ -1,0 +1,58 @@
+//! What replication needs from the full copy to copy single tables. So the two units need not know each other.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_ddl::table::Table;
+use dm_model::TableName;
+use dm_mysql::{fence::SqlWrite, schema::TableEntry};
+use dm_rules::route::Target;
+use dm_sync_core::chunk::{copy::Copy, timeline::SnapshotPosition};
+use futures::future::BoxFuture;
+use tokio::sync::mpsc;
+
+use super::{end::Leave, ownership::Ownership};
+
+/// Tables as they were a moment ago; `None` for one that is gone.
+pub type SourceTables = BTreeMap<TableName, Option<(TableEntry, Table)>>;
+
+pub trait Snapshots: Send + Sync {
+    /// Whether the task's `where` leaves rows out.
+    fn has_condition(&self, ownership: &Ownership) -> bool;
+
+    /// Fails if the snapshot may have other structures than these.
+    fn open(
+        &self,
+        ownership: Arc<Ownership>,
+        tables: SourceTables,
+    ) -> BoxFuture<'static, Result<Box<dyn TableSnapshot>, Leave>>;
+}
+
+/// Some tables of the source at one position of its binlog.
+pub trait TableSnapshot: Send {
+    fn position(&self) -> SnapshotPosition;
+
+    /// The target's structure. Its schema and the table are created if they are missing.
+    fn ensure_target<'a>(&'a mut self, table: &'a TableName, target: &'a Target)
+    -> BoxFuture<'a, Result<Table, Leave>>;
+
+    /// Sends all rows. Fails if the table was altered since the snapshot.
+    fn read(&mut self, request: RowRequest) -> BoxFuture<'_, Result<(), Leave>>;
+}
+
+#[derive(Debug)]
+pub struct RowRequest {
+    pub copy: Copy,
+    pub needs_conditions: bool,
+    /// Each one makes transactions a quarter as large.
+    pub n_shrinks: u32,
+    pub batches: mpsc::Sender<RowBatch>,
+}
+
+/// The rows of one target transaction.
+#[derive(Debug)]
+pub struct RowBatch {
+    pub inserts: Vec<SqlWrite>,
+    /// For each insert, what finds its rows by their keys. It is empty without a key, or if it is not needed.
+    pub conditions: Vec<Vec<u8>>,
+    pub n_rows: u64,
+}

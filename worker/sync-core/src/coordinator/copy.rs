@@ -1,0 +1,298 @@
+//! Which tables are copied next, and how shards join their groups before that.
+//!
+//! Tries and memberships are not stored. A new owner reports such a table as set aside, and begins its copy again.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_ddl::table::Table;
+use dm_model::{
+    Pauses, TableName, UnixMillis,
+    error::{Report, Retry},
+};
+use dm_shard::{Announcement, Member, MemberState, Verdict};
+
+use super::Coordinator;
+use crate::{
+    family::Families,
+    table_copy::{CopyOrder, DueTable, Error, TargetKind, give_up_binlog, parents},
+    table_stream::{TableState, TableStream, TargetRows},
+};
+
+/// After so many failures other shards no longer wait for the table. After so many refusals of rows it needs an operator.
+const MAX_TRIES: u32 = 4;
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
+
+/// Why a table is not being copied.
+#[derive(Debug, Clone, Copy)]
+pub enum CopyWait<'a> {
+    Failed(&'a Report),
+    /// What the lock has said.
+    Lock(&'a str),
+    /// Why the lock does not take its structure.
+    Structure(&'a str),
+}
+
+#[derive(Debug)]
+pub(super) struct Attempts {
+    membership: Membership,
+    error: Option<Report>,
+    n_failures: u32,
+    n_refusals: u32,
+    pauses: Pauses,
+    /// From when to when the table waits. A clock that was set back ends the wait.
+    wait: (UnixMillis, UnixMillis),
+}
+
+#[derive(Debug)]
+enum Membership {
+    Out,
+    Joining { structure: Table, number: u64, reason: String },
+    Joined(Table),
+    Rejected { structure: Table, reason: String },
+}
+
+impl Default for Attempts {
+    fn default() -> Self {
+        Self {
+            membership: Membership::Out,
+            error: None,
+            n_failures: 0,
+            n_refusals: 0,
+            pauses: PAUSES,
+            wait: Default::default(),
+        }
+    }
+}
+
+impl Attempts {
+    fn pause(&mut self, now: UnixMillis) {
+        let pause_ms = i64::try_from(self.pauses.after_failure().as_millis()).unwrap_or_default();
+        self.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
+    }
+
+    fn needs_operator(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.retry == Retry::Never)
+    }
+}
+
+impl Coordinator {
+    /// What the target has of a table that the allow list has taken in.
+    pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
+        // It was in the task before, and its changes since then were left out.
+        if self.structures.contains_key(table)
+            || self.rows.get(table).is_some_and(|row| row.reason.rows == TargetRows::Inserted)
+        {
+            TargetRows::Unknown
+        } else {
+            TargetRows::None
+        }
+    }
+
+    /// The parents in the family of a table whose structure is not stored.
+    pub fn parents_of(&self, table: &TableName, structure: &Table) -> Vec<TableName> {
+        let routed = self.config.router.route_table(table, self.config.source.as_str());
+        let is_unmarked = routed.is_ok_and(|it| it.extracted.is_empty() && self.merged_targets().contains(&it.table));
+        parents(&self.config, table, structure, if is_unmarked { TargetKind::Unmarked } else { TargetKind::Own })
+    }
+
+    /// An operator wants a new try at once. No copy of the table may be running.
+    pub fn forget_attempts(&mut self, table: &TableName) {
+        self.revision += u64::from(self.copies.remove(table).is_some());
+    }
+
+    /// The family of the table that has waited longest for its copy.
+    pub fn due_family(&self, now: UnixMillis) -> Option<Vec<TableName>> {
+        let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
+        let rows = self.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
+        let due = rows.filter(|row| self.copies.get(&row.table).is_none_or(is_due));
+        Some(self.copy_family(&due.min_by_key(|row| self.copies.get(&row.table).map(|it| it.wait.1))?.table))
+    }
+
+    /// A table that waits for this one at a DDL could never pass it after the copy, so it is copied, too.
+    fn copy_family(&self, table: &TableName) -> Vec<TableName> {
+        let binds = |row: &&TableStream| row.is_to_copy() || row.reason.state == TableState::AtJointDdl;
+        let pairs = self
+            .rows()
+            .filter(binds)
+            .flat_map(|row| row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone())));
+        let partners = Families::new(pairs.filter(|(_, partner)| self.stream_of(partner).is_none()));
+        let (by_keys, mut family) = (self.families(), BTreeSet::from([table.clone()]));
+        loop {
+            let more = by_keys.of(&partners.of(&family));
+            if more == family {
+                return family.into_iter().filter(|it| it == table || self.target_of(it).is_some()).collect();
+            }
+            family = more;
+        }
+    }
+
+    /// All tables of the family must be in the state `Copy`.
+    pub fn copy_order(&self, family: &[TableName]) -> Result<CopyOrder, Report> {
+        let known =
+            self.structures.keys().chain(self.rows.keys()).filter(|it| !self.is_tool_table(it)).cloned().collect();
+        let mut order = CopyOrder { tables: Vec::new(), known, n_failures: 0, n_refusals: 0 };
+        for row in family.iter().filter_map(|table| self.rows.get(table)) {
+            if row.reason.is_paused {
+                return Err(Error::NotNow(format!(
+                    "it is copied together with {}, which an operator has suspended",
+                    row.table
+                ))
+                .into());
+            }
+            let target = self.config.router.route_table(&row.table, self.config.source.as_str());
+            let target = target.map_err(|error| Report::of(&error, Retry::Never))?;
+            let attempts = self.copies.get(&row.table);
+            order.n_failures = order.n_failures.max(attempts.map_or(0, |it| it.n_failures));
+            order.n_refusals = order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
+            order.tables.push(DueTable {
+                row: row.clone(),
+                stored: self.structures.get(&row.table).and_then(|(_, structure)| structure.clone()),
+                joined: if let Some(Membership::Joined(it)) = attempts.map(|it| &it.membership) {
+                    Some(it.clone())
+                } else {
+                    None
+                },
+                is_merged: self.versions.contains_key(&target.table)
+                    || self.config.merges.targets.contains(&target.table),
+                target,
+            });
+        }
+        Ok(order)
+    }
+
+    fn is_tool_table(&self, table: &TableName) -> bool {
+        self.config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != dm_rules::online_ddl::TableKind::Real)
+    }
+
+    pub fn copy_failed(&mut self, family: &[TableName], error: &Report, now: UnixMillis) {
+        self.revision += 1;
+        for table in family.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
+            let (attempts, is_refusal) = (self.copies.entry(table.clone()).or_default(), error.code == Error::ROWS);
+            attempts.n_failures = attempts.n_failures.saturating_add(1);
+            attempts.n_refusals += u32::from(is_refusal);
+            let retry = if is_refusal && attempts.n_refusals >= MAX_TRIES { Retry::Never } else { error.retry };
+            attempts.error = Some(Report { retry, ..error.clone() });
+            attempts.pause(now);
+            if attempts.needs_operator() || attempts.n_failures >= MAX_TRIES {
+                attempts.membership = Membership::Out;
+            }
+        }
+    }
+
+    /// These shards of the family ask to join with these structures. The source is asked again until they have.
+    pub fn join(&mut self, family: &[TableName], shards: Vec<(TableName, Table)>, now: UnixMillis) {
+        self.revision += 1;
+        for table in family {
+            let attempts = self.copies.entry(table.clone()).or_default();
+            attempts.error = None;
+            attempts.pause(now);
+        }
+        for (table, structure) in shards {
+            let membership = &mut self.copies.entry(table).or_default().membership;
+            if !matches!(membership, Membership::Joining { structure: asked, .. } | Membership::Rejected { structure: asked, .. } if *asked == structure)
+            {
+                // The lock remembers the numbers that have passed, so each try has a new one.
+                let (number, reason) =
+                    (now.0.unsigned_abs(), "it waits for the answer of the shard-DDL lock".to_owned());
+                *membership = Membership::Joining { structure, number, reason };
+            }
+        }
+    }
+
+    pub fn copy_wait(&self, table: &TableName) -> Option<CopyWait<'_>> {
+        let attempts = self.copies.get(table)?;
+        match (&attempts.error, &attempts.membership) {
+            (Some(error), _) => Some(CopyWait::Failed(error)),
+            (None, Membership::Joining { reason, .. }) => Some(CopyWait::Lock(reason)),
+            (None, Membership::Rejected { reason, .. }) => Some(CopyWait::Structure(reason)),
+            (None, Membership::Out | Membership::Joined(_)) => None,
+        }
+    }
+
+    /// The rows after `table resume` gives up a copy that was refused before it began.
+    pub fn without_refused_copy(&self, table: &TableName) -> Option<Vec<TableStream>> {
+        self.copies.get(table).filter(|attempts| attempts.needs_operator())?;
+        let resumed = |member: &TableName| {
+            let row = self
+                .rows
+                .get(member)
+                .filter(|row| matches!(row.reason.state, TableState::Copy { can_resume: true, .. }))?;
+            let mut row = row.clone().with_state(TableState::Ready);
+            row.reason.is_paused &= member != table;
+            Some(row)
+        };
+        self.copy_family(table).iter().map(resumed).collect()
+    }
+
+    pub(super) fn is_a_copy_joining(&self) -> bool {
+        self.copies.values().any(|it| matches!(it.membership, Membership::Joining { .. }))
+    }
+
+    pub(super) fn report_copies(&self, report: &mut dm_shard::Report) {
+        for (table, attempts) in &self.copies {
+            let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else { continue };
+            let (own, number) = match &attempts.membership {
+                Membership::Out | Membership::Rejected { .. } => continue,
+                Membership::Joining { structure, number, .. } => (structure, Some(*number)),
+                Membership::Joined(structure) => (structure, None),
+            };
+            let (after, since) = (own.hash(), row.reason.since);
+            report.structures.insert(after.clone(), own.clone());
+            let (structure, state) = match number {
+                Some(number) => (
+                    None,
+                    MemberState::Waiting(Announcement { number, statements: Vec::new(), sql_mode: 0, after, since }),
+                ),
+                None => (Some(after), MemberState::Active),
+            };
+            let member = Member { table: table.clone(), target, structure, state };
+            match report.members.binary_search_by(|it| it.table.cmp(table)) {
+                Ok(at) => report.members[at] = member,
+                Err(at) => report.members.insert(at, member),
+            }
+        }
+    }
+
+    /// False: the verdict is treated as for any table. `rows` have to be written.
+    pub(super) fn take_verdict_for_copy(
+        &mut self,
+        table: &TableName,
+        verdict: &Verdict,
+        rows: &mut Vec<TableStream>,
+    ) -> bool {
+        let Some(row) = self.rows.get(table) else { return false };
+        // A new shard with an old structure is copied when its structure fits. Other tables are never copied unasked.
+        if let (TableState::AtShardDdl(ddl), Verdict::SetAside { reason }) = (&row.reason.state, verdict)
+            && ddl.before.is_none()
+            && self.copy_family(table).len() == 1
+        {
+            let membership = Membership::Rejected { structure: ddl.after.clone(), reason: reason.clone() };
+            self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
+            let mut row = row.clone();
+            give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true });
+            rows.push(row);
+            return true;
+        }
+        if !matches!(row.reason.state, TableState::Copy { can_resume: false, .. }) {
+            return false;
+        }
+        let attempts = self.copies.entry(table.clone()).or_default();
+        attempts.membership = match (&mut attempts.membership, verdict) {
+            (Membership::Joined(_), Verdict::SetAside { .. }) => return false,
+            (Membership::Joining { structure, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
+                attempts.wait.1 = attempts.wait.0;
+                Membership::Joined(structure.clone())
+            }
+            (Membership::Joining { structure, .. }, Verdict::SetAside { reason }) => {
+                Membership::Rejected { structure: structure.clone(), reason: reason.clone() }
+            }
+            (Membership::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
+                known.clone_from(reason);
+                return true;
+            }
+            _ => return true,
+        };
+        self.revision += 1;
+        true
+    }
+}

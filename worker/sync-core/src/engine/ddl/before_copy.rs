@@ -1,0 +1,77 @@
+//! DDL in the stream that runs before a table's copy: structures follow it, and nothing is executed.
+//!
+//! A statement that changes the keys of the stream's tables stops it.
+
+use dm_ddl::{Piece, StatementKind};
+use dm_model::{TableName, UnixMillis};
+use dm_rules::online_ddl::TableKind;
+
+use super::{DdlEvent, Reader, RunError, streams::pieces};
+use crate::{
+    batch::Metadata, changed_tables::changed_tables, engine::Error, error_op::Instead, structures::Runs,
+    table_copy::keys,
+};
+
+impl Reader {
+    pub(in crate::engine) fn has_reached_snapshot(&self) -> bool {
+        self.before_copy.as_ref().is_some_and(|it| it.is_reached(self.stream.server_of_read(), self.stream.read()))
+    }
+
+    pub(super) fn follow_before_copy(
+        &mut self,
+        event: DdlEvent<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), RunError> {
+        let (number, pieces) = (self.intake.current(), pieces(&event));
+        let is_ahead_of_main = self.before_copy.as_ref().is_some_and(|it| number > it.main_watermark);
+        let (mut structures, mut is_altered) = (Vec::new(), false);
+        self.structures.expect_result();
+        for table in self.away.tables().cloned().collect::<Vec<_>>() {
+            let stop = || self.ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql);
+            let is_dropped = pieces
+                .iter()
+                .any(|it| it.kind() == StatementKind::DropDatabase && it.database() == Some(table.schema.as_str()));
+            let own: Vec<&Piece> = pieces.iter().filter(|piece| changed_tables(piece).contains(&table)).collect();
+            let may_be_named =
+                event.parsed.is_err() && event.text.sql.to_lowercase().contains(&table.table.to_lowercase());
+            if !own.is_empty() {
+                self.check_table_order(&table)?;
+            }
+            if !self.away.applies(&table, number) {
+                // The main stream would drop the copy together with the schema.
+                if is_dropped && is_ahead_of_main {
+                    return Err(stop());
+                }
+            } else if self.is_online_swap(&table, &own) {
+                // Its next row looks the new structure up.
+                self.structures.forget(&table);
+                self.catalog.source_changed(&table);
+                structures.push(self.structures.entry(&table, number));
+            } else if is_dropped
+                || may_be_named
+                || !own.iter().all(|it| keys::are_kept_by(it, self.structures.table(&table)))
+            {
+                return Err(stop().about([table.clone()]));
+            } else {
+                // A new table is looked up, too: this stream does not follow what it is made from.
+                is_altered |= own.iter().any(|piece| piece.kind() != StatementKind::CreateTable);
+            }
+        }
+        if is_altered {
+            let decision = self.decide(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
+            structures.extend(self.follow(&decision, number, Runs::AsInSource));
+            structures.retain(|entry| self.away.applies(&entry.table, number));
+        }
+        self.end_without_statement(Metadata { structures, suspended: Vec::new() }, src_ts);
+        Ok(())
+    }
+
+    /// A ghost table with the same rows takes the table's place.
+    fn is_online_swap(&self, table: &TableName, pieces: &[&Piece]) -> bool {
+        let (Some(patterns), [out, back]) = (&self.config.online_ddl, pieces) else { return false };
+        let is = |name: Option<TableName>, kind| name.is_some_and(|name| patterns.kind(&name.table) == kind);
+        is(out.renamed_to(), TableKind::Trash)
+            && is(back.target(), TableKind::Ghost)
+            && back.renamed_to().as_ref() == Some(table)
+    }
+}

@@ -1,0 +1,212 @@
+//! Decides how one table is copied while its task runs (table-copy.md).
+//!
+//! No method may change a row of another shard. Where that cannot be promised, the copy is refused.
+
+mod empty;
+mod error;
+mod fit;
+pub(crate) mod keys;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_ddl::{table::Table, translate::Feature};
+use dm_model::{TableName, name::quote_identifier};
+use dm_rules::{
+    EventName,
+    event_filter::FilterDecision,
+    route::{Target, Way},
+    shard_marks::{OtherWriters, ShardMarks},
+};
+
+pub use self::{empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
+use crate::{
+    catalog::is_replicated,
+    config::Config,
+    family::connects,
+    literal::text::push_quoted,
+    mapping::{Mapping, Spec},
+    spelling::Spelling,
+    table_stream::{TableState, TableStream, TargetRows},
+};
+
+/// Tables that are copied from one snapshot: one table and its family.
+#[derive(Debug)]
+pub struct CopyOrder {
+    pub tables: Vec<DueTable>,
+    /// All tables that the source is known to have, or to have had.
+    pub known: BTreeSet<TableName>,
+    pub n_failures: u32,
+    /// How often the target has refused rows.
+    pub n_refusals: u32,
+}
+
+#[derive(Debug, Clone)]
+pub struct DueTable {
+    pub row: TableStream,
+    pub target: Target,
+    /// Its newest stored structure.
+    pub stored: Option<Arc<Table>>,
+    /// The structure with which the shard-DDL lock counts it.
+    pub joined: Option<Table>,
+    /// The target is known to have rows of other tables, which may be dropped by now.
+    pub is_merged: bool,
+}
+
+/// Whose rows a target table has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TargetKind {
+    Own,
+    /// It is merged, and extracted columns tell the shard's rows.
+    Marked,
+    Unmarked,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    /// Deletes the table's rows and inserts the snapshot's.
+    Refill,
+    /// Only inserts, and stores the keys. The next try deletes these rows first.
+    Insert,
+    /// The binlog brings the keys, and the snapshot the values.
+    Overwrite,
+    /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
+    Leave,
+}
+
+/// What the servers say about a table before its copy.
+#[derive(Debug, Clone, Copy)]
+pub struct Found<'a> {
+    pub kind: TargetKind,
+    pub source: Option<&'a Table>,
+    pub target: Option<&'a Table>,
+    pub is_target_empty: bool,
+    pub has_family: bool,
+    /// The task's `where` leaves rows out of the copy.
+    pub has_condition: bool,
+}
+
+impl DueTable {
+    /// `known`: the tables of this source. `others_have`: another source has a table with the target's name.
+    pub fn target_kind(&self, config: &Config, known: &BTreeSet<TableName>, others_have: bool) -> TargetKind {
+        let (table, target) = (&self.row.table, &self.target.table);
+        let in_other_sources = match config.merges.others.way_to(target) {
+            Way::None => false,
+            // A table is added to all sources at once, and the others may not have stored it yet.
+            Way::SameName => others_have || matches!(self.row.reason.rows, TargetRows::None | TargetRows::Inserted),
+            Way::Route => true,
+        };
+        let (mut marks, mut in_this_source) = (ShardMarks::default(), self.is_merged);
+        for shard in known.iter().chain([table]) {
+            let routed = config.router.route_table(shard, config.source.as_str());
+            let Some(mut routed) = routed.ok().filter(|routed| routed.table == *target) else { continue };
+            // The target may compare them without case.
+            routed.extracted.iter_mut().for_each(|(_, value)| *value = value.to_lowercase());
+            marks.add(shard, target, &routed.extracted);
+            in_this_source |= shard != table;
+        }
+        if !in_this_source && !in_other_sources {
+            TargetKind::Own
+        } else if marks.tell_apart(&config.router, table, target, OtherWriters { in_this_source, in_other_sources }) {
+            TargetKind::Marked
+        } else {
+            TargetKind::Unmarked
+        }
+    }
+
+    pub fn method(&self, config: &Config, found: Found<'_>) -> Result<Method, Error> {
+        use TargetRows as Rows;
+        let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
+        match (found.kind, self.row.reason.rows, found.source) {
+            (TargetKind::Own, Rows::None | Rows::Unknown, _) if is_added && !found.is_target_empty => {
+                Err(Error::NotEmpty { table: self.row.table.clone(), target: self.target.table.clone() })
+            }
+            (TargetKind::Marked | TargetKind::Unmarked, Rows::Replicated | Rows::Unknown, None) => Ok(Method::Leave),
+            (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => Ok(Method::Leave),
+            (TargetKind::Own | TargetKind::Marked, ..) => Ok(Method::Refill),
+            (TargetKind::Unmarked, Rows::None | Rows::Inserted, _) => Ok(Method::Insert),
+            (TargetKind::Unmarked, Rows::Partial | Rows::Unknown, _) => {
+                Err(self.refusal("some of its changes were never applied"))
+            }
+            (TargetKind::Unmarked, Rows::Keys | Rows::Replaying, None) => {
+                Err(self.refusal("it was dropped during its copy"))
+            }
+            (TargetKind::Unmarked, Rows::Replicated | Rows::Keys | Rows::Replaying, Some(now)) => {
+                self.obstacle(config, now, found).map_or(Ok(Method::Overwrite), |why| Err(self.refusal(why)))
+            }
+        }
+    }
+
+    /// Why the binlog would not lead to exactly the snapshot's keys.
+    fn obstacle(&self, config: &Config, now: &Table, found: Found<'_>) -> Option<&'static str> {
+        let is_filtered = found.has_condition
+            || config.expression_filters_of(&self.row.table).next().is_some()
+            || [EventName::Insert, EventName::Update, EventName::Delete]
+                .into_iter()
+                .any(|event| config.event_filter.judge_dml(&self.row.table, event) != FilterDecision::Keep);
+        let has_cascades = now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
+        if found.target.is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err()) {
+            Some("the two tables share no unique key without NULL")
+        } else if self.stored.as_ref().is_some_and(|before| !keys::are_kept(before, now)) {
+            Some("a column of its key was changed")
+        } else if is_filtered {
+            Some("a filter leaves out some of its rows")
+        } else if has_cascades || (config.parent_keys && found.has_family) {
+            Some("foreign keys act on its rows")
+        } else {
+            None
+        }
+    }
+
+    pub fn refusal(&self, why: impl Into<String>) -> Error {
+        Error::RowsUnknown { table: self.row.table.clone(), target: self.target.table.clone(), why: why.into() }
+    }
+
+    fn keeps(&self, config: &Config, event: EventName) -> bool {
+        let table = &self.row.table;
+        config.event_filter.judge(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
+    }
+
+    /// The source's structure as it is stored. Columns that an operator has kept from the target stay out of it.
+    pub fn to_store(&self, now: &Table) -> Table {
+        let mut structure = now.clone();
+        for column in &mut structure.columns {
+            column.left_out =
+                self.stored.as_ref().and_then(|it| it.column(&column.name)).is_some_and(|(_, it)| it.left_out);
+        }
+        structure
+    }
+
+    pub fn spec<'a>(&'a self, config: &Config, source_structure: &'a Table, target_structure: &'a Table) -> Spec<'a> {
+        Spec {
+            source: &self.row.table,
+            source_structure,
+            target: &self.target.table,
+            target_structure,
+            extracted: &self.target.extracted,
+            dialect: config.dialect,
+            parent_keys: false,
+            logs_generated: true,
+            ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
+        }
+    }
+}
+
+/// The condition that finds the rows with these extracted columns.
+pub fn mark_condition(mark: &[(String, String)]) -> String {
+    let condition = |(column, value): &(String, String)| {
+        let mut literal = Vec::new();
+        push_quoted(&mut literal, value);
+        format!("{} = {}", quote_identifier(column), String::from_utf8_lossy(&literal))
+    };
+    mark.iter().map(condition).collect::<Vec<_>>().join(" AND ")
+}
+
+/// The tables that have to be copied together with a child.
+pub fn parents(config: &Config, child: &TableName, structure: &Table, kind: TargetKind) -> Vec<TableName> {
+    // Cascades are only applied to shards whose rows have extracted columns.
+    let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
+    let keys = structure.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
+    keys.map(|key| Spelling::new(config).of_table(&key.parent(child))).filter(|it| is_replicated(config, it)).collect()
+}

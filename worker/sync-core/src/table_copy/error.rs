@@ -1,0 +1,54 @@
+//! Why the copy of a table has ended. It concerns only that table and its family.
+
+use dm_model::{
+    TableName,
+    error::{Class, Code, Coded, Level, Report, Retry, Scope},
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("nothing tells which rows of {target} belong to {table}: {why}")]
+    RowsUnknown { table: TableName, target: TableName, why: String },
+    #[error("{table} was added to the task, but its target {target} has rows already")]
+    NotEmpty { table: TableName, target: TableName },
+    #[error("the target does not take the rows of {table}: {why}")]
+    Rows { table: TableName, why: String, retry: Retry },
+    #[error("{target} cannot be given the structure of {table}: {why}")]
+    Structure { table: TableName, target: TableName, why: String },
+    #[error("{0}")]
+    NotNow(String),
+}
+
+impl Error {
+    pub const ROWS: u32 = 60712;
+}
+
+impl Coded for Error {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::RowsUnknown { .. } => (
+                60710,
+                "Run `table suspend` for all shards of the target table, in all sources. When they are suspended, delete all its rows. \
+                 Then run `table copy` for each shard.",
+            ),
+            Self::NotEmpty { .. } => (60711, "`table copy` deletes these rows and copies the table."),
+            Self::Rows { .. } => (Self::ROWS, "Remove the cause, then run `table copy` again."),
+            Self::Structure { .. } => {
+                (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
+            }
+            Self::NotNow(_) => (60714, "The copy begins again by itself."),
+        };
+        Code::new(number, Class::SyncUnit, Scope::Downstream, Level::High, workaround)
+    }
+}
+
+impl From<Error> for Report {
+    fn from(error: Error) -> Self {
+        let retry = match &error {
+            Error::RowsUnknown { .. } | Error::NotEmpty { .. } | Error::Structure { .. } => Retry::Never,
+            Error::Rows { retry, .. } => *retry,
+            Error::NotNow(_) => Retry::Backoff,
+        };
+        Self::of(&error, retry)
+    }
+}

@@ -1,0 +1,95 @@
+//! Gives an emptied target table what the source has changed since the table was last replicated.
+//!
+//! Columns, indexes and types that a user has chosen stay, unless the source has changed the same ones.
+
+use dm_ddl::table::{Column, ForeignKey, Index, Table};
+use dm_model::TableName;
+
+use super::DueTable;
+use crate::{catalog::is_replicated, config::Config};
+
+/// Two structures of a source table, both in the target's terms.
+#[derive(Debug)]
+pub struct Fit {
+    pub(super) before: Table,
+    pub(super) now: Table,
+}
+
+impl Fit {
+    pub fn new(config: &Config, due: &DueTable, now: &Table) -> Self {
+        let route = |table: TableName| match config.router.route_table(&table, config.source.as_str()) {
+            Ok(routed) if is_replicated(config, &table) => routed.table,
+            Ok(_) | Err(_) => table,
+        };
+        let translate = |source: &Table| {
+            let mut table = config.translator.structure(source).unwrap_or_else(|| source.clone());
+            table.columns.retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
+            for key in &mut table.foreign_keys {
+                key.set_parent(&due.target.table, &route(key.parent(&due.row.table)));
+            }
+            table
+        };
+        Self { before: translate(due.stored.as_deref().unwrap_or(now)), now: translate(now) }
+    }
+
+    /// The clauses of an ALTER TABLE. None are left once they have run.
+    pub fn clauses(&self, there: &Table) -> Vec<String> {
+        let Self { before, now } = self;
+        let is_same_index = |one: &Index, other: &Table| {
+            let alone = |index: &Index| Table { indexes: vec![index.clone()], ..Table::default() };
+            other.index(&one.name).is_some_and(|other| is_same(&alone(one), &alone(other)))
+        };
+        let has_key = |table: &Table, key: &ForeignKey| table.foreign_keys.contains(key);
+        let mut kept = there.clone();
+        kept.columns.retain(|it| before.column(&it.name).is_none() || now.column(&it.name).is_some());
+        kept.indexes.retain(|it| match now.index(&it.name) {
+            Some(new) => is_same_index(new, before) || is_same_index(new, there),
+            None => before.index(&it.name).is_none(),
+        });
+        kept.foreign_keys.retain(|it| !has_key(before, it) || has_key(now, it));
+
+        let (mut wanted, mut place) = (kept.clone(), 0);
+        for at in 0..now.columns.len() {
+            let column = written_out(now, at);
+            let alone = |column: Column| Table { columns: vec![column], ..Table::default() };
+            let old = before.column(&column.name).map(|(at, _)| alone(written_out(before, at)));
+            let is_changed = old.is_none_or(|old| !is_same(&old, &alone(column.clone())));
+            let found = wanted.column(&column.name).map(|(at, _)| at);
+            match found {
+                Some(at) if is_changed => wanted.columns[at] = column,
+                Some(_) => {}
+                None => wanted.columns.insert(place, column),
+            }
+            place = found.unwrap_or(place) + 1;
+        }
+        wanted.indexes.extend(
+            now.indexes.iter().filter(|it| !is_same_index(it, before) && kept.index(&it.name).is_none()).cloned(),
+        );
+        wanted
+            .foreign_keys
+            .extend(now.foreign_keys.iter().filter(|it| !has_key(before, it) && !has_key(&kept, it)).cloned());
+        if before.default_charset() != now.default_charset()
+            || (before.collation.is_some() && before.collation != now.collation)
+        {
+            wanted.columns = (0..wanted.columns.len()).map(|at| written_out(&wanted, at)).collect();
+            (wanted.charset, wanted.collation) = (now.charset.clone(), now.collation.clone());
+        }
+        // One step only removes columns and the other only adds some, so neither is ambiguous.
+        [there.clauses_to(&kept), kept.clauses_to(&wanted)].into_iter().flatten().flatten().collect()
+    }
+
+    /// Whether the target's columns and indexes are only those of the source. Then it may be created anew.
+    pub fn is_plain(&self, there: &Table) -> bool {
+        is_same(&self.before, there)
+    }
+}
+
+fn is_same(one: &Table, other: &Table) -> bool {
+    one.clauses_to(other).is_ok_and(|clauses| clauses.is_empty())
+}
+
+fn written_out(table: &Table, at: usize) -> Column {
+    let (charset, collation) =
+        (table.column_charset(at).map(str::to_owned), table.column_collation(at).map(str::to_owned));
+    Column { charset, collation, ..table.columns[at].clone() }
+}

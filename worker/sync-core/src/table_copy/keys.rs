@@ -1,0 +1,79 @@
+//! Whether a table has the same keys after a DDL. The binlog has no row events for what a DDL does to rows.
+
+use dm_ddl::{
+    ParseContext, Piece, SqlMode, StatementKind,
+    alter::{Change, PartitionChange},
+    statement::Body,
+    table::{Column, DataType, Table},
+};
+
+use crate::table_stream::{TableState, TableStream, TargetRows};
+
+/// Sets a state from which only a copy brings the table back. A DDL that it waits at never runs in the target.
+pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
+    let TableState::AtShardDdl(ddl) = std::mem::replace(&mut row.reason.state, state) else { return };
+    let context =
+        ParseContext { sql_mode: SqlMode(ddl.session.sql_mode.unwrap_or_default()), ..ParseContext::default() };
+    let keeps = |sql: &String| {
+        let pieces = dm_ddl::pieces(sql, &context, &row.table.schema);
+        pieces.is_ok_and(|pieces| pieces.iter().all(|piece| are_kept_by(piece, ddl.before.as_ref())))
+    };
+    row.reason.rows = match ddl.before {
+        None => TargetRows::None,
+        Some(_) if ddl.statements.iter().all(keeps) => TargetRows::Replicated,
+        Some(_) => TargetRows::Unknown,
+    };
+}
+
+/// Without the structure `before` the piece, every column may belong to a key.
+pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
+    let becomes = |name: &str, new: Option<&Column>| {
+        before.is_some_and(|before| {
+            key_columns(before)
+                .filter(|old| old.name.eq_ignore_ascii_case(name))
+                .all(|old| new.is_some_and(|new| keeps_values(old, new)))
+        })
+    };
+    let keeps = |change: &Change| match change {
+        Change::DropColumn { name, .. } | Change::RenameColumn { from: name, .. } => becomes(name, None),
+        Change::ModifyColumn { def, .. } => becomes(&def.column.name, Some(&def.column)),
+        Change::ChangeColumn { old, def, .. } => becomes(old, Some(&def.column)),
+        Change::Partition(
+            PartitionChange::Drop { .. } | PartitionChange::Truncate | PartitionChange::Exchange { .. },
+        )
+        | Change::RenameTable { .. }
+        | Change::NotModelled => false,
+        _ => true,
+    };
+    match &piece.statement().body {
+        Body::AlterTable(alter) => !alter.ignore && piece.alter_changes().all(keeps),
+        _ => matches!(piece.kind(), StatementKind::CreateTable | StatementKind::CreateIndex | StatementKind::DropIndex),
+    }
+}
+
+pub(super) fn are_kept(before: &Table, after: &Table) -> bool {
+    key_columns(before).all(|old| after.column(&old.name).is_some_and(|(_, new)| keeps_values(old, new)))
+}
+
+fn key_columns(table: &Table) -> impl Iterator<Item = &Column> {
+    table
+        .identity_indexes()
+        .filter_map(|index| table.index_columns(index))
+        .flatten()
+        .filter_map(|at| table.columns.get(at))
+}
+
+fn keeps_values(old: &Column, new: &Column) -> bool {
+    use DataType as T;
+    let width =
+        |of: &DataType| [T::TinyInt, T::SmallInt, T::MediumInt, T::Int, T::BigInt].iter().position(|it| it == of);
+    let is_as_wide = match (&old.data_type, &new.data_type) {
+        (T::VarChar { n_chars: old }, T::VarChar { n_chars: new }) => old <= new,
+        (old, new) => old == new || (width(old).is_some() && width(old) < width(new)),
+    };
+    // A column that becomes AUTO_INCREMENT gets a number in place of 0.
+    is_as_wide
+        && old.name.eq_ignore_ascii_case(&new.name)
+        && old.unsigned == new.unsigned
+        && (old.auto_increment || !new.auto_increment)
+}

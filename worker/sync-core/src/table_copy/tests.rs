@@ -1,0 +1,52 @@
+//! The rules of a table's copy that need no server.
+
+use dm_ddl::{ParseContext, SqlMode, table::parse_create};
+use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
+use dm_model::UnixMillis;
+
+use super::*;
+
+fn table(columns: &str) -> Table {
+    parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2
+}
+
+#[test]
+fn a_ddl_that_changes_keys_without_row_events_is_found() {
+    let before = table("id INT PRIMARY KEY, v INT");
+    let keeps = |sql: &str| {
+        let pieces = dm_ddl::pieces(sql, &ParseContext::default(), "s").unwrap();
+        pieces.iter().all(|piece| keys::are_kept_by(piece, Some(&before)))
+    };
+    for clause in ["ADD w INT", "DROP v", "CHANGE v w TEXT", "MODIFY id BIGINT", "ADD UNIQUE (v)"] {
+        assert!(keeps(&format!("ALTER TABLE t {clause}")), "{clause}");
+    }
+    for clause in ["DROP id", "CHANGE id k INT", "MODIFY id TINYINT", "DROP PARTITION p", "RENAME TO u"] {
+        assert!(!keeps(&format!("ALTER TABLE t {clause}")), "{clause}");
+    }
+    for sql in ["TRUNCATE t", "DROP TABLE t", "RENAME TABLE t TO u", "ALTER IGNORE TABLE t ADD UNIQUE (v)"] {
+        assert!(!keeps(sql), "{sql}");
+    }
+}
+
+#[test]
+fn only_what_the_source_has_changed_is_changed_in_the_target() {
+    let fit =
+        Fit { before: table("id INT, a INT, b INT, KEY k (a)"), now: table("id INT, c INT, b BIGINT, KEY k (c)") };
+    let clauses = fit.clauses(&table("id BIGINT, a INT, b INT, own INT, KEY k (a), KEY mine (own)"));
+    let heads: Vec<String> = clauses.iter().map(|it| it.split(' ').take(3).collect::<Vec<_>>().join(" ")).collect();
+    assert_eq!(heads, ["DROP INDEX `k`", "DROP COLUMN `a`", "ADD COLUMN `c`", "MODIFY COLUMN `b`", "ADD KEY `k`"]);
+    assert!(fit.clauses(&table("id BIGINT, c INT, b BIGINT, own INT, KEY k (c), KEY mine (own)")).is_empty());
+}
+
+#[test]
+fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
+    let row = |number, state, since| {
+        let point = ReadPoint { number: SequenceNumber(number), ..ReadPoint::default() };
+        TableStream::new(TableName::new("s", "t"), TableProgress::at(point), state, UnixMillis(since))
+    };
+    let away =
+        [("a".to_owned(), row(5, TableState::Ready, 1)), ("b".to_owned(), row(5, TableState::Applied(StreamId(1)), 1))];
+    let empty = EmptyTarget::new(&away, [].into());
+    let covers = |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));
+    assert_eq!([("a", 5, 1), ("a", 6, 1), ("a", 5, 2), ("b", 5, 1)].map(covers), [true, false, false, false]);
+}
