@@ -51,6 +51,8 @@ mod shards;
 mod start;
 #[path = "sync/suspended.rs"]
 mod suspended;
+#[path = "sync/table_copy.rs"]
+mod table_copy;
 #[path = "sync/types.rs"]
 mod types;
 #[path = "sync/waiting.rs"]
