@@ -36,7 +36,7 @@ const N_TABLES: usize = 500;
 const N_SAMPLES: usize = 5;
 
 /// # Errors
-/// A lock is missing, does not end, or has its DDL executed more than once.
+/// The leader changes, or a lock is missing, does not end, or has its DDL executed more than once.
 pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     let server = Server::start(ServerKind::MariaDb, ServerOptions::default()).await?;
     let mut cluster = Cluster::start(&folder.join("locks"), Options { n_workers: 0, ..Options::default() }).await?;

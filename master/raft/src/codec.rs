@@ -70,6 +70,11 @@ pub fn decode_command(bytes: &Bytes) -> Result<Entry, Corrupt> {
     read_last("command", &plain)
 }
 
+/// The name of an encoded command's kind, without decoding the command.
+pub(crate) fn kind_of(mut bytes: &[u8]) -> Option<String> {
+    read::<Label<'_>>("label of a command", &mut bytes).ok().map(|label| label.name.into_owned())
+}
+
 /// Encodes a whole state. Equal states give equal bytes.
 pub fn encode_state(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();

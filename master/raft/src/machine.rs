@@ -35,6 +35,10 @@ use crate::{
 /// So many changes a slow watcher may be behind. After more it has to read the whole state again.
 const CHANGES: usize = 4096;
 
+/// Commands that may decide about thousands of shards. They are encoded and applied on a thread of their own, and
+/// without locking the state. Otherwise Raft's heartbeats would wait for them, and the leader could be deposed.
+pub(crate) const SLOW_KINDS: [&str; 4] = ["ReportShards", "UnlockShards", "CreateTask", "UpdateTask"];
+
 /// A revision that has changed something.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
@@ -121,13 +125,21 @@ impl Applied {
     /// version. Then the node must stop.
     pub fn apply(&self, entry: Entry) -> Result<Answer, io::Error> {
         let revision = Revision(entry.log_id.index);
-        let command = match &entry.payload {
+        let mut command = match &entry.payload {
             EntryPayload::Normal(proposal) => {
                 Some(codec::decode_command(&proposal.0).map_err(|error| self.stop(error))?)
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
+        let (mut copy, mut applied) = (None, None);
+        if let Some(slow) = command.take_if(|entry| SLOW_KINDS.contains(&entry.command.name())) {
+            // Entries and snapshots come one after the other, so the state does not change meanwhile.
+            applied = Some(dm_state::apply(copy.insert(self.state()), slow.stamp(revision), slow.command));
+        }
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(copy) = &mut copy {
+            std::mem::swap(&mut inner.state, copy);
+        }
         inner.last = Some(entry.log_id);
         let applied = match command {
             Some(command) => {
@@ -141,7 +153,7 @@ impl Applied {
                     inner.membership = StoredMembership::new(Some(entry.log_id), membership);
                 }
                 inner.state.advance(revision);
-                None
+                applied
             }
         };
         drop(inner);
@@ -224,7 +236,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let index = entry.log_id.index;
-            let answer = self.applied.apply(entry)?;
+            let answer = if is_slow(&entry) {
+                let applied = self.applied();
+                blocking(move || applied.apply(entry)).await?
+            } else {
+                self.applied.apply(entry)?
+            };
             if self.hashes.is_due(index) {
                 self.hashes.compute(index, self.applied.state());
             }
@@ -286,6 +303,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         })
         .await
     }
+}
+
+fn is_slow(entry: &Entry) -> bool {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    codec::kind_of(&proposal.0).is_some_and(|kind| SLOW_KINDS.contains(&kind.as_str()))
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {

@@ -63,7 +63,7 @@ impl Shards {
 
     pub(super) async fn ask(&self) -> Result<Answer> {
         let ask = || async { Ok(self.client.exchange(&self.id, self.epoch, &self.report).await) };
-        wait::until("the leader's answer", RECOVERY_LIMIT, ask).await
+        wait::until("an answer of the first leader", RECOVERY_LIMIT, ask).await
     }
 
     /// Asks until the leader knows that no table waits. Returns how many DDLs this subtask had to execute.

@@ -16,6 +16,7 @@ use openraft::{
 use super::{LeaderHint, LeaderToken, Node};
 use crate::{
     codec,
+    machine::SLOW_KINDS,
     network::Traffic,
     types::{LeaderId, Proposal, TypeConfig},
 };
@@ -125,7 +126,12 @@ impl Node {
         {
             return Err(ProposeError::DiskFull { free_bytes });
         }
-        let bytes = codec::encode_command(&entry);
+        let bytes = if SLOW_KINDS.contains(&entry.command.name()) {
+            let encoded = tokio::task::spawn_blocking(move || codec::encode_command(&entry)).await;
+            encoded.map_err(|error| ProposeError::Fatal(error.to_string()))?
+        } else {
+            codec::encode_command(&entry)
+        };
         if bytes.len() > codec::MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge { n_bytes: bytes.len() });
         }
