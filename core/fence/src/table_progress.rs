@@ -32,13 +32,21 @@ pub struct TableProgress {
     pub gtids: Option<GtidSet>,
     /// Where a stream begins to read for the table. It is before `since`.
     pub start: ReadPoint,
+    /// The numbers were counted in the logs of several servers. It stays set until the table has returned.
+    pub has_several_orders: bool,
 }
 
 impl TableProgress {
     /// Everything before `start` is committed, and nothing after it.
     pub fn at(start: ReadPoint) -> Self {
         let gtids = start.location.gtid.clone();
-        Self { since: start.number.next(), committed_above: CommittedAbove::new(), gtids, start }
+        Self {
+            since: start.number.next(),
+            committed_above: CommittedAbove::new(),
+            gtids,
+            start,
+            has_several_orders: false,
+        }
     }
 
     /// What a stream with these progress rows has committed.
@@ -58,6 +66,7 @@ impl TableProgress {
     /// Everything that is committed according to one of the two.
     #[must_use]
     pub fn union(mut self, other: &Self) -> Self {
+        self.has_several_orders |= other.may_disagree_with(&self.start.source_uuid);
         self.since = self.since.max(other.since);
         self.committed_above.union(&other.committed_above);
         self.committed_above.drop_up_to(SequenceNumber(self.since.0.saturating_sub(1)));
@@ -78,6 +87,12 @@ impl TableProgress {
     /// The newest committed transaction. The table cannot return to the main stream before it.
     pub fn last(&self) -> SequenceNumber {
         self.committed_above.last().unwrap_or_default().max(SequenceNumber(self.since.0.saturating_sub(1)))
+    }
+
+    /// Whether a stream that reads from this server may give other numbers to the transactions.
+    pub fn may_disagree_with(&self, server: &str) -> bool {
+        let own = &self.start.source_uuid;
+        self.has_several_orders || (!own.is_empty() && !server.is_empty() && own != server)
     }
 
     /// Whether number and GTID of a transaction say the same. They may not after the source has failed over to a

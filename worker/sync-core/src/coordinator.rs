@@ -14,8 +14,8 @@ use std::{
 };
 
 use dm_ddl::table::Table;
-use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
-use dm_model::{TableName, UnixMillis};
+use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
+use dm_model::{GtidSet, TableName, UnixMillis};
 use dm_shard::MergedTable;
 
 use self::{copy::Attempts, refusal::Retries};
@@ -181,13 +181,31 @@ impl Coordinator {
         let bound = || pairs().filter(binds).map(|(row, partner)| (&row.table, partner));
         let families = Families::new(bound().map(|(table, partner)| (table.clone(), partner.clone())));
         let held = families.of(bound().flat_map(<[_; 2]>::from).filter(|table| !is_ready(table)));
-        let ready: Vec<&TableStream> =
+        let mut ready: Vec<&TableStream> =
             self.rows().filter(|row| self.is_ready(row, now) && !held.contains(&row.table)).collect();
+        let oldest = *ready.iter().min_by_key(|row| row.progress.start.number)?;
+        let start = oldest.progress.start.clone();
+        let has_several_orders = ready.iter().any(|row| row.progress.may_disagree_with(&start.source_uuid));
+        // In another order, the smallest number may be after a transaction that another table still needs.
+        let is_passed = |row: &&TableStream| {
+            has_several_orders && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
+        };
+        let postponed = families.of(ready.iter().copied().filter(is_passed).map(|row| &row.table));
+        if postponed.contains(&oldest.table) {
+            let why = "the source has failed over, and it has no common start with the tables that it needs".to_owned();
+            return Some(CatchUp {
+                start,
+                rows: vec![oldest.clone().with_state(TableState::SetAside(why))],
+                combines: false,
+            });
+        }
+        ready.retain(|row| !postponed.contains(&row.table));
         let applied = |row: &&TableStream| {
-            TableStream::new(row.table.clone(), row.progress.clone(), TableState::Applied(stream), row.reason.since)
+            let progress = TableProgress { has_several_orders, ..row.progress.clone() };
+            TableStream::new(row.table.clone(), progress, TableState::Applied(stream), row.reason.since)
         };
         Some(CatchUp {
-            start: ready.iter().map(|row| &row.progress.start).min_by_key(|start| start.number)?.clone(),
+            start,
             rows: ready.iter().map(applied).collect(),
             combines: ready.iter().any(|row| matches!(row.reason.state, TableState::DuplicateKey(_))),
         })
@@ -219,19 +237,29 @@ impl Coordinator {
         self.rows().filter(is_passed).filter_map(set_aside).collect()
     }
 
-    /// The rows that give a catch-up stream's tables back. `None` unless both streams stand at the same place, and the
-    /// next transaction is new to both and to all tables.
+    /// The rows that give a catch-up stream's tables back. `None` unless both streams stand at the same place, and
+    /// the main stream skips exactly those later transactions that are committed for the tables.
     pub fn returned(&self, stream: StreamId, main: &Held, catch_up: &Held) -> Option<Vec<TableStream>> {
         let (here, there) = (&main.point, &catch_up.point);
         let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
         let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
-        let mut committed =
-            self.tables_of(stream).map(|row| row.progress.last()).chain([main.resumed, catch_up.resumed]);
+        let later = |committed: &CommittedAbove| {
+            let mut later = committed.clone();
+            later.drop_up_to(here.number);
+            later
+        };
+        let fits = |TableStream { progress, .. }: &TableStream| {
+            progress.since <= here.number.next()
+                && later(&progress.committed_above) == later(&main.resumed)
+                && (!progress.may_disagree_with(&here.source_uuid)
+                    || includes(here.location.gtid.as_ref(), progress.gtids.as_ref()))
+        };
         let back = |row: &TableStream| {
             let state = TableState::Applied(StreamId::MAIN);
             TableStream::new(row.table.clone(), TableProgress::at(here.clone()), state, row.reason.since)
         };
-        (is_same_place && committed.all(|last| last <= here.number)).then(|| self.tables_of(stream).map(back).collect())
+        (is_same_place && later(&catch_up.resumed).is_empty() && self.tables_of(stream).all(fits))
+            .then(|| self.tables_of(stream).map(back).collect())
     }
 
     /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.
@@ -251,4 +279,9 @@ impl Coordinator {
         }
         Some(row)
     }
+}
+
+/// True without GTIDs: such a source cannot fail over.
+fn includes(all: Option<&GtidSet>, part: Option<&GtidSet>) -> bool {
+    all.zip(part).is_none_or(|(all, part)| all.contains_set(part))
 }

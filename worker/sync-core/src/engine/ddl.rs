@@ -42,6 +42,9 @@ impl Reader {
         if self.stream.is_open() && self.intake.has_rows() {
             self.cut_slice(src_ts)?;
         }
+        if !self.stream.is_open() {
+            self.check_order()?;
+        }
         let transaction = self.intake.current();
         if self.numbering.is_handed_over(transaction) {
             self.end_ddl(Work::Nothing, src_ts);
@@ -84,6 +87,11 @@ impl Reader {
         structures.retain(|entry| self.away.applies(&entry.table, transaction));
         let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
         let runs_nothing = decision.parts.is_empty() && decision.warnings.is_empty();
+        if has_streams && !(runs_nothing && structures.is_empty()) {
+            // A table is only suspended after all DDLs that name it.
+            let tables = named.tables.iter().chain(structures.iter().map(|entry| &entry.table));
+            tables.for_each(|table| self.hold_table(table));
+        }
         if self.numbering.was_committed(transaction) || (runs_nothing && (has_streams || structures.is_empty())) {
             let suspended = self.suspend_shards(leaving, decision.shards, event, src_ts);
             self.end_without_statement(Metadata { structures, suspended }, src_ts);
@@ -102,12 +110,7 @@ impl Reader {
             structures,
         };
         let mut uses = self.resources(&ddl);
-        if has_streams {
-            // A table is only suspended after all DDLs that name it.
-            let tables = named.tables.iter().chain(ddl.structures.iter().map(|entry| &entry.table));
-            uses.extend(tables.map(|table| (self.resource_of(table), Access::Shared)));
-            uses.extend(self.away.uses());
-        }
+        uses.extend(self.away.uses());
         self.end_ddl(Work::Ddl { ddl: Box::new(ddl), uses }, src_ts);
         Ok(Flow::Done)
     }

@@ -1,6 +1,6 @@
 //! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
 
-use dm_fence::{ReadPoint, SequenceNumber, StreamId};
+use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
 
 use super::{Blocked, Ending, Engine};
 use crate::batch::{Metadata, StoredStructure};
@@ -9,8 +9,8 @@ use crate::batch::{Metadata, StoredStructure};
 #[derive(Debug, Clone)]
 pub struct Held {
     pub point: ReadPoint,
-    /// The newest transaction that an earlier run has committed. It may be after `point`.
-    pub resumed: SequenceNumber,
+    /// What earlier runs have committed above their watermark. Some of it may be after `point`.
+    pub resumed: CommittedAbove,
     /// The tables of a catch-up stream, as of `point`.
     pub structures: Vec<StoredStructure>,
 }
@@ -28,7 +28,7 @@ impl Engine {
             && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
         is_held.then(|| Held {
             point: self.reader.read_point(),
-            resumed: self.reader.numbering.committed().last(),
+            resumed: self.reader.numbering.committed().committed_above,
             structures: self.reader.own_structures(),
         })
     }

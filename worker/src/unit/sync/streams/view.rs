@@ -37,7 +37,7 @@ impl Streams {
         cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
     }
 
-    /// The oldest place up to which a table that is away is committed.
+    /// The oldest place from which the binlog is read again for a table that is away.
     pub(super) fn oldest_away(&self) -> Option<(SequenceNumber, &Location)> {
         self.core.rows().filter(|row| row.is_away()).map(|row| self.place(row)).min_by_key(|(number, _)| *number)
     }
@@ -45,8 +45,9 @@ impl Streams {
     fn place<'a>(&'a self, row: &'a TableStream) -> (SequenceNumber, &'a Location) {
         let start = &row.progress.start;
         match row.stream().and_then(|stream| self.running.get(&stream)).map(|handle| &handle.status.reached) {
-            Some(reached) if reached.low_watermark > start.number => (reached.low_watermark, &reached.location),
-            Some(_) | None => (start.number, &start.location),
+            // Also if that is before the table's own start: a stream begins again at its watermark.
+            Some(reached) => (reached.low_watermark, &reached.location),
+            None => (start.number, &start.location),
         }
     }
 

@@ -199,6 +199,11 @@ impl Reader {
             metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
         let mut uses: BTreeSet<_> = tables.map(|table| (self.resource_of(table), Access::Exclusive)).collect();
         uses.extend(self.away.uses());
+        // Otherwise another stream could write to the table before an earlier DROP DATABASE has run.
+        for row in &metadata.suspended {
+            let target = self.catalog.target_of(&self.config, &row.table).ok().flatten();
+            uses.extend(target.map(|target| (self.catalog.schema_resource(&target.schema), Access::Shared)));
+        }
         self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());
         if uses.is_empty() || self.numbering.was_committed(self.intake.current()) {
             return self.end_ddl(Work::Nothing, src_ts);

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
-use dm_model::{TableName, UnixMillis};
+use dm_model::{TableName, UnixMillis, gtid::Gtid};
 
 use super::{Error, Reader, RunError};
 use crate::{
@@ -24,7 +24,7 @@ pub(in crate::engine) struct AwayTables {
     rows: BTreeMap<TableName, TableStream>,
     /// Tables whose suspension is not committed, with the resource that it uses.
     unsaved: BTreeMap<TableName, Resource>,
-    /// Those of them that the source transaction being read has changed.
+    /// The resources by which the source transaction being read keeps its place among suspensions.
     waits_for: BTreeSet<Resource>,
     /// A row's numbers were counted in the log of another server.
     has_other_order: bool,
@@ -87,7 +87,7 @@ impl AwayTables {
 
     pub(super) fn set_server(&mut self, uuid: &str) {
         let mut own = self.rows.values().filter(|row| row.stream() == Some(self.stream));
-        self.has_other_order |= own.any(|row| !["", uuid].contains(&row.progress.start.source_uuid.as_str()));
+        self.has_other_order |= own.any(|row| row.progress.may_disagree_with(uuid));
     }
 }
 
@@ -110,6 +110,23 @@ impl Reader {
     pub(in crate::engine) fn resource_of(&mut self, table: &TableName) -> Resource {
         let target = self.catalog.target_of(&self.config, table).ok().flatten();
         self.catalog.table_resource(target.as_ref().unwrap_or(table))
+    }
+
+    /// The transaction that is being read is committed before any later suspension of the table.
+    pub(in crate::engine) fn hold_table(&mut self, table: &TableName) {
+        let resource = self.resource_of(table);
+        self.away.waits_for.insert(resource);
+    }
+
+    /// The row of a returned table is removed when the watermark has passed its numbers. So all these numbers must
+    /// still mean the same transactions, also those that do not change the table.
+    pub(super) fn check_returned_order(&self, gtid: Option<&Gtid>) -> Result<(), RunError> {
+        let (away, transaction) = (&self.away, self.intake.current());
+        let Some(gtid) = gtid.filter(|_| away.has_other_order && away.stream == StreamId::MAIN) else { return Ok(()) };
+        if away.rows.values().all(|row| row.is_away() || row.progress.agrees(transaction, gtid)) {
+            return Ok(());
+        }
+        Err(self.error(&Error::OtherOrder { transaction }))
     }
 
     /// Refuses a change of a table if its number and its GTID disagree on whether it is committed.
@@ -136,7 +153,10 @@ impl Reader {
         if since > self.intake.current() {
             progress.gtids = self.stream.span().end.gtid;
         }
-        progress = progress.union(&self.numbering.committed());
+        let resumed = self.numbering.committed();
+        if resumed.last() >= since {
+            progress = progress.union(&resumed);
+        }
         if let Some(old) = self.away.rows.get(&table) {
             progress = progress.union(&old.progress);
         }

@@ -95,16 +95,22 @@ impl Reader {
     pub(super) fn end_transaction(&mut self, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let start = self.stream.transaction_start().clone();
         let gtid = self.stream.transaction().and_then(|transaction| transaction.gtid.clone());
-        let is_whole = self.intake.current() == self.intake.transaction_first();
-        if let (true, Some(gtid), Flavor::MySql) = (is_whole, &gtid, self.config.flavor) {
-            self.numbering.check_order(self.intake.current(), gtid).map_err(|error| self.error(&error))?;
-        }
+        self.check_order()?;
         self.counters.n_transactions += 1;
         self.numbering.cut = None;
         let boundary = self.stream.finish();
         let (number, collected) = self.intake.end();
         self.hand_over_rows(number, collected, Some(boundary), Ends { start, gtid, src_ts });
         self.away.end_transaction();
+        Ok(())
+    }
+
+    /// Checks the number of a source transaction that ends with the current event, unless it has slices.
+    pub(in crate::engine) fn check_order(&self) -> Result<(), RunError> {
+        let is_whole = self.intake.current() == self.intake.transaction_first();
+        if let (true, Some(gtid), Flavor::MySql) = (is_whole, self.stream.place().gtid, self.config.flavor) {
+            self.numbering.check_order(self.intake.current(), gtid).map_err(|error| self.error(&error))?;
+        }
         Ok(())
     }
 
@@ -141,7 +147,7 @@ impl Reader {
         self.savepoints.clear();
         self.xa = None;
         self.to_archive = None;
-        Ok(())
+        self.check_returned_order(gtid)
     }
 
     /// The log advanced between transactions.
