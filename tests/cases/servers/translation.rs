@@ -213,14 +213,14 @@ async fn compare(pair: &Pair, translator: &Translator, schema: &str, form: &Form
     let (mut from, mut to) = (pair.source.connect().await?, pair.target.connect().await?);
     for (what, view, excuses) in [
         ("ordinal_position, column_name", "columns", &[][..]),
-        ("column_name, REPLACE(collation_name, 'mb3', '')", "columns", &["collation", "the type", "JSON"]),
+        ("column_name, REPLACE(collation_name, 'mb3', '')", "columns", &["collation", "the type", "JSON", " UUID"]),
         (
             "index_name, non_unique, seq_in_index, NULLIF(column_name, 'NULL')",
             "statistics",
             &["key", "attribute UNIQUE"],
         ),
     ] {
-        // In MariaDB, JSON is a text with a collation.
+        // In MariaDB, JSON is a text with a collation. Elsewhere, UUID is.
         if excuses.iter().any(|word| warnings.contains(word) || form.line.contains(word)) {
             continue;
         }
