@@ -124,7 +124,8 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[Routed<'_>]) -> Opti
     let text = match dm_shard::join(&shards.iter().map(|it| it.structure).collect::<Vec<_>>()) {
         Ok(joined) => {
             let is_stricter = |shard: &&Routed<'_>| {
-                shard.structure.columns.iter().any(|own| {
+                // A join writes out the charsets that columns inherit from their table.
+                dm_shard::join(&[shard.structure]).unwrap_or_default().columns.iter().any(|own| {
                     joined
                         .column(&own.name)
                         .is_some_and(|(_, it)| it.nullable != own.nullable || it.charset != own.charset)
