@@ -198,6 +198,10 @@ impl View {
     /// would mean that this worker has read the target.
     pub(super) fn inherit(&mut self, former: &Former, now: UnixMillis) {
         self.unit = Some(former.unit);
+        if former.unit == UnitKind::Load {
+            // Scripts expect the field. The figures are in the target, which a paused subtask does not read.
+            self.unit_view = UnitView::Load(LoadView::default());
+        }
         if former.unit == UnitKind::Sync && !former.location.is_empty() {
             self.unit_view = UnitView::Sync(SyncView { synced: former.location.clone(), ..SyncView::default() });
             let behind_ms = former.behind.map(|behind| i64::try_from(behind.as_millis()).unwrap_or(i64::MAX));
