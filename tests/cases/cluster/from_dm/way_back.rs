@@ -1,4 +1,4 @@
-//! The trailing copy in DM's format. No real DM runs here: the tests write to the checkpoint what DM would write.
+//! The trailing copy in DM's format. No real DM runs here (see `real_dm.rs`): the tests write what DM would write.
 
 use anyhow::{Result, ensure};
 use dm_tests::{contents, pair::end_of_log, wait};
