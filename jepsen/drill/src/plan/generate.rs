@@ -44,7 +44,7 @@ pub fn generate(profile: Profile, n: u64, seed: u64, ground: Ground) -> Plan {
         n_masters: 3,
         n_workers: 2,
         keepalive_ttl_s,
-        tx_per_second: 60,
+        tx_per_second: if is_short { 30 } else { 60 },
         n_clients: 5,
         move_every_ms: 4000,
         calm_ms: if is_short { 2000 } else { 4000 },

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use dm_tests::wait;
 use tokio::task::JoinHandle;
 
 use super::Record;
@@ -18,6 +19,8 @@ use crate::{
 const LOOK: Duration = Duration::from_millis(100);
 /// The time limit of one move: to find the worker of the source, and to send the command.
 const LIMIT: Duration = Duration::from_secs(12);
+/// Between two questions whether the moved subtasks have started.
+const START_PACE: Duration = Duration::from_secs(1);
 
 /// Moves the sources in turn until the record is stopped. Returns the number of moves.
 pub fn start(place: &Arc<Place>, record: &Record, every: Duration) -> JoinHandle<u64> {
@@ -34,6 +37,9 @@ pub fn start(place: &Arc<Place>, record: &Record, every: Duration) -> JoinHandle
             }
             if let Ok(Ok(())) = tokio::time::timeout(LIMIT, send_on(&place, k)).await {
                 n_moved += 1;
+                // On a busy machine a start may take longer than `every`. Then no subtask would ever replicate.
+                let is_over = || async { Ok((record.is_stopped() || place.replicates().await?).then_some(())) };
+                let _late = wait::until_every(START_PACE, "the moved subtasks", LIMIT, is_over).await;
             }
         }
         n_moved
