@@ -85,6 +85,7 @@ impl Faults {
     pub async fn kill_leader(&mut self, place: &mut Place, prober: &Prober) -> Result<()> {
         let epochs = appliers::epochs(place).await?;
         let leader = place.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
+        prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
         let begun = Instant::now();
         place.cluster()?.process(&leader)?.kill()?;
         let dmctl = place.dmctl()?;

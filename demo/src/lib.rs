@@ -149,14 +149,16 @@ async fn migrate(
     let begun = Instant::now();
     let n_rows = snapshot(place, console, &prober, faults).await?;
     let snapshot = Snapshot { n_rows, duration: begun.elapsed() };
+    // Its writes keep three unoptimised masters busy. On a small machine, the workers would wait for them.
+    let mut n_probes = prober.stop().await;
 
     Rollout::begin(Alter::AddPriority, place, writers, console).await?.finish(place).await?;
 
     let rename = Rollout::begin(Alter::RenameNote, place, writers, console).await?;
     let phase = console.phase("killing the leader (SIGKILL)");
+    let prober = Prober::start(probe::masters(&place.cluster()?.master_addrs())?);
     faults.kill_leader(place, &prober).await?;
-    // Its writes keep three unoptimised masters busy. On a small machine, a worker's failover would wait for them.
-    let n_probes = prober.stop().await;
+    n_probes += prober.stop().await;
     phase.done(&faults.last_line());
     let phase = console.phase("waiting until changes flow again");
     appliers::wait_flow(place, CALM).await?;
