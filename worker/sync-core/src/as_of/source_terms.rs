@@ -148,12 +148,16 @@ fn undo_key(keys: &mut Vec<Index>, change: &Change) {
     }
 }
 
-/// A key without a name is the last one on its columns.
+/// A key without a name is the last one on its columns that the server has named after the first of them.
 fn remove(keys: &mut Vec<Index>, added: &Index) {
     let names = |key: &Index| columns(key).map(str::to_lowercase).collect::<Vec<_>>();
     let is_it = |key: &Index| match added.kind {
         IndexKind::Primary => key.kind == IndexKind::Primary,
-        _ if added.name.is_empty() => key.kind == added.kind && names(key) == names(added),
+        _ if added.name.is_empty() => {
+            let is_named_by_server =
+                names(added).first().is_none_or(|first| key.name.to_lowercase().starts_with(first));
+            key.kind == added.kind && names(key) == names(added) && is_named_by_server
+        }
         _ => key.name.eq_ignore_ascii_case(&added.name),
     };
     if let Some(at) = keys.iter().rposition(is_it) {
