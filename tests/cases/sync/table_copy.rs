@@ -173,8 +173,9 @@ async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     }
     script(&bench.target, "CREATE TABLE m (id INT, v INT, shard VARCHAR(9))").await?;
     let tables = "CREATE TABLE u_1 (id INT PRIMARY KEY, v INT); CREATE TABLE u_2 LIKE u_1; CREATE TABLE m_1 (id INT, v INT); \
-                  CREATE TABLE m_2 LIKE m_1; INSERT INTO u_1 VALUES (-1, 0); INSERT INTO m_1 VALUES (1, 1); INSERT INTO m_2 VALUES (1, 1)";
-    script(&bench.source, &format!("{tables}; {}", fill("u_2"))).await?;
+                  CREATE TABLE m_2 LIKE m_1; INSERT INTO m_1 VALUES (1, 1); INSERT INTO m_2 VALUES (1, 1)";
+    // In a nearly empty target a DELETE would scan all rows, and meet the lock below too early.
+    script(&bench.source, &format!("{tables}; {}; INSERT INTO u_1 SELECT -id, v FROM u_2", fill("u_2"))).await?;
     let routes = "routes: {u: {schema-pattern: app, table-pattern: \"u_*\", target-schema: app, target-table: u}, \
                   m: {schema-pattern: app, table-pattern: \"m_*\", target-schema: app, target-table: m, \
                   extract-table: {table-regexp: \"m_(.*)\", target-column: shard}}}\nblock-allow-list: {b: {do-dbs: [app]";
@@ -238,7 +239,7 @@ async fn shards_that_were_set_aside_are_copied_when_they_fit() -> Result<()> {
     let rename = "ALTER TABLE orders_# CHANGE note remark VARCHAR(20)";
     group.on((0, 0), "INSERT INTO orders_0 VALUES (-1, 0, 'moves'), (-2, 0, 'goes')").await?;
     group.on((1, 0), rename).await?;
-    until_reason(&group.runs[1], "orders_0", "s0").await?;
+    until_reason(&group.runs[1], "orders_0", "1 of 2").await?;
     let late = Unlock::TableGone(Shard { source: SourceId::parse("s0")?, table: TableName::new("app", "orders_0") });
     group.runs[0].leader.with(|locks| locks.unlock(&TableName::new("app", "orders"), &late))?;
     until_back(&group.runs[1]).await?;
