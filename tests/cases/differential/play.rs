@@ -155,7 +155,8 @@ impl Play<'_> {
     }
 
     async fn copy_partly(&self) -> Result<()> {
-        const ONLY_LATE: &str = "SELECT COUNT(*) = 1 FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
+        const ONLY_LATE: &str =
+            "SELECT COUNT(DISTINCT src_table) = 1 FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
         let gate = Gate::close_to_table(&self.pair.target, "t", "late").await?;
         let run = self.pair.spawn().await?;
         wait::until("the other tables", LIMIT, || async {
