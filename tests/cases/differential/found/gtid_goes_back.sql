@@ -9,6 +9,7 @@ INSERT INTO t VALUES (1)
 SET server_id = 9, gtid_seq_no = 50
 INSERT INTO t VALUES (2)
 -- compare
+SET gtid_seq_no = 51
 INSERT INTO t VALUES (3)
 -- compare
 -- kill the worker

@@ -10,7 +10,7 @@ use dm_ddl::{
     alter::Change,
     create_table::{Element, TableOption},
     statement::Body,
-    table::{Column, Table},
+    table::{Column, DataType, Table},
     tracker::Tracker,
 };
 use dm_model::TableName;
@@ -101,6 +101,13 @@ impl Lineage {
     }
 
     pub(super) fn fate(&self, column: &Column) -> ColumnFate {
+        // A MariaDB target shows it as text.
+        let is_json = |name: &str| {
+            self.last
+                .as_deref()
+                .and_then(|last| last.column(name))
+                .is_some_and(|(_, it)| it.data_type == DataType::Json)
+        };
         let (mut name, mut is_redefined) = (column.name.as_str(), false);
         for piece in &self.pieces {
             let is_it = move |other: &str| other.eq_ignore_ascii_case(name);
@@ -109,7 +116,7 @@ impl Lineage {
                     Change::DropColumn { name, .. } if is_it(name) => return ColumnFate::Dropped,
                     Change::ModifyColumn { def, .. } => is_it(&def.column.name),
                     Change::ChangeColumn { old, .. } => is_it(old),
-                    Change::ConvertCharset { .. } => column.data_type.has_charset(),
+                    Change::ConvertCharset { .. } => column.data_type.has_charset() && !is_json(name),
                     Change::NotModelled => true,
                     _ => false,
                 };
