@@ -241,6 +241,14 @@ impl Since {
             let before = tracker.table(&subject).cloned();
             tracker.apply(piece);
             match tracker.get(known.table) {
+                // An unknown table takes the name, and the source still has the old one to compare with.
+                Tracked::Stale
+                    if subject != *known.table
+                        && known.lineage.last_name != *known.table
+                        && known.lineage.last.is_some() =>
+                {
+                    return Evidence::Replaced;
+                }
                 Tracked::Stale => return Evidence::Unsure,
                 Tracked::Unknown if !is_older && drops(piece) => return Evidence::Dropped,
                 Tracked::Unknown => continue,
