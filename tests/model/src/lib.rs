@@ -14,6 +14,7 @@ mod invariants;
 mod leader;
 pub mod rules;
 pub mod scenario;
+pub mod streams;
 pub mod taking;
 pub mod target;
 pub mod task;

@@ -2,6 +2,9 @@
 //!
 //! `DM_MODEL_STATES` raises the bound of states per scenario.
 
+#[path = "exhaustive/streams.rs"]
+mod streams;
+
 use dm_model_check::{
     explore::{Outcome, explore},
     scenario::{self, Scenario},
