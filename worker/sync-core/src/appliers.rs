@@ -49,6 +49,8 @@ struct Applier {
 /// The committed-above sets in progress rows from before this engine.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Inherited {
+    /// Rows name this server until the watermark has passed `last`, because the numbers come from its log.
+    server_uuid: String,
     last: SequenceNumber,
     gtids: GtidSet,
 }
@@ -92,7 +94,7 @@ impl Appliers {
                     all.last = all.last.max(last);
                     all.gtids.union(gtids);
                 }
-                None => inherited = Some(Inherited { last, gtids: gtids.clone() }),
+                None => inherited = Some(Inherited { server_uuid: server_uuid.clone(), last, gtids: gtids.clone() }),
             }
         }
         let is_stored = rows
@@ -180,8 +182,9 @@ impl Appliers {
         let location = watermark.location().clone();
         let numbers = transactions.iter().map(|(transaction, _)| *transaction).collect();
         let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
+        let inherited = self.inherited.as_ref().filter(|inherited| inherited.last > low_watermark);
         let committed_above_gtid = watermark.gtids_above().map(|mut above| {
-            if let Some(inherited) = self.inherited.as_ref().filter(|inherited| inherited.last > low_watermark) {
+            if let Some(inherited) = inherited {
                 above.union(&inherited.gtids);
             }
             for gtid in &gtids {
@@ -200,7 +203,7 @@ impl Appliers {
             low_watermark_location: location,
             committed_above: watermark.committed_above(),
             committed_above_gtid,
-            source_uuid: self.server_uuid.clone(),
+            source_uuid: inherited.map_or(&self.server_uuid, |it| &it.server_uuid).clone(),
             src_ts: src_ts.or(watermark.src_ts()),
         }
     }

@@ -118,15 +118,28 @@ impl Reader {
         self.away.waits_for.insert(resource);
     }
 
-    /// The row of a returned table is removed when the watermark has passed its numbers. So all these numbers must
-    /// still mean the same transactions, also those that do not change the table.
-    pub(super) fn check_returned_order(&self, gtid: Option<&Gtid>) -> Result<(), RunError> {
-        let (away, transaction) = (&self.away, self.intake.current());
-        let Some(gtid) = gtid.filter(|_| away.has_other_order && away.stream == StreamId::MAIN) else { return Ok(()) };
-        if away.rows.values().all(|row| row.is_away() || row.progress.agrees(transaction, gtid)) {
+    /// After a failover: what is committed of the tables for which all transactions must keep their numbers, also those
+    /// that do not change them. The row of a returned table is removed by number, and GTIDs say nothing about slices.
+    fn fixed_orders(&self) -> impl Iterator<Item = &TableProgress> {
+        let (away, first) = (&self.away, self.intake.transaction_first());
+        let is_fixed = move |row: &&TableStream| {
+            row.stream() == Some(away.stream) && (!row.is_away() || row.progress.committed_above.last() >= Some(first))
+        };
+        away.rows.values().take_while(|_| away.has_other_order).filter(is_fixed).map(|row| &row.progress)
+    }
+
+    /// A source transaction begins.
+    pub(super) fn check_fixed_orders(&self, gtid: Option<&Gtid>) -> Result<(), RunError> {
+        let transaction = self.intake.current();
+        if gtid.is_none_or(|gtid| self.fixed_orders().all(|progress| progress.agrees(transaction, gtid))) {
             return Ok(());
         }
         Err(self.error(&Error::OtherOrder { transaction }))
+    }
+
+    /// Whether a table may have some slices of this source transaction under the numbers of another server.
+    pub(super) fn has_uncertain_slices(&self) -> bool {
+        self.fixed_orders().any(|progress| !progress.committed_above.is_empty())
     }
 
     /// Refuses a change of a table if its number and its GTID disagree on whether it is committed.

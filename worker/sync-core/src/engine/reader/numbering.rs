@@ -118,9 +118,28 @@ impl Reader {
     pub(in crate::engine) fn cut_slice(&mut self, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let start = self.stream.transaction_start().clone();
         let gtid = self.stream.transaction().and_then(|transaction| transaction.gtid.clone());
+        self.check_slices()?;
         self.numbering.cut = Some(gtid.clone());
         let (number, collected) = self.intake.cut();
         self.hand_over_rows(number, collected, None, Ends { start, gtid, src_ts });
+        Ok(())
+    }
+
+    /// A GTID does not say which slices are committed. So another MySQL server's slices are refused among committed
+    /// numbers, unless their transaction is the first after the watermark and the only one that was begun.
+    fn check_slices(&self) -> Result<(), RunError> {
+        let (transaction, Numbering { resume, elsewhere, .. }) = (self.intake.transaction_first(), &self.numbering);
+        let is_alone = || {
+            let (read, named) = (self.stream.span().end.gtid, &resume.committed_above_gtid);
+            transaction == resume.low_watermark.next()
+                && resume.committed_above.contains(transaction)
+                && self.stream.place().gtid.is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
+                && read.is_some_and(|read| named.iter().all(|set| read.contains_set(set)))
+        };
+        let is_among_committed = transaction <= *elsewhere && resume.committed_above.last() >= Some(transaction);
+        if self.config.flavor == Flavor::MySql && ((is_among_committed && !is_alone()) || self.has_uncertain_slices()) {
+            return Err(self.error(&Error::OtherOrder { transaction }));
+        }
         Ok(())
     }
 
@@ -147,7 +166,7 @@ impl Reader {
         self.savepoints.clear();
         self.xa = None;
         self.to_archive = None;
-        self.check_returned_order(gtid)
+        self.check_fixed_orders(gtid)
     }
 
     /// The log advanced between transactions.
