@@ -93,8 +93,7 @@ impl Group {
         let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
         answer.executions.extend(running.map(|it| it.execution.clone()));
         let Some(members) = self.members.get(source) else { return };
-        // A silent source may have further shards.
-        if self.n_members() > 1 || self.version() > 0 || self.running.is_some() || !task.silent.is_empty() {
+        if self.n_members() > 1 || self.version() > 0 {
             answer.versions.push((self.target.clone(), self.version()));
         }
         for entry in &members.entries {

@@ -1,4 +1,4 @@
-//! Many shards, many groups, long statements and broken reports.
+//! Extreme cases: many shards or one, many groups, long statements and broken reports.
 
 use dm_model::TableName;
 
@@ -76,4 +76,20 @@ fn a_report_without_its_structures_decides_nothing() {
     deliver(&mut locks, &source("b"), broken);
     assert_eq!(locks.list()[0].missing_sources, [source("b")]);
     assert_eq!(locks.answer(&source("a")).executions, []);
+}
+
+/// A worker leaves out TRUNCATE and DROP of every target that has a version.
+#[test]
+fn a_table_with_one_shard_gets_no_version_from_a_silent_source_or_a_new_copy() {
+    let (mut world, own) = (World::new(table("(x INT)")), source("a"));
+    world.add("a1", table("(x INT)"), Phase::Active);
+    world.add("b1", table("(x INT)"), Phase::Absent);
+    let mut locks = world.leader(Mode::Optimistic);
+    for (from, phase) in [("a", Phase::Active), ("b", Phase::Active), ("a", Phase::SetAside), ("a", Phase::Joining)] {
+        world.shard("a1").phase = phase;
+        deliver(&mut locks, &source(from), world.report(&source(from)));
+        let answer = locks.answer(&own);
+        assert!(answer.versions.is_empty() && answer.executions.is_empty(), "{answer:?}");
+    }
+    assert_eq!(locks.answer(&own).verdicts[0].1, Verdict::Skip { number: 0 });
 }

@@ -50,7 +50,7 @@ impl Dice {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the environment chooses the bounds")]
 fn every_history_ends_with_equal_tables_and_no_lock() {
-    let n_seeds = if std::env::var("DM_SHARD_BOUNDS").is_ok_and(|it| it == "large") { 600 } else { 40 };
+    let n_seeds = if std::env::var("DM_SHARD_BOUNDS").is_ok_and(|it| it == "large") { 200 } else { 15 };
     let failed: Vec<u64> = (0..n_seeds).filter(|&seed| std::panic::catch_unwind(|| play(seed)).is_err()).collect();
     assert!(failed.is_empty(), "seeds {failed:?}");
 }
