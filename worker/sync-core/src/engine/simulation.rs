@@ -13,6 +13,7 @@ mod mutants;
 pub(super) mod schema;
 mod server;
 mod shrink;
+mod streams;
 mod target;
 
 use std::{collections::BTreeSet, sync::Arc};

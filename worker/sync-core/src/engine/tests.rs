@@ -26,6 +26,7 @@ mod halves;
 mod merged;
 mod online_ddl;
 mod replayed_cascades;
+mod streams;
 mod tidb;
 mod xa;
 

@@ -126,3 +126,43 @@ fn a_change_of_case_moves_a_key() {
     assert!(moves("a", "A"));
     assert!(!moves("a", "a"));
 }
+
+fn of_shard(source: &str, target: &str) -> std::sync::Arc<Mapping> {
+    let name = dm_model::TableName::new("s", "t");
+    let spec = super::Spec {
+        source: &name,
+        source_structure: &table(source),
+        target: &name,
+        target_structure: &table(target),
+        extracted: &[],
+        dialect: Dialect::MySql,
+        parent_keys: false,
+        logs_generated: true,
+        ends_in_2038: true,
+    };
+    Mapping::of_shard(&spec).expect("mapping")
+}
+
+#[test]
+fn a_shard_fills_the_columns_that_the_target_needs_and_finds_rows_without_them() {
+    let target = "CREATE TABLE t (a INT, n INT NOT NULL, s TEXT NOT NULL, d INT NOT NULL DEFAULT 7, e INT)";
+    let mapping = of_shard("CREATE TABLE t (a INT)", target);
+    assert_eq!(mapping.columns().collect::<Vec<_>>(), ["`a`", "`n`", "`s`"]);
+    let change = mapping.change(None, Some(&[int(1)])).expect("change");
+    let Edit::Insert { after } = change.edit() else { panic!("an insert was asked for") };
+    assert_eq!(show(after), "1 | 0 | ''");
+    let delete = mapping.change(Some(&[int(1)]), None).expect("change");
+    let statements = crate::sqlgen::statements(&[&delete], crate::sqlgen::Mode::SINGLE);
+    let sql = String::from_utf8_lossy(&statements[0].sql);
+    assert!(sql.contains("`a`") && !sql.contains("`n`"), "{sql}");
+}
+
+#[test]
+fn a_unique_key_that_only_the_shard_has_orders_rows_but_finds_none() {
+    let source = "CREATE TABLE t (id INT, u INT NOT NULL, UNIQUE (id), UNIQUE (u))";
+    let mapping = of_shard(source, "CREATE TABLE t (id INT, u INT NOT NULL, UNIQUE (id))");
+    let keys = |id, u| mapping.change(None, Some(&[int(id), int(u)])).expect("change").keys().to_vec();
+    assert!(keys(1, 5).iter().any(|key| keys(2, 5).contains(key)));
+    assert!(!keys(1, 5).iter().any(|key| keys(2, 6).contains(key)));
+    assert_eq!(before_of(&mapping, &[int(1), int(5)]), (Identity::Key(0), "1".into()));
+}

@@ -1,0 +1,395 @@
+//! Real engines and the real coordinator move tables between streams: each change arrives once and in order.
+//!
+//! This module plays the worker's shell and an operator. Commits and their answers come in any order, streams are ended
+//! and refused, the worker dies, and the source fails over. Only after a failover may a run end with a refusal.
+//! The steps of a seed that fails are printed.
+
+mod source;
+mod target;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use dm_fence::{SequenceNumber, StreamId, TableProgress};
+use dm_model::{
+    TableName, UnixMillis,
+    error::{Report, Retry},
+};
+use dm_rules::{CaseSensitivity, route};
+use dm_shard::{Answer, Verdict};
+use proptest::prelude::ProptestConfig;
+
+use self::{
+    source::{SHAPE, Source, TABLES, name},
+    target::{N_APPLIERS, Target},
+};
+use super::Dice;
+use crate::{
+    batch::Metadata,
+    coordinator::Coordinator,
+    engine::{
+        Blocked, Command, Config, Engine, Error, Input, RunError, Start, StreamRole,
+        testbed::{config, start},
+    },
+    table_stream::{TableState, TableStream},
+};
+
+const MAIN: StreamId = StreamId::MAIN;
+const SEEDS: u32 = 400;
+const MAX_STEPS: u32 = 30_000;
+/// Another order, and an XA transaction that the archive has under another number.
+const FAILOVER_ERRORS: [u32; 2] = [60027, 60025];
+
+#[test]
+fn every_change_arrives_once_whichever_stream_has_its_table() {
+    let (mut counts, mut failures) = (BTreeMap::<&str, u32>::new(), Vec::new());
+    for seed in 0..ProptestConfig::default().cases.max(SEEDS) {
+        let mut world = World::new(seed);
+        if let Err(what) = world.run() {
+            world.trace.iter().for_each(|(kind, details)| println!("#{seed} {kind}: {details}"));
+            failures.push(format!("seed {seed}: {what}"));
+        }
+        for (kind, _) in world.trace {
+            *counts.entry(kind).or_default() += 1;
+        }
+    }
+    println!("{counts:?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    // A known gap, which must stay rare (shard-merge.md, "Limits").
+    assert!(counts.get("stuck at a drop").is_none_or(|n| n * 40 < counts["start"]));
+    for kind in ["crash", "refusal", "lock passed", "joint DDL", "archive", "return", "failover", "other order"] {
+        assert!(counts.contains_key(kind), "no {kind} in any seed");
+    }
+}
+
+struct Running {
+    engine: Engine,
+    events: VecDeque<Vec<u8>>,
+    commands: Vec<Command>,
+    answers: Vec<Input>,
+    error: Option<RunError>,
+}
+
+struct World {
+    dice: Dice,
+    now: UnixMillis,
+    config: Arc<Config>,
+    source: Source,
+    target: Target,
+    core: Coordinator,
+    running: BTreeMap<StreamId, Running>,
+    /// The catch-up stream for which the main stream is held.
+    meeting: Option<StreamId>,
+    may_fail_over: bool,
+    /// How often an operator still resumes tables that are refused because of the failover.
+    patience: u32,
+    /// For how many steps of the shell the main stream has stood at a DROP DATABASE.
+    n_steps_at_drop: u32,
+    trace: Vec<(&'static str, String)>,
+}
+
+impl World {
+    fn new(seed: u32) -> Self {
+        let (mut dice, mut config) = (Dice(u64::from(seed) ^ 0x5bd1_e995), config(SHAPE));
+        let shards = route::Rule {
+            schema_pattern: "s".into(),
+            table_pattern: "m?".into(),
+            target_schema: "s".into(),
+            target_table: "m".into(),
+            ..route::Rule::default()
+        };
+        config.router = route::Router::compile(&[shards], CaseSensitivity::Sensitive).unwrap();
+        config.merges.is_sharded = true;
+        config.merges.targets.insert(TableName::new("s", "m"));
+        (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, 1 + dice.roll(4));
+        config.slicing.slice_rows = [1, 2, 1000, 1000][dice.roll(4)];
+        let (config, source, mut target) = (Arc::new(config), Source::random(&mut dice), Target::new());
+        target.reset(MAIN, &TableProgress::of_stream(&start(SHAPE, &config).resume).start, config.slicing);
+        Self {
+            core: Coordinator::new(Arc::clone(&config), target.metadata(), Vec::new()),
+            may_fail_over: seed % 2 == 1,
+            trace: vec![("start", format!("slices of {} rows, {}", config.slicing.slice_rows, source.describe()))],
+            dice,
+            now: UnixMillis(0),
+            config,
+            source,
+            target,
+            running: BTreeMap::new(),
+            meeting: None,
+            patience: 5,
+            n_steps_at_drop: 0,
+        }
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        let (mut n_faults, laziness) = (8, 1 + self.dice.roll(6));
+        for _ in 0..MAX_STEPS {
+            self.now.0 += self.dice.roll(100) as i64;
+            if n_faults > 0 && self.dice.one_in(100) {
+                n_faults -= 1;
+                self.fault()?;
+            }
+            if self.dice.one_in(8) {
+                self.steer()?;
+            }
+            for stream in self.streams() {
+                self.turn(stream, laziness)?;
+            }
+            let is_read = self.running.get(&MAIN).is_some_and(|main| {
+                main.events.is_empty() && main.engine.wants_events() && main.engine.committer.is_settled()
+            });
+            if self.n_steps_at_drop > 1000 {
+                self.trace.push(("stuck at a drop", String::new()));
+                return Ok(());
+            }
+            if self.patience == 0 {
+                self.trace.push(("given up", String::new()));
+                return Ok(());
+            }
+            if is_read && self.target.tables.is_empty() {
+                let (found, wanted) = (self.target.versions, self.source.versions);
+                return if found == wanted { Ok(()) } else { Err(format!("{found:?} instead of {wanted:?}")) };
+            }
+        }
+        let streams: Vec<_> =
+            self.running.values().map(|it| (it.engine.last_read().0, it.engine.reader.blocked_on())).collect();
+        Err(format!("no end: {streams:?} {}", describe(self.core.rows())))
+    }
+
+    fn streams(&self) -> Vec<StreamId> {
+        self.running.keys().copied().collect()
+    }
+
+    /// One step of one stream.
+    fn turn(&mut self, stream: StreamId, laziness: usize) -> Result<(), String> {
+        let Some(run) = self.running.get_mut(&stream) else { return Ok(()) };
+        if let Some(error) = run.error.take() {
+            return self.on_error(stream, error.report);
+        }
+        if !run.commands.is_empty() && self.dice.one_in(2 * laziness) {
+            let command = run.commands.remove(self.dice.roll(run.commands.len()));
+            self.trace.extend(traced(stream, &command));
+            match self.target.execute(stream, command.clone(), &self.source)? {
+                Some(answer) => run.answers.push(answer),
+                None => run.commands.push(command),
+            }
+        } else if !run.answers.is_empty() && self.dice.one_in(laziness) {
+            let answer = run.answers.remove(self.dice.roll(run.answers.len()));
+            self.feed(stream, answer);
+        } else if run.engine.wants_events()
+            && let Some(raw) = run.events.pop_front()
+        {
+            self.feed(stream, Input::RawEvent(raw));
+        } else if self.dice.one_in(10) {
+            self.feed(stream, Input::Tick);
+        }
+        Ok(())
+    }
+
+    fn feed(&mut self, stream: StreamId, input: Input) {
+        let Some(run) = self.running.get_mut(&stream).filter(|run| run.error.is_none()) else { return };
+        run.error = run.engine.handle(self.now, input).err();
+        run.commands.extend(std::iter::from_fn(|| run.engine.poll()).filter(|it| !matches!(it, Command::Report(_))));
+        self.core.committed(run.engine.take_committed());
+    }
+
+    fn on_error(&mut self, stream: StreamId, report: Report) -> Result<(), String> {
+        if !self.source.has_failed_over || !FAILOVER_ERRORS.contains(&report.code) {
+            return Err(format!("stream {stream}: {report}"));
+        }
+        self.trace.push(("other order", format!("{stream} {}", report.message)));
+        self.patience = self.patience.saturating_sub(1);
+        self.close(stream)?;
+        let tables: Vec<TableName> =
+            self.core.tables_of(stream).filter(|row| row.is_away()).map(|row| row.table.clone()).collect();
+        tables.into_iter().try_for_each(|table| self.refuse(table, report.clone()))
+    }
+
+    fn fault(&mut self) -> Result<(), String> {
+        let kind = self.dice.roll(5);
+        if kind > 1 {
+            let table = name(self.dice.roll(TABLES.len()));
+            return self.refuse(table.clone(), Report::of(&Error::TargetMissing { table }, Retry::Never));
+        }
+        if kind == 0 {
+            self.streams().into_iter().try_for_each(|stream| self.close(stream))?;
+            self.core = Coordinator::new(Arc::clone(&self.config), self.target.metadata(), Vec::new());
+            self.trace.push(("crash", String::new()));
+        }
+        if std::mem::take(&mut self.may_fail_over) {
+            self.source.fail_over(&mut self.dice);
+            self.trace.push(("failover", self.source.describe()));
+        }
+        self.streams().into_iter().for_each(|stream| self.connect(stream));
+        Ok(())
+    }
+
+    fn refuse(&mut self, table: TableName, report: Report) -> Result<(), String> {
+        let Some(stream) = self.core.stream_of(&table) else { return Ok(()) };
+        self.close(stream)?;
+        if self.core.stream_of(&table) == Some(stream) {
+            let mut rows = self.core.suspended(&[table], &[(stream, self.target.resume(stream))].into(), self.now);
+            rows[0].reason.state = TableState::Refused(Box::new(report));
+            self.commit("refusal", rows);
+        }
+        Ok(())
+    }
+
+    /// Some of what the stream has sent is still committed, without an answer.
+    fn close(&mut self, stream: StreamId) -> Result<(), String> {
+        for command in self.running.remove(&stream).into_iter().flat_map(|run| run.commands) {
+            if self.dice.one_in(2) {
+                self.trace.extend(traced(stream, &command));
+                self.target.execute(stream, command, &self.source)?;
+            }
+        }
+        let mut stored = self.target.metadata();
+        stored.suspended.retain(|row| self.core.stream_of(&row.table) == Some(stream));
+        self.core.committed(stored);
+        self.end_meeting();
+        Ok(())
+    }
+
+    fn open(&mut self, stream: StreamId) {
+        if self.running.contains_key(&stream) {
+            return;
+        }
+        let (target, resume) = (&self.target, self.target.resume(stream));
+        self.trace.push(("open", format!("{stream} at {} + {}", resume.low_watermark, resume.committed_above)));
+        let start = Start {
+            resume,
+            rows: target.progress[&stream].clone(),
+            structures: target.structures.clone(),
+            prepared: target.prepared.clone().into_iter().filter(|_| stream == MAIN).collect(),
+            role: StreamRole {
+                stream,
+                tables: self.core.rows().cloned().collect(),
+                combines: stream != MAIN && self.dice.one_in(5),
+                ..StreamRole::default()
+            },
+            ..start(SHAPE, &self.config)
+        };
+        let engine = Engine::new((*self.config).clone(), start);
+        self.running.insert(
+            stream,
+            Running { engine, events: VecDeque::new(), commands: Vec::new(), answers: Vec::new(), error: None },
+        );
+        self.connect(stream);
+    }
+
+    fn connect(&mut self, stream: StreamId) {
+        let Some(run) = self.running.get_mut(&stream) else { return };
+        let location = run.engine.stream_location().clone();
+        run.events = self.source.events(&location).into();
+        self.feed(stream, Input::StreamStarted { location, server_uuid: self.source.server() });
+    }
+
+    fn commit(&mut self, kind: &'static str, rows: Vec<TableStream>) {
+        self.trace.push((kind, describe(&rows)));
+        self.target.tables.extend(rows.iter().map(|row| (row.table.clone(), row.clone())));
+        self.core.committed(Metadata { structures: Vec::new(), suspended: rows });
+    }
+
+    /// One step of the shell.
+    fn steer(&mut self) -> Result<(), String> {
+        self.open(MAIN);
+        if let Some(stream) = self.meeting {
+            if self.give_back(stream).is_some() || self.dice.one_in(10) {
+                self.end_meeting();
+            }
+            return Ok(());
+        }
+        let main = &self.running[&MAIN].engine;
+        let (last_read, watermark) = (main.last_read(), main.watermark().low_watermark);
+        let is_at_drop = matches!(main.reader.blocked_on(), Some(Blocked::TableAway(_)));
+        self.n_steps_at_drop = if is_at_drop { self.n_steps_at_drop + 1 } else { 0 };
+        let stream = StreamId::CATCH_UP[self.dice.roll(2)];
+        if self.core.tables_of(stream).next().is_some() {
+            self.open(stream);
+            self.feed(stream, Input::ReadUntil(Some(last_read)));
+            if self.dice.one_in(6) {
+                self.meeting = Some(stream);
+                self.feed(MAIN, Input::ReadUntil(Some(SequenceNumber(0))));
+            }
+        } else if self.running.contains_key(&stream) {
+            self.close(stream)?;
+        } else if let Some(catch_up) = self.core.catch_up(stream, self.now) {
+            self.target.reset(stream, &catch_up.start, self.config.slicing);
+            self.commit("catch up", catch_up.rows);
+        }
+        if self.core.forget_returned(watermark) {
+            self.target.tables.retain(|_, row| row.is_away() || row.progress.since > watermark.next());
+            let oldest = self.core.rows().map(|row| row.progress.start.number).fold(watermark, Ord::min);
+            self.target.archive.retain(|(number, _), _| *number > oldest);
+        }
+        for row in self.core.left_behind(watermark) {
+            self.commit("set aside", vec![row]);
+        }
+        let table = name(self.dice.roll(TABLES.len()));
+        self.end_wait(table);
+        // These names exist only inside a RENAME.
+        let spare: Vec<TableName> = self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();
+        spare.into_iter().for_each(|table| self.end_wait(table));
+        Ok(())
+    }
+
+    /// `None` while one of the two streams is still on its way.
+    fn give_back(&mut self, stream: StreamId) -> Option<()> {
+        let main = self.running.get_mut(&MAIN)?.engine.held()?;
+        self.feed(stream, Input::ReadUntil(Some(main.point.number)));
+        let catch_up = self.running.get_mut(&stream)?.engine.held()?;
+        if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
+            self.commit("return", rows);
+            self.feed(MAIN, Input::Returned(catch_up.structures));
+        }
+        Some(())
+    }
+
+    fn end_meeting(&mut self) {
+        self.meeting = None;
+        self.feed(MAIN, Input::ReadUntil(None));
+    }
+
+    /// The lock or an operator lets a table go on.
+    fn end_wait(&mut self, table: TableName) {
+        match self.core.row(&table).map(|row| row.reason.state.clone()) {
+            Some(TableState::AtShardDdl(ddl)) => {
+                let verdicts = vec![(table, Verdict::Skip { number: ddl.number.0 })];
+                let changes = self.core.on_answer(Answer { verdicts, ..Answer::default() });
+                self.commit("lock passed", changes.passed);
+            }
+            Some(TableState::Refused(_)) => {
+                let rows = self.core.resumed(&table).into_iter().collect();
+                self.commit("resume", rows);
+            }
+            Some(TableState::SetAside(_)) if self.source.has_failed_over => self.patience = 0,
+            Some(_) | None => {}
+        }
+    }
+}
+
+fn describe<'a>(rows: impl IntoIterator<Item = &'a TableStream>) -> String {
+    let one = |TableStream { table, progress, reason }: &TableStream| {
+        let state: String = format!("{:?}", reason.state).chars().take(20).collect();
+        format!("[{table} since {} + {} {state}]", progress.since, progress.committed_above)
+    };
+    rows.into_iter().map(one).collect()
+}
+
+fn traced(stream: StreamId, command: &Command) -> Option<(&'static str, String)> {
+    match command {
+        Command::Run { batch, .. } => {
+            let is_joint = batch.suspended.iter().any(|row| row.reason.state == TableState::AtJointDdl);
+            let numbers: Vec<u64> = batch.progress.transactions.iter().map(|number| number.0).collect();
+            Some((
+                if is_joint { "joint DDL" } else { "rows" },
+                format!("{stream} {numbers:?} {}", describe(&batch.suspended)),
+            ))
+        }
+        Command::Ddl(ddl) => Some(("DDL", format!("{stream} [{}] {}", ddl.transaction, ddl.sql))),
+        Command::ReadArchived { number, .. } => Some(("archive", format!("{stream} [{number}]"))),
+        _ => None,
+    }
+}

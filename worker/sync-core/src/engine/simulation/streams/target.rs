@@ -1,0 +1,150 @@
+//! The target with its meta tables. It takes only the next version of each row.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_ddl::table::Table;
+use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, SequenceNumber, Slicing, StreamId};
+use dm_model::{ClusterId, Epoch, TableName};
+
+use super::source::{MAX_COLUMNS, N_ROWS, Source, TABLES, add_column, name};
+use crate::{
+    batch::{Batch, Metadata, ObsoleteVersions, StoredStructure},
+    change::Edit,
+    engine::{Command, DdlOutcome, Input, testbed::structure},
+    table_stream::{TableState, TableStream},
+    xa::{StoredEvents, Xid},
+};
+
+pub(super) const N_APPLIERS: u16 = 3;
+
+#[derive(Default)]
+pub(super) struct Target {
+    pub(super) versions: [i32; N_ROWS],
+    pub(super) progress: BTreeMap<StreamId, Vec<ProgressRow>>,
+    pub(super) tables: BTreeMap<TableName, TableStream>,
+    pub(super) structures: Vec<StoredStructure>,
+    pub(super) prepared: BTreeMap<Xid, Vec<u8>>,
+    pub(super) archive: BTreeMap<(SequenceNumber, Xid), Vec<u8>>,
+    /// All target tables have all columns from the start.
+    widest: Table,
+}
+
+impl Target {
+    pub(super) fn new() -> Self {
+        let create = |more: &str| structure(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})"));
+        let first = Some(Arc::new(create("")));
+        let stored = |table| StoredStructure {
+            table: name(table),
+            from_sequence_number: SequenceNumber(0),
+            structure: first.clone(),
+            tool_table: None,
+        };
+        let added: String = (2..MAX_COLUMNS).map(|column| format!(", c{column} INT")).collect();
+        Self { structures: (0..TABLES.len()).map(stored).collect(), widest: create(&added), ..Self::default() }
+    }
+
+    pub(super) fn reset(&mut self, stream: StreamId, start: &ReadPoint, slicing: Slicing) {
+        let row = |applier| ProgressRow {
+            low_watermark: start.number,
+            low_watermark_location: start.location.clone(),
+            source_uuid: start.source_uuid.clone(),
+            ..ProgressRow::first(stream, applier, ClusterId("c".into()), Epoch(1), slicing)
+        };
+        self.progress.insert(stream, (0..N_APPLIERS).map(row).collect());
+    }
+
+    pub(super) fn resume(&self, stream: StreamId) -> Resume {
+        dm_fence::resume(&self.progress[&stream], stream).unwrap()
+    }
+
+    pub(super) fn metadata(&self) -> Metadata {
+        Metadata { structures: self.structures.clone(), suspended: self.tables.values().cloned().collect() }
+    }
+
+    /// `None`: the answer is not known yet.
+    pub(super) fn execute(
+        &mut self,
+        stream: StreamId,
+        command: Command,
+        source: &Source,
+    ) -> Result<Option<Input>, String> {
+        Ok(Some(match command {
+            Command::OpenApplier { applier } => Input::ApplierOpened { applier },
+            Command::Run { applier, batch } => {
+                self.write(&batch, source)?;
+                self.commit((stream, applier), batch.progress, batch.structures, &[])?;
+                Input::Ack { applier, batch: batch.id }
+            }
+            Command::IdleProgress { applier, batch, progress, structures, obsolete } => {
+                self.commit((stream, applier), progress, structures, &obsolete)?;
+                Input::Ack { applier, batch }
+            }
+            Command::Ddl(ddl) => {
+                self.execute_ddl(&ddl.origin_sql, source)?;
+                self.commit((stream, ddl.applier), ddl.done, ddl.structures, &ddl.obsolete)?;
+                Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
+            }
+            Command::SkipDdl(ddl) => return Err(format!("{} is left out", ddl.origin_sql)),
+            Command::ReadSource { table, .. } => return Err(format!("the structure of {table} is lost")),
+            Command::ReadTarget { table } => Input::TargetTable { table, structure: Some(self.widest.clone()) },
+            Command::ReadSharing { object } => Input::Sharing { object, is_shared: false },
+            Command::ReadArchived { number, xid } => match self.archive.get(&(number, xid)).cloned() {
+                None if self.resume(StreamId::MAIN).low_watermark < number => return Ok(None),
+                events => Input::Archived { number, events },
+            },
+            Command::Report(_) | Command::Drained => Input::Tick,
+        }))
+    }
+
+    fn write(&mut self, batch: &Batch, source: &Source) -> Result<(), String> {
+        for change in batch.changes() {
+            let Edit::Update { after, .. } = change.edit() else { panic!("only updates here") };
+            let text = |column| String::from_utf8_lossy(after.get(column)).into_owned();
+            self.change(text(0).parse().unwrap(), text(1).parse().unwrap())?;
+        }
+        for row in &batch.suspended {
+            if let TableState::AtShardDdl(ddl) = &row.reason.state {
+                self.execute_ddl(&add_column(&row.table, ddl.after.columns.len() - 1, 0), source)?;
+            }
+            self.tables.insert(row.table.clone(), row.clone());
+        }
+        for stored in &batch.xa {
+            match stored {
+                StoredEvents::Store { xid, events } => self.prepared.insert(xid.clone(), events.to_vec()),
+                StoredEvents::Delete { xid } => self.prepared.remove(xid),
+            };
+        }
+        self.archive.extend(batch.archived.iter().map(|it| ((it.number, it.xid.clone()), it.events.to_vec())));
+        Ok(())
+    }
+
+    fn execute_ddl(&mut self, sql: &str, source: &Source) -> Result<(), String> {
+        source
+            .changes_of(sql)
+            .iter()
+            .try_for_each(|it| self.change(it.id, it.version))
+            .map_err(|what| format!("{what} by {sql}"))
+    }
+
+    fn change(&mut self, id: usize, version: i32) -> Result<(), String> {
+        let before = std::mem::replace(&mut self.versions[id], version);
+        if version == before + 1 { Ok(()) } else { Err(format!("row {id} gets version {version} after {before}")) }
+    }
+
+    fn commit(
+        &mut self,
+        (stream, applier): (StreamId, u16),
+        progress: Progress,
+        structures: Vec<StoredStructure>,
+        obsolete: &[ObsoleteVersions],
+    ) -> Result<(), String> {
+        let row = &mut self.progress.get_mut(&stream).unwrap()[usize::from(applier)];
+        let update = row.advance(progress).map_err(|error| error.to_string())?;
+        row.apply(&update, None);
+        self.structures.extend(structures);
+        for ObsoleteVersions { table, before } in obsolete {
+            self.structures.retain(|it| it.table != *table || !(1..before.0).contains(&it.from_sequence_number.0));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! Single rules by which a table leaves its stream: what is committed before that, and what has to wait for it.
+
+use dm_fence::{SequenceNumber, TableProgress};
+
+use super::*;
+use crate::table_stream::{TableState, TableStream};
+
+const SHAPE: Shape = Shape::MySqlGtid;
+
+fn sharded() -> Config {
+    Config { merges: Merges { targets: [t()].into(), is_sharded: true, ..Merges::default() }, ..config(SHAPE) }
+}
+
+/// Reads the whole binlog. No DDL gets its answer.
+fn read(config: Config, start: Start, binlog: &Binlog) -> Script {
+    let mut script = Script::new(config, start, CREATE);
+    script.held = Some(Vec::new());
+    let location = script.engine.stream_location().clone();
+    let events = binlog.stream(&location.position);
+    script.input(Input::StreamStarted { location, server_uuid: "uuid-a".into() }).unwrap();
+    events.into_iter().for_each(|raw| script.input(Input::RawEvent(raw)).unwrap());
+    script
+}
+
+fn finish_ddls(script: &mut Script) -> Result<(), RunError> {
+    script.held.take().unwrap().into_iter().try_for_each(|answer| script.input(answer))
+}
+
+/// The tables that have left since the last call, each with its first transaction that is not committed.
+fn suspended(script: &mut Script) -> Vec<(TableName, u64)> {
+    script.engine.take_committed().suspended.into_iter().map(|row| (row.table, row.progress.since.0)).collect()
+}
+
+#[test]
+fn a_transaction_that_lacks_rows_of_a_shard_waits_for_its_suspension() {
+    let mut binlog = Binlog::new(SHAPE);
+    one_insert(&mut binlog, &t(), 1);
+    binlog.statement("s", "CREATE TABLE copy LIKE t");
+    binlog.statement("s", "ALTER TABLE t ADD INDEX (v)");
+    one_insert(&mut binlog, &t(), 4);
+    one_insert(&mut binlog, &TableName::new("s", "u"), 5);
+    let mut script = read(sharded(), start(SHAPE, &sharded()), &binlog);
+    assert_eq!(script.engine.committer.watermark().committed_above().to_string(), "5", "{}", script.log);
+    assert_eq!(suspended(&mut script), []);
+    finish_ddls(&mut script).unwrap();
+    assert_eq!(suspended(&mut script), [(t(), 4)]);
+    assert_eq!(script.engine.committer.watermark().low(), SequenceNumber(5));
+    assert!(!script.log.contains(r#"+["4""#) && !script.log.contains("ADD INDEX"), "{}", script.log);
+}
+
+#[test]
+fn a_table_leaves_at_a_joint_ddl_only_after_the_ddls_of_its_schema() {
+    let mut binlog = Binlog::new(SHAPE);
+    for sql in ["DROP DATABASE d", "CREATE DATABASE d", "RENAME TABLE t TO d.t"] {
+        binlog.statement("s", sql);
+    }
+    let mut start = start(SHAPE, &config(SHAPE));
+    start.role.tables =
+        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    let mut script = read(config(SHAPE), start, &binlog);
+    assert_eq!(suspended(&mut script), []);
+    finish_ddls(&mut script).unwrap();
+    assert_eq!(suspended(&mut script), [(TableName::new("d", "t"), 3)]);
+    assert!(!script.log.contains("RENAME"), "{}", script.log);
+}
+
+#[test]
+fn a_postponed_row_that_does_not_fit_ends_the_run_after_all_earlier_transactions() {
+    let (mut binlog, other) = (Binlog::new(SHAPE), TableName::new("s", "u"));
+    one_insert(&mut binlog, &t(), 1);
+    one_insert(&mut binlog, &other, 2);
+    binlog.statement("s", "ALTER TABLE t ADD COLUMN w INT");
+    binlog.statement("s", "ALTER TABLE u ADD INDEX (v)");
+    one_insert(&mut binlog, &other, 5);
+    binlog.begin();
+    binlog.table_map(1, &t(), 3);
+    binlog.insert(1, &[vec![Some(6), None, None]]);
+    binlog.commit();
+    let mut script = read(config(SHAPE), start(SHAPE, &config(SHAPE)), &binlog);
+    // The target never gets the column `w`.
+    let first = script.held.as_mut().unwrap().remove(0);
+    script.input(first).unwrap();
+    assert_eq!(script.engine.reader.failed(), Some(SequenceNumber(6)), "{}", script.log);
+    let stop = finish_ddls(&mut script).unwrap_err();
+    assert_eq!((stop.report.code, stop.tables), (36027, vec![t()]));
+    assert!(script.log.contains(r#"+["5", "NULL"]"#), "{}", script.log);
+    assert_eq!(script.engine.committer.watermark().low(), SequenceNumber(5));
+}
