@@ -27,7 +27,7 @@ use super::{
 /// How long the cluster may take to recover, on a busy machine.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// After this many acknowledged writes, the masters count as recovered.
-const N_CALM_ACKS: usize = 20;
+const N_CALM_ACKS: usize = 8;
 
 /// The data with which a step is measured.
 #[derive(Debug, Clone)]

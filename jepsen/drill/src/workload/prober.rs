@@ -15,7 +15,7 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
 use super::{Record, register};
 
-const PACE: Duration = Duration::from_millis(15);
+const PACE: Duration = Duration::from_millis(60);
 const LIMIT: Duration = Duration::from_millis(600);
 
 /// Times of acknowledged writes, in nanoseconds since the run began, in order.

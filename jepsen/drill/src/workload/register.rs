@@ -17,7 +17,9 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_millis(1500);
-const THINK: Duration = Duration::from_millis(40);
+/// Clients begin at about the same moments, this far apart. So their operations overlap, and yet unoptimised masters
+/// leave CPU time to the workers.
+const ROUND_NS: u64 = 200_000_000;
 /// The pause after an operation whose result is not known. Many such operations would not prove more than a few.
 const BACKOFF: Duration = Duration::from_millis(300);
 /// The number of registers that are used at the same time.
@@ -57,7 +59,7 @@ async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rand
     // the value that this client saw last, which it expects in a compare-and-swap
     let mut seen: (u64, Option<u64>) = (0, None);
     while !record.is_stopped() {
-        tokio::time::sleep(THINK / 2 + Duration::from_millis(random.below(40))).await;
+        tokio::time::sleep(Duration::from_nanos(ROUND_NS - record.now() % ROUND_NS + random.below(ROUND_NS / 8))).await;
         let Some(mut client) = random.pick(&clients).cloned() else { return };
         let invoked = record.now();
         let key = invoked / GROUP_NS * N_REGISTERS + random.below(N_REGISTERS);
