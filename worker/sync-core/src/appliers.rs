@@ -49,8 +49,6 @@ struct Applier {
 /// The committed-above sets in progress rows from before this engine.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Inherited {
-    /// Rows name this server until the watermark has passed `last`, because the numbers come from its log.
-    server_uuid: String,
     last: SequenceNumber,
     gtids: GtidSet,
 }
@@ -60,6 +58,8 @@ pub struct Appliers {
     appliers: Vec<Applier>,
     n_max: u16,
     inherited: Option<Inherited>,
+    /// Rows name this server until the watermark has reached the last number that was counted in its log.
+    former_server: Option<(String, SequenceNumber)>,
     server_uuid: String,
     /// The newest watermark of an acknowledged progress row.
     reached: Reached,
@@ -94,17 +94,22 @@ impl Appliers {
                     all.last = all.last.max(last);
                     all.gtids.union(gtids);
                 }
-                None => inherited = Some(Inherited { server_uuid: server_uuid.clone(), last, gtids: gtids.clone() }),
+                None => inherited = Some(Inherited { last, gtids: gtids.clone() }),
             }
         }
         let is_stored = rows
             .iter()
             .any(|row| row.low_watermark == reached.low_watermark && row.low_watermark_location == reached.location);
         let sent = is_stored.then(|| reached.clone());
-        Self { appliers: Vec::new(), n_max, inherited, server_uuid, reached, sent, next_batch: 0 }
+        Self { appliers: Vec::new(), n_max, inherited, former_server: None, server_uuid, reached, sent, next_batch: 0 }
     }
 
-    pub fn set_server(&mut self, uuid: &str) {
+    /// The transactions after `last_read` come from this server.
+    pub fn set_server(&mut self, uuid: &str, last_read: SequenceNumber) {
+        if !self.server_uuid.is_empty() && self.server_uuid != uuid {
+            let last = self.inherited.as_ref().map_or(last_read, |inherited| inherited.last.max(last_read));
+            self.former_server = Some((self.server_uuid.clone(), last));
+        }
         uuid.clone_into(&mut self.server_uuid);
     }
 
@@ -197,13 +202,14 @@ impl Appliers {
             *state = Applier { work, promised: Some(reached.clone()), gtids };
             self.sent = Some(reached);
         }
+        let former = self.former_server.as_ref().filter(|(_, last)| *last > low_watermark);
         Progress {
             transactions: numbers,
             low_watermark,
             low_watermark_location: location,
             committed_above: watermark.committed_above(),
             committed_above_gtid,
-            source_uuid: inherited.map_or(&self.server_uuid, |it| &it.server_uuid).clone(),
+            source_uuid: former.map_or(&self.server_uuid, |(uuid, _)| uuid).clone(),
             src_ts: src_ts.or(watermark.src_ts()),
         }
     }

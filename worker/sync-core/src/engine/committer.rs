@@ -206,7 +206,7 @@ impl Committer {
 
     /// The server whose log is read from now on.
     pub(super) fn set_server(&mut self, uuid: &str) {
-        self.appliers.set_server(uuid);
+        self.appliers.set_server(uuid, self.watermark.last());
     }
 
     pub(super) fn reached(&self) -> &Reached {

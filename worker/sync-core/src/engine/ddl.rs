@@ -26,7 +26,7 @@ use self::{
     streams::Named,
 };
 use super::{
-    Blocked, RunError,
+    Blocked, Error, RunError,
     reader::{Ddl, DdlEvent, Flow, Need, Part, Reader, Work},
 };
 use crate::{
@@ -85,6 +85,10 @@ impl Reader {
         let mut structures = self.follow(&decision, transaction, runs);
         structures.extend(self.follow_online_change(&online));
         structures.retain(|entry| self.away.applies(&entry.table, transaction));
+        if !structures.is_empty() && self.numbering.was_committed_elsewhere(transaction) {
+            // Its result is stored under another number.
+            return Err(self.error(&Error::OtherOrder { transaction }));
+        }
         let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
         let runs_nothing = decision.parts.is_empty() && decision.warnings.is_empty();
         if has_streams && !(runs_nothing && structures.is_empty()) {

@@ -54,6 +54,11 @@ impl Numbering {
         self.resume.committed_above.contains(transaction)
     }
 
+    /// The same, and its number was counted in the log of another server.
+    pub(in crate::engine) fn was_committed_elsewhere(&self, transaction: SequenceNumber) -> bool {
+        transaction <= self.elsewhere && self.was_committed(transaction)
+    }
+
     /// True when the transaction is in the target already, or was read before.
     pub(super) fn is_known(&self, transaction: SequenceNumber) -> bool {
         self.is_handed_over(transaction) || self.was_committed(transaction)
