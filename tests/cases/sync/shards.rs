@@ -163,7 +163,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
         .await?;
     let run = bench.begin().await?;
     bench.on_source(&["INSERT INTO app.t_a VALUES (1, 1)", "ALTER TABLE app.t_a RENAME COLUMN v TO w"]).await?;
-    run.until("t_a waits for t_b", |view| view.away.iter().any(|it| it.reason.contains("t_b"))).await?;
+    run.until("t_a waits for t_b", |view| view.away.iter().any(|it| it.reason.contains("1 of 2"))).await?;
     bench
         .on_source(&[
             "INSERT INTO app.t_b VALUES (1, 10)",

@@ -1,8 +1,8 @@
 //! Tables that an operator or a refusal suspends while the others go on.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use dm_model::TableName;
-use dm_tests::{subtask::LIMIT, wait};
+use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use dm_worker::{assignment::TableAction, status::AwayState};
 
 use crate::{
@@ -87,10 +87,8 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     )
     .await?;
     until_rows(&bench, "other", 2).await?;
-    ensure!(
-        bench.number_on_target("SELECT COUNT(*) FROM app.parent").await? == 2,
-        "the parent went on without its child"
-    );
+    // This MySQL logs what a cascade changes, so there the parent need not wait for its child.
+    until_rows(&bench, "parent", if bench.source.kind() == ServerKind::MariaDb { 2 } else { 1 }).await?;
     for table in ["child", "a"] {
         command(&run, table, TableAction::Resume).await?;
     }

@@ -78,6 +78,7 @@ impl Streams {
             if let UnitView::Sync(sync) = &mut view.unit_view {
                 if !away.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
+                    (sync.remaining_bytes, sync.remaining_seconds) = (None, None);
                 }
                 (sync.running_ddls, sync.away) = (running_ddls, away);
             }
