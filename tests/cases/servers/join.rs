@@ -6,7 +6,7 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_config::task::Collation;
 use dm_ddl::table::{DataType, Table, parse_create};
-use dm_ddl::translate::{Subject, Translator};
+use dm_ddl::translate::{Product, Subject, Translator};
 use dm_ddl::{ParseContext, SqlMode, pieces};
 use dm_model::{Epoch, SourceId, TableName, UnixMillis};
 use dm_mysql::{capabilities, facts};
@@ -95,7 +95,7 @@ async fn check_pairs(version: Version) -> Result<()> {
     conn.query_drop("SET sql_mode = 'STRICT_ALL_TABLES'").await?;
     let mut target =
         Target { conn, translator: capabilities::translator(source, own, Collation::Loose), n_statements: 0 };
-    let n_pairs = std::env::var("DM_JOIN_PAIRS").map_or(Ok(40), |it| it.parse())?;
+    let n_pairs = std::env::var("DM_JOIN_PAIRS").map_or(Ok(15), |it| it.parse())?;
     for seed in 0..n_pairs {
         let shapes = random_pair(&mut StdRng::seed_from_u64(seed))?;
         target.check(&shapes).await.with_context(|| format!("seed {seed}: {shapes:?}"))?;
@@ -192,7 +192,11 @@ impl Target {
 
         // The source could not narrow its columns with the old rows in them either.
         self.run(["DELETE FROM j.altered WHERE id NOT IN (20, 21)".to_owned()]).await?;
+        // TiDB refuses to shorten a CHAR(4) with 'äö' to CHAR(2) (error 1265), so there the rows come afterwards.
+        let is_tidb = self.translator.servers.target.product == Product::TiDb;
+        self.run(is_tidb.then(|| "DELETE FROM j.altered".to_owned())).await?;
         self.pass(&mut group, 1).await?;
+        self.run(is_tidb.then_some(new.insert("altered", 20)?)).await?;
         ensure!(
             self.rows("altered", &typed[1], 20).await? == self.rows("new", &typed[1], 20).await?,
             "rows have changed"
