@@ -20,7 +20,7 @@ struct Flags {
     #[arg(long)]
     prometheus: bool,
     /// rows of each of the eight shards before the task starts
-    #[arg(long, default_value_t = 12_500)]
+    #[arg(long, default_value_t = 130_000)]
     rows: u64,
     /// transactions per second of each of the two writers, at most
     #[arg(long, default_value_t = 40)]
