@@ -1,4 +1,4 @@
-//! The exhaustive model of tables that move between streams (shard-merge.md, "Streams").
+//! The exhaustive model of tables that move between streams (internals/shard-merge.md, "Streams").
 //!
 //! `Owner::of` and the `Coordinator` decide. The engine is reduced to reading, and to committing in any order that
 //! conflicts allow. The fence is taken as proven: what a stream has sent is committed before its rows are closed or

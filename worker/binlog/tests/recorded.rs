@@ -1,4 +1,4 @@
-//! Binlogs recorded from real servers, compared with the results of SELECT. `testdata/README.md` describes how they
+//! Binlogs recorded from real servers, compared with the results of SELECT. `binlog/testdata/README.md` describes how they
 //! were made.
 
 #![allow(clippy::disallowed_methods, reason = "tests read their recorded input")]

@@ -1,4 +1,4 @@
-//! Decides which stream of a subtask applies which table (shard-merge.md, "Streams").
+//! Decides which stream of a subtask applies which table (internals/shard-merge.md, "Streams").
 //!
 //! It knows what is committed in the target's meta tables. Its methods return the rows that have to be written; the
 //! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's

@@ -1,4 +1,4 @@
-//! Decides how one table is copied while its task runs (table-copy.md).
+//! Decides how one table is copied while its task runs (internals/table-copy.md).
 //!
 //! No method may change a row of another shard. Where that cannot be promised, the copy is refused.
 

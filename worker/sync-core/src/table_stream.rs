@@ -1,4 +1,4 @@
-//! A table that is away from the main stream: one row of `dm_table_stream` (shard-merge.md, "Streams").
+//! A table that is away from the main stream: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
 
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamI
 use dm_model::{BinlogPosition, Epoch, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, SqlWrite, row::column, sender::THIS_SERVER, tables};
+use super::{FenceTarget, row::column, sender::THIS_SERVER, tables};
 use crate::{
     Error, Result,
     text::{literal, literal_or_null},
@@ -74,22 +74,6 @@ pub(crate) fn prune_sql(target: &FenceTarget, stream: StreamId, low_watermark: S
         target.table(tables::INTENT),
         target.condition()
     )
-}
-
-/// Tables leave a stream, which then counts their DDL as done. It must not remove the intents that their next stream needs.
-pub fn detach(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> SqlWrite {
-    let (table, condition, control) = (target.table(tables::INTENT), target.condition(), StreamId::CONTROL);
-    SqlWrite::new(format!(
-        "UPDATE {table} SET stream = {control} WHERE {condition} AND stream = {stream} AND sequence_number > {low_watermark}"
-    ))
-}
-
-/// Removes the intents of these transactions, except those of the main stream.
-pub fn remove(target: &FenceTarget, first: SequenceNumber, last: SequenceNumber) -> SqlWrite {
-    let (table, condition) = (target.table(tables::INTENT), target.condition());
-    SqlWrite::new(format!(
-        "DELETE FROM {table} WHERE {condition} AND stream <> 0 AND sequence_number BETWEEN {first} AND {last}"
-    ))
 }
 
 /// How long ago a piece was announced, by the target's clock.

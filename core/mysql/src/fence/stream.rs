@@ -1,6 +1,7 @@
 //! The progress rows of one stream as a whole: how they are reset, closed to their appliers, and read.
+//! Also what happens to its DDL intents when tables leave it.
 
-use dm_fence::{ProgressRow, ReadPoint, Slicing, StreamId};
+use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
 use mysql_async::Conn;
 
 use super::{
@@ -46,4 +47,20 @@ pub async fn rows(conn: &mut Conn, target: &FenceTarget, stream: StreamId) -> Re
     let mut rows = row::read(conn, target, Which::All, Lock::Without, Contents::Trusted).await?.rows;
     rows.retain(|row| row.stream == stream);
     Ok(rows)
+}
+
+/// Tables leave a stream, which then counts their DDL as done. It must not remove the intents that their next stream needs.
+pub fn detach_intents(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> SqlWrite {
+    let (table, condition, control) = (target.table(tables::INTENT), target.condition(), StreamId::CONTROL);
+    SqlWrite::new(format!(
+        "UPDATE {table} SET stream = {control} WHERE {condition} AND stream = {stream} AND sequence_number > {low_watermark}"
+    ))
+}
+
+/// Removes the intents of these transactions, except those of the main stream.
+pub fn remove_intents(target: &FenceTarget, first: SequenceNumber, last: SequenceNumber) -> SqlWrite {
+    let (table, condition) = (target.table(tables::INTENT), target.condition());
+    SqlWrite::new(format!(
+        "DELETE FROM {table} WHERE {condition} AND stream <> 0 AND sequence_number BETWEEN {first} AND {last}"
+    ))
 }

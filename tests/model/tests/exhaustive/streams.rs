@@ -17,7 +17,7 @@ fn every_change_takes_effect_once_and_every_table_can_return() {
     assert!(!outcomes.contains(&false));
 }
 
-/// This is a known gap (shard-merge.md, "Limits"). No change is lost or repeated.
+/// This is a known gap (internals/shard-merge.md, "Limits"). No change is lost or repeated.
 #[test]
 fn a_drop_of_a_schema_can_wait_until_an_operator_acts() {
     let report = explore(&Streams::new(NEEDS_OPERATOR, None), BOUND, true);

@@ -1,4 +1,4 @@
-//! One try to copy a table and its family while the streams run (table-copy.md).
+//! One try to copy a table and its family while the streams run (internals/table-copy.md).
 //!
 //! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. While it runs, it
 //! owns its tables' rows in `dm_table_stream`. It may be cancelled anywhere: these rows always say what the target has.

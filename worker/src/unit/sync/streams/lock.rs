@@ -17,7 +17,7 @@ use dm_model::{
     BinlogPosition, TableName,
     error::{Chain, Report, Retry},
 };
-use dm_mysql::fence::{DdlPiece, intent, merged_table};
+use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
 use dm_shard::{Answer, Execution, MergedTable};
 use dm_sync_core::{
     coordinator::execution_number,
@@ -211,7 +211,7 @@ impl Streams {
         for merged in &merged {
             statements.push(merged_table::put(target, &merged.target, merged));
             let number = execution_number(&merged.target);
-            statements.extend(merged.executing.is_none().then(|| intent::remove(target, number, number)));
+            statements.extend(merged.executing.is_none().then(|| stream::remove_intents(target, number, number)));
         }
         self.commit(rows, statements).await?;
         merged.into_iter().for_each(|merged| self.core.merged_committed(merged));

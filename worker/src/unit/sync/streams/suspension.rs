@@ -11,7 +11,7 @@ use dm_model::{TableName, error::Retry};
 use dm_mysql::fence::{
     SqlWrite,
     fact::{self, Fact},
-    intent, stream,
+    stream,
 };
 use dm_runtime::clock;
 use dm_sync_core::{
@@ -100,7 +100,7 @@ impl Streams {
                 self.core.family(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
             let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream)) else { break };
             let resume = self.close_stream(stream).await?;
-            statements.push(intent::detach(&self.ownership.target, stream, resume.low_watermark));
+            statements.push(stream::detach_intents(&self.ownership.target, stream, resume.low_watermark));
             closed.insert(stream, resume);
         }
         self.end_copy_of(tables).await?;

@@ -57,7 +57,7 @@ fn every_change_arrives_once_whichever_stream_has_its_table() {
     }
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    // A known gap, which must stay rare (shard-merge.md, "Limits").
+    // A known gap, which must stay rare (internals/shard-merge.md, "Limits").
     assert!(counts.get("stuck at a drop").is_none_or(|n| n * 40 < counts["start"]));
     for kind in ["crash", "refusal", "lock passed", "joint DDL", "archive", "return", "failover", "other order"] {
         assert!(counts.contains_key(kind), "no {kind} in any seed");
