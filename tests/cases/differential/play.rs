@@ -54,7 +54,7 @@ impl Outcome {
 
 /// The server's error number in the text of our error.
 fn server_error(text: &str) -> Option<&str> {
-    let (_, after) = text.split_once("ERROR ")?;
+    let (_, after) = text.split_once("Error ").or_else(|| text.split_once("ERROR "))?;
     after.split([' ', ':']).next()
 }
 

@@ -4,6 +4,7 @@ USE app
 CREATE TABLE t (a INT)
 -- copy and follow
 -- compare
+SET GLOBAL gtid_strict_mode = OFF
 SET gtid_domain_id = 7, gtid_seq_no = 100
 INSERT INTO t VALUES (1)
 SET server_id = 9, gtid_seq_no = 50
