@@ -343,11 +343,11 @@ impl Service {
             Reason::NotLeader => {
                 self.leader_hint = Some(rejected.leader_addr).filter(|addr| !addr.is_empty());
             }
-            Reason::NotReady | Reason::Unspecified => debug!(addr, %message, "master is not ready"),
+            Reason::NotReady | Reason::Unspecified => debug!(addr, detail = %message, "master is not ready"),
             Reason::SessionExpired => self.on_expired(&message),
             Reason::NameTaken => {
                 let since = *self.name_refused_since.get_or_insert_with(Instant::now);
-                warn!(addr, %message, "the name of this worker is taken");
+                warn!(addr, detail = %message, "the name of this worker is taken");
                 if since.elapsed() > NAME_WAIT_LIMIT {
                     return Err(Error::NameTaken { name: self.identity.name.clone(), message });
                 }
@@ -365,13 +365,13 @@ impl Service {
             self.leader_hint = None;
         }
         if self.foreign.insert(addr.to_owned()) {
-            warn!(addr, message, "this address belongs to another cluster by now, looking for our masters elsewhere");
+            warn!(addr, detail = %message, "this address belongs to another cluster by now, looking for our masters elsewhere");
         }
     }
 
     /// The leader has given our subtasks to other workers. All of them end here, and the worker opens a new session.
     fn on_expired(&mut self, message: &str) {
-        warn!(session = self.session_id, message, "session expired, ending its subtasks");
+        warn!(session = self.session_id, detail = %message, "session expired, ending its subtasks");
         self.session_id = 0;
         self.desired.send_modify(|desired| {
             if let Some(desired) = desired {

@@ -155,7 +155,7 @@ impl Peers {
     /// Whether the message is for this node and comes from the known store. Returns the node id of the sender.
     pub(crate) async fn admit(&self, header: &Option<pb::Header>) -> Result<u64, Status> {
         let refuse = |message: String| {
-            tracing::warn!(%message, "refused a message of another master");
+            tracing::warn!(detail = %message, "refused a message of another master");
             Status::failed_precondition(message)
         };
         let header = header.as_ref().ok_or_else(|| Status::invalid_argument("message without header"))?;
@@ -193,7 +193,7 @@ impl Peers {
     async fn check_reply(&self, node: u64, metadata: &MetadataMap) -> Result<(), Status> {
         let store = metadata.get(STORE_KEY).and_then(|value| value.to_str().ok()).unwrap_or_default();
         self.check_store(node, store).await.map_err(|message| {
-            tracing::warn!(%message, "dropped a reply of another master");
+            tracing::warn!(detail = %message, "dropped a reply of another master");
             Status::failed_precondition(message)
         })
     }

@@ -88,7 +88,7 @@ pub async fn serve(context: Context, leading: Arc<Leading>, mut inbox: Streaming
     let (session, worker) = match admit(&leading, &hello).await {
         Ok(admitted) => admitted,
         Err((reason, message)) => {
-            info!(worker = hello.worker, reason = reason.as_str_name(), message, "session refused");
+            info!(worker = hello.worker, reason = reason.as_str_name(), detail = %message, "session refused");
             context.metrics.session_rejected(reason.as_str_name());
             let _ = outbox.send(Ok(rejected(&context, reason, message))).await;
             return;
