@@ -261,8 +261,9 @@ async fn operators_survive(bench: &mut Bench) -> Result<()> {
     bench.add_rows("survive", 300, 2).await?;
     let error = bench.wait_error("survive").await?;
     let first = start_of(&error)?;
-    dmctl.ok(&["binlog", "skip", "survive", "-b", &first]).await?;
-    dmctl.ok(&["binlog", "revert", "survive", "-b", &first]).await?;
+    // a skip at the position of the error would resume the subtask
+    dmctl.ok(&["binlog", "skip", "survive", "-b", "mysql-bin.999999:4"]).await?;
+    dmctl.ok(&["binlog", "revert", "survive", "-b", "mysql-bin.999999:4"]).await?;
     ensure!(listed(&dmctl.ok(&["binlog", "list", "survive"]).await?)?.is_empty());
     dmctl.ok(&["binlog", "skip", "survive", "-b", &first]).await?;
     let worker = bench.worker_of("ops").await?;

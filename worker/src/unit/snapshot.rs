@@ -131,11 +131,13 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the progress rows as they are in the target now.
     async fn run(mut self) -> Result<(FullCopy, Vec<ProgressRow>), Leave> {
-        self.ownership.context.cell.announce(|view| {
-            view.stage = Stage::Running;
-            view.unit = Some(UnitKind::Load);
-            view.unit_view = UnitView::Load(LoadView::default());
-        });
+        if !self.is_replicating() {
+            self.ownership.context.cell.announce(|view| {
+                view.stage = Stage::Running;
+                view.unit = Some(UnitKind::Load);
+                view.unit_view = UnitView::Load(LoadView::default());
+            });
+        }
         self.load_stored().await?;
         if self.is_over() {
             return self.finish().await;
@@ -189,6 +191,11 @@ impl<'a> Snapshot<'a> {
             }
         }
         Ok(())
+    }
+
+    /// An earlier run has completed the copy, and replication follows. Users must not see the subtask go back to `Load`.
+    fn is_replicating(&self) -> bool {
+        self.ownership.config.mode.has_sync() && !self.ownership.takeover.taken.resume.location.is_empty()
     }
 
     /// Everything is copied: the progress rows have a location, or all chunks are done.
@@ -330,7 +337,12 @@ impl<'a> Snapshot<'a> {
     }
 
     fn show(&self, load: LoadView) {
-        show(&self.ownership.context.cell, load);
+        let cell = &self.ownership.context.cell;
+        if self.is_replicating() {
+            cell.update(|view| view.copied_bytes = load.finished_bytes);
+        } else {
+            show(cell, load);
+        }
     }
 }
 
