@@ -248,7 +248,8 @@ async fn every_method_asks_the_authority_first() {
             include_str!("../../proto/proto/meta.proto"),
             include_str!("../../proto/proto/session.proto"),
         ];
-        let all: Vec<String> = files.into_iter().flat_map(methods).collect();
+        let is_of_master = |method: &String| !method.starts_with("/pb.Worker/");
+        let all: Vec<String> = files.into_iter().flat_map(methods).filter(is_of_master).collect();
         assert!(all.len() >= 20 && all.contains(&"/dm.session.Session/Attach".to_owned()), "{all:?}");
         for method in all {
             assert_eq!(masters.ask(&addr, &method).await, Code::PermissionDenied, "{method}");
