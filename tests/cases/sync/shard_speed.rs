@@ -67,18 +67,24 @@ async fn a_waiting_shard_stops_nothing_else_and_catches_up() -> Result<()> {
     let catching_up = speed(&mut target, &waiting).await?;
     group.settle().await?;
 
-    // The main stream gets the same transactions of that shard, and no others.
-    group.runs.remove(0).drain().await?;
-    for id in &mut waiting {
-        *id = insert(&group, &mut sources[0], 0, ROWS).await?;
-    }
-    group.runs.insert(0, group.run(0)?);
-    let main = speed(&mut target, &waiting).await?;
+    let n_rows = waiting.len() * ROWS;
     println!(
-        "{wait:?} of waiting, {} rows: longest lag of the others {longest:?}; catch-up {catching_up:.0} rows/s, main stream \
-         {main:.0} rows/s, ratio {:.2}",
-        waiting.len() * ROWS,
-        catching_up / main
+        "{wait:?} of waiting, {n_rows} rows: longest lag of the others {longest:?}, catch-up {catching_up:.0} rows/s"
     );
+
+    // The catch-up stream has also read the transactions of three other shards, without applying them.
+    for (binlog, n_shards) in [("the same binlog", 4), ("a binlog of that shard only", 1)] {
+        group.runs.remove(0).drain().await?;
+        for id in &mut waiting {
+            *id = insert(&group, &mut sources[0], 0, ROWS).await?;
+            for shard in 1..n_shards {
+                insert(&group, &mut sources[0], shard, 1).await?;
+            }
+        }
+        group.runs.insert(0, group.run(0)?);
+        let main = speed(&mut target, &waiting).await? * (ROWS + n_shards - 1) as f64 / ROWS as f64;
+        println!("main stream on {binlog}: {main:.0} rows/s, ratio {:.2}", catching_up / main);
+        group.settle().await?;
+    }
     group.finish().await
 }
