@@ -109,7 +109,15 @@ impl Connector {
             tls::client_config(given).map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
         }
         // The library panics on some answers to a login. In a separate task, that becomes an error like others.
-        let connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
+        let mut connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
+        // The library cuts a zero off the end of a nonce. One in 256 nonces of ed25519 and parsec ends so: then the right
+        // password is refused, or the library panics. A second login gets another nonce.
+        if matches!(
+            &connected,
+            Err(_) | Ok(Err(mysql_async::Error::Server(mysql_async::ServerError { code: 1045, .. })))
+        ) {
+            connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
+        }
         let unreadable =
             |_| mysql_async::Error::from(std::io::Error::other("the server's answer to the login cannot be read"));
         let mut conn = connected.map_err(unreadable).and_then(|conn| conn).map_err(failed)?;
