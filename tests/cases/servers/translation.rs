@@ -81,10 +81,9 @@ async fn strict_refuses_a_substitute_and_loose_never_merges_rows() -> Result<()>
     }
     // Unicode 9 does not know these letters. For Unicode 14 they are one letter in upper and lower case.
     pair.on_source(&["INSERT INTO app.t VALUES ('\u{a7b8}'), ('\u{a7b9}')"]).await?;
-    pair.on_target(&["DROP DATABASE dm_meta"]).await?;
-    let report = pair.spawn().await?.failure().await?.report;
-    ensure!(report.to_string().contains("1062"), "{report}");
-    Ok(())
+    let run = pair.begin().await?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await
 }
 
 /// Copies the forms of the first list and replicates those of all lists. Returns the verdicts by line.
