@@ -203,7 +203,9 @@ impl Target {
         );
         let mut reached = self.show("altered").await?;
         reached.columns.sort_by_key(|it| shown[1].column(&it.name).map(|(at, _)| at));
-        let rest = reached.clauses_to(&shown[1])?;
+        let mut rest = reached.clauses_to(&shown[1])?;
+        // TiDB cannot convert utf8mb4 to utf8, so the translation leaves the wider charset there.
+        rest.retain(|clause| !(is_tidb && clause.contains("CHARACTER SET utf8 ")));
         ensure!(rest.is_empty() && group.locks.list().is_empty(), "left: {rest:?}, {:?}", group.locks.list());
         Ok(())
     }
