@@ -70,9 +70,11 @@ pub(super) type Answer = Option<(Rows, u8)>;
 #[derive(Debug)]
 pub(super) struct Rules {
     config: Arc<Config>,
-    answers: RefCell<HashMap<(Rows, Question), Answer>>,
-    owners: RefCell<HashMap<(Option<Row>, [u8; 2]), Owner>>,
+    answers: Cache<(Rows, Question), Answer>,
+    owners: Cache<(Option<Row>, [u8; 2]), Owner>,
 }
+
+type Cache<K, V> = RefCell<HashMap<K, V>>;
 
 impl Rules {
     pub(super) fn new() -> Self {
