@@ -16,7 +16,7 @@ setup:
 
 build:
 	@.ci/setup demo
-	cargo build --locked -p dm-master -p dm-worker -p dmctl -p dm-demo
+	CARGO_INCREMENTAL=0 cargo build --locked -p dm-master -p dm-worker -p dmctl -p dm-demo
 
 # A three-master cluster migrates sharded MariaDB data while writers write, and survives the loss of its leader and a worker.
 # KEEP=1 leaves the cluster running and prints commands to play with.
@@ -27,14 +27,14 @@ demo: build
 PROFILE ?= smoke
 SEED ?= 1
 TIME ?= 3600
-jepsen: setup build
-	cargo build --locked -p dm-drill
+jepsen: setup
+	cargo build --locked --profile test -p dm-master -p dm-worker -p dmctl -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
 # Unit, property and integration tests, the latter against real MariaDB 10.11 and MySQL 9.7. Programs and tests are built at once: one
 # after the other they would differ in features, and everything would be compiled twice. TEST_ARGS='-- --exact name' runs some.
 test: setup
-	cargo build --locked --workspace --bins --tests
+	cargo build --locked --profile test --workspace --bins --tests
 	cargo test --locked --workspace --tests --no-fail-fast $(TEST_ARGS)
 
 # Reads only: what a change must pass before it is proposed.
@@ -55,7 +55,7 @@ fix:
 # More seeds of the control plane's simulation than `make test` runs; a failure prints how to replay it. docs/proofs.md.
 SEEDS ?= 2000
 sim: setup
-	cargo run --locked -p dm-sim -- --seeds $(SEEDS) $(SIM_ARGS)
+	cargo run --locked --profile test -p dm-sim -- --seeds $(SEEDS) $(SIM_ARGS)
 
 # The crash matrix, whole: an owner killed or frozen at every named point, in 816 cells; `make test` runs 102 of them. SEED draws
 # other moments; CELLS='commit kill' runs only cells whose text has that. docs/proofs.md.
@@ -73,7 +73,7 @@ soak: setup
 # Puts known faults back, one at a time, and demands that a test on real servers finds each. FAULTS='NoOrder' tries some. docs/proofs.md.
 .PHONY: mutants
 mutants: setup
-	cargo build --locked --workspace --bins --tests
+	cargo build --locked --profile test --workspace --bins --tests
 	@sh tests/mutants.sh $(FAULTS)
 
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
