@@ -14,7 +14,7 @@ status=0
 # run FAULT KIND NAME. `found` plays a script of the differential run, and `random` its random histories.
 run() {
     case $2 in
-    found) DM_FAULT=$1 DM_FOUND=$3 $RUN differential -- found:: ;;
+    found) DM_FAULT=$1 DM_REGRESSION=$3 $RUN differential -- regressions:: ;;
     random)
         DM_FAULT=$1 DM_ONLY=$3 DM_SHRINK=0 DM_PAIR='mariadb-10.11 to mariadb-10.11' $RUN differential -- random::
         ;;

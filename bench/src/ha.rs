@@ -11,7 +11,7 @@ pub mod cold_start;
 pub mod deployment;
 pub mod disk;
 pub mod etcd;
-pub mod flow;
+pub mod replication_gaps;
 pub mod leader;
 pub mod locks;
 pub mod masters_down;

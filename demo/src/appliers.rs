@@ -7,7 +7,7 @@ use dm_tests::wait;
 use mysql_async::Conn;
 
 use super::{
-    place::{Place, TASK},
+    environment::{Place, TASK},
     shop::{self, Ends, SHOPS},
 };
 use dm_tests::progress_rows::{self, Appliers};

@@ -15,7 +15,7 @@ use dm_tests::probe::Prober;
 
 use super::{
     appliers,
-    place::Place,
+    environment::Place,
     shop::{self},
 };
 

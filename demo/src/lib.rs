@@ -8,7 +8,7 @@
 pub mod appliers;
 pub mod faults;
 pub mod monitoring;
-pub mod place;
+pub mod environment;
 pub mod progress;
 pub mod report;
 pub mod rollout;
@@ -25,7 +25,7 @@ use dm_tests::probe::{self, Prober};
 use self::{
     faults::Faults,
     monitoring::Prometheus,
-    place::Place,
+    environment::Place,
     progress::{Console, Phase},
     report::Report,
     rollout::Rollout,

@@ -4,7 +4,7 @@ use std::{io::IsTerminal, process::ExitCode, time::Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, ValueEnum};
-use dm_demo::{place::Place, progress::Console, report::Report};
+use dm_demo::{environment::Place, progress::Console, report::Report};
 use dm_tests::{Version, server::tidb};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -64,7 +64,7 @@ impl Prometheus {
         let mut queries = Vec::new();
         for dashboard in DASHBOARDS {
             let text = dashboard
-                .replace("$task", crate::place::TASK)
+                .replace("$task", crate::environment::TASK)
                 .replace("$source", ".*")
                 .replace("$__rate_interval", "1m");
             let dashboard: Value = serde_json::from_str(&text)?;

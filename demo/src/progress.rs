@@ -12,7 +12,7 @@ use std::{
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::place::Subtask;
+use super::environment::Subtask;
 
 const PLAIN_PACE: Duration = Duration::from_secs(3);
 

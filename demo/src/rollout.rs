@@ -9,7 +9,7 @@ use dm_tests::{shard_state, wait};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    place::{Place, TASK},
+    environment::{Place, TASK},
     progress::Console,
     shop::{self, Alter, SHOPS},
     writer::Writer,

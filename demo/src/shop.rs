@@ -14,7 +14,7 @@ use dm_tests::{
 };
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 
-use super::place::Place;
+use super::environment::Place;
 
 /// A source and what is on it.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dm_demo::{
-    place::Place,
+    environment::Place,
     shop::{self, SHARD_STRIDE, SHOPS},
     writer::Writer,
 };

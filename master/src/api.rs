@@ -42,11 +42,11 @@ use tonic::{
 };
 
 use crate::{
-    authority::{Access, Caller, Rpc},
+    authorization::{Access, Caller, Rpc},
     context::Context,
     error::Error,
     forward::{self, FORWARDED, LEADER_WAIT, Route},
-    leading::Leading,
+    leader_state::Leading,
 };
 
 /// The largest request. Configurations are stored in the log, whose entries have the same limit.

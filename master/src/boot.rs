@@ -35,7 +35,7 @@ use tracing::{info, warn};
 
 use crate::{
     api,
-    authority::{Authority, EveryoneAdmitted},
+    authorization::{Authority, EveryoneAdmitted},
     cluster::Cluster,
     context::{Context, SESSION_TTL},
     error::Error,

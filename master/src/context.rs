@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::{
-    authority::Authority, cluster::Cluster, error::Error, latch::Latches, leading::Leading, metrics::MasterMetrics,
+    authorization::Authority, cluster::Cluster, error::Error, task_lock::Latches, leader_state::Leading, metrics::MasterMetrics,
     precheck::progress::Prechecks,
 };
 

@@ -11,7 +11,7 @@ use dm_runtime::channel::was_never_sent;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, metadata::MetadataMap};
 
-use crate::{context::Context, error::Error, leading::Leading};
+use crate::{context::Context, error::Error, leader_state::Leading};
 
 /// Marks a forwarded request.
 pub const FORWARDED: &str = "dm-forwarded";

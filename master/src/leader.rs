@@ -6,7 +6,7 @@
 //! leader does not restart subtasks: the sessions of workers continue.
 
 pub mod assignments;
-pub mod attach;
+pub mod worker_stream;
 pub mod fence;
 pub mod heartbeat;
 pub mod locks;
@@ -15,7 +15,7 @@ pub mod pusher;
 pub mod reconciler;
 pub mod registrar;
 pub mod reports;
-pub mod search;
+pub mod worker_probe;
 mod version;
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use tracing::{info, warn};
 use crate::{
     context::Context,
     error::Error,
-    leading::{
+    leader_state::{
         Leading, now, placements::Placements, progress, progress::ProgressQueue, sessions::Sessions, statuses::Statuses,
     },
 };
@@ -117,7 +117,7 @@ async fn lead(context: &Context, leading: Arc<Leading>, ended: impl Future<Outpu
     let duties = Tasks::new();
     duties.spawn("registrar", registrar::run(context.clone(), Arc::clone(&leading)));
     duties.spawn("version", version::raise(context.knows_version, Arc::clone(&leading)));
-    duties.spawn("search", search::run(Arc::clone(&leading)));
+    duties.spawn("search", worker_probe::run(Arc::clone(&leading)));
     duties.spawn("pusher", pusher::run(Arc::clone(&leading)));
     duties.spawn("progress", progress::run(Arc::clone(&leading)));
     duties.spawn("reconciler", reconciler::run(context.clone(), Arc::clone(&leading)));

@@ -5,7 +5,7 @@
 //! change and how; dm-raft makes the masters agree. If it cannot start, it prints an error with a code and what to do.
 
 pub mod api;
-pub mod authority;
+pub mod authorization;
 pub mod backup;
 pub mod boot;
 pub mod cluster;
@@ -16,9 +16,9 @@ pub mod error;
 pub mod evict;
 pub mod flags;
 pub mod forward;
-pub mod latch;
+pub mod task_lock;
 pub mod leader;
-pub mod leading;
+pub mod leader_state;
 pub mod metrics;
 pub mod precheck;
 pub mod restore;

@@ -1,20 +1,20 @@
 //! The precheck of a task: what source and target must be able to do, checked before the task starts.
 //!
-//! First [`look`] asks the servers, all sources at the same time, and [`trial`] tries the new tables in a scratch schema.
+//! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new tables in a scratch schema.
 //! Then the checks judge the answers; they are pure functions. If a server could not be asked, the task fails the precheck.
 
 mod cascades;
 mod collisions;
 pub mod expressions;
 pub mod from_dm;
-pub mod items;
+pub mod server_checks;
 pub mod layout;
-pub mod look;
+pub mod gather;
 pub mod probes;
 pub mod progress;
 pub mod tables;
 mod translation;
-pub mod trial;
+pub mod dry_run;
 pub mod verdict;
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ use dm_model::error::Scope;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use self::look::{Both, Unseen};
+use self::gather::{Both, Unseen};
 pub use self::verdict::{Check, Finding, Limits, PrecheckResult, State};
 
 use crate::error::Error;
@@ -55,8 +55,8 @@ pub async fn run(
     let listed = prechecks.begin(task.name.as_str());
     let steps = listed.as_ref();
     let looking = join_all(subtasks.iter().map(|subtask| async move {
-        let seen = look::look(subtask, steps).await;
-        let trials = if tries_tables { trial::run(subtask, &seen, steps).await } else { trial::Trials::default() };
+        let seen = gather::look(subtask, steps).await;
+        let trials = if tries_tables { dry_run::run(subtask, &seen, steps).await } else { dry_run::Trials::default() };
         (seen, trials)
     }));
     let Ok(seen) = timeout(LIMIT, looking).await else {
@@ -69,10 +69,10 @@ pub async fn run(
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
     let mut checks = vec![keys(warnings)];
     for (subtask, seen) in subtasks.iter().zip(&seen) {
-        checks.extend(items::of_source(task, subtask, seen, &is_ignored));
+        checks.extend(server_checks::of_source(task, subtask, seen, &is_ignored));
         checks.extend(seen.source.as_ref().ok().and_then(|source| expressions::check(subtask, source)));
     }
-    checks.extend(items::of_target(subtasks, &seen, &is_ignored));
+    checks.extend(server_checks::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
     checks.extend(probes::of_task(subtasks, &seen, &is_ignored).await);

@@ -11,7 +11,7 @@ use dm_mysql::{
 use dm_rules::online_ddl::{OnlineDdl, TableKind};
 use tokio::time::timeout;
 
-use crate::{error::Error, precheck::look::meta_tables};
+use crate::{error::Error, precheck::gather::meta_tables};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -7,7 +7,7 @@ mod cluster {
 
 use std::{sync::Arc, time::Duration};
 
-use dm_master::authority::{Access, Authority, Caller, EveryoneAdmitted, Rpc};
+use dm_master::authorization::{Access, Authority, Caller, EveryoneAdmitted, Rpc};
 use dm_model::{SourceId, TaskName};
 use dm_proto::{
     meta::{CasRequest, GetRequest, PutRequest},

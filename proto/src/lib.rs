@@ -9,8 +9,8 @@
 //! Compatibility: fields are only added, with new numbers; a removed field is reserved.
 
 pub mod convert;
-mod passed_on;
-mod texts;
+mod pass_through;
+mod shared_texts;
 
 /// dmctl and masters.
 pub mod pb {
@@ -46,7 +46,7 @@ mod dm {
 }
 
 pub use dm::{meta, raft, raftlog, session};
-pub use passed_on::PassedOn;
+pub use pass_through::PassedOn;
 
 /// Descriptors of all messages, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -8,10 +8,10 @@
 mod availability;
 #[path = "cluster/backup.rs"]
 mod backup;
-#[path = "cluster/bench.rs"]
-mod bench;
-#[path = "cluster/cases.rs"]
-mod cases;
+#[path = "cluster/fixture.rs"]
+mod fixture;
+#[path = "cluster/runner.rs"]
+mod runner;
 #[path = "cluster/commands.rs"]
 mod commands;
 #[path = "cluster/cutover.rs"]
@@ -32,8 +32,8 @@ mod lost_binlogs;
 mod membership;
 #[path = "cluster/operators.rs"]
 mod operators;
-#[path = "cluster/placing.rs"]
-mod placing;
+#[path = "cluster/placement.rs"]
+mod placement;
 #[path = "cluster/precheck.rs"]
 mod precheck;
 #[path = "cluster/refusals.rs"]

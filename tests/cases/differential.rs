@@ -1,7 +1,7 @@
 //! Source and target are equal after random histories, on servers of all versions.
 //!
 //! A history is generated from a seed ([`history`], [`ddl`], [`world`], [`column`]) or read from a script, and executed
-//! on two servers ([`play`]). [`found`] executes the scripts of errors that were found before. [`switches`] lists known
+//! on two servers ([`play`]). [`regressions`] executes the scripts of errors that were found before. [`switches`] lists known
 //! errors, and refusals that are correct.
 
 #[path = "differential/column.rs"]
@@ -10,8 +10,8 @@ mod column;
 mod ddl;
 #[path = "differential/family.rs"]
 mod family;
-#[path = "differential/found.rs"]
-mod found;
+#[path = "differential/regressions.rs"]
+mod regressions;
 #[path = "differential/history.rs"]
 mod history;
 #[path = "differential/play.rs"]

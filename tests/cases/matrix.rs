@@ -7,18 +7,18 @@
 
 #[path = "matrix/cell.rs"]
 mod cell;
-#[path = "matrix/life.rs"]
-mod life;
+#[path = "matrix/worker_process.rs"]
+mod worker_process;
 #[path = "matrix/load.rs"]
 mod load;
 #[path = "matrix/mutants.rs"]
 mod mutants;
-#[path = "matrix/place.rs"]
-mod place;
+#[path = "matrix/environment.rs"]
+mod environment;
 #[path = "matrix/run.rs"]
 mod run;
-#[path = "matrix/texts.rs"]
-mod texts;
+#[path = "matrix/config.rs"]
+mod config;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,7 +29,7 @@ use std::{
 use cell::{Action, Cell};
 use dm_mysql::fail_point::Mutant;
 use dm_tests::ServerKind;
-use place::{Servers, Stream};
+use environment::{Servers, Stream};
 
 const SEED: u64 = 1;
 

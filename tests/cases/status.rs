@@ -4,12 +4,12 @@
 
 #[path = "status/ask.rs"]
 mod ask;
-#[path = "cluster/bench.rs"]
+#[path = "cluster/fixture.rs"]
 #[allow(dead_code, reason = "shared with the cluster's cases, which need more of it")]
-mod bench;
-#[path = "cluster/cases.rs"]
+mod fixture;
+#[path = "cluster/runner.rs"]
 #[allow(dead_code, reason = "shared with the cluster's cases, which need more of it")]
-mod cases;
+mod runner;
 #[path = "status/fields.rs"]
 mod fields;
 #[path = "status/hung.rs"]

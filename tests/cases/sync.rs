@@ -1,34 +1,34 @@
 //! Replication on real servers, without masters: a subtask is run in this process and the servers' tables are compared.
 //!
-//! [`bench`] starts servers and runs a subtask under an epoch; each other file is a topic. A test's name begins with the
+//! [`fixture`] starts servers and runs a subtask under an epoch; each other file is a topic. A test's name begins with the
 //! pair of servers it runs on.
 
 #[path = "sync/alter_phases.rs"]
 mod alter_phases;
 #[path = "sync/as_of.rs"]
 mod as_of;
-#[path = "sync/bench.rs"]
-mod bench;
+#[path = "sync/fixture.rs"]
+mod fixture;
 #[path = "sync/cascades.rs"]
 mod cascades;
-#[path = "sync/copied.rs"]
-mod copied;
+#[path = "sync/failover_after_copy.rs"]
+mod failover_after_copy;
 #[path = "sync/ddl.rs"]
 mod ddl;
 #[path = "sync/dml.rs"]
 mod dml;
 #[path = "sync/failover.rs"]
 mod failover;
-#[path = "sync/hostile.rs"]
-mod hostile;
+#[path = "sync/corruption.rs"]
+mod corruption;
 #[path = "sync/keys.rs"]
 mod keys;
 #[path = "sync/large.rs"]
 mod large;
-#[path = "sync/lenient.rs"]
-mod lenient;
-#[path = "sync/middleman.rs"]
-mod middleman;
+#[path = "sync/non_strict.rs"]
+mod non_strict;
+#[path = "sync/source_proxy.rs"]
+mod source_proxy;
 #[path = "sync/names.rs"]
 mod names;
 #[path = "sync/online_ddl.rs"]
@@ -70,7 +70,7 @@ macro_rules! on_pairs {
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $name() -> anyhow::Result<()> {
                     use dm_tests::ServerKind::*;
-                    super::$case(crate::bench::Bench::start($source, $target, $gtid).await?).await
+                    super::$case(crate::fixture::Bench::start($source, $target, $gtid).await?).await
                 }
             )+
         }

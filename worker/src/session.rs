@@ -34,14 +34,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Streaming, transport::Channel};
 use tracing::{debug, info, warn};
 
-mod newest;
+mod newest_leader;
 
-use self::newest::{Leader, Newest};
+use self::newest_leader::{Leader, Newest};
 use crate::{
     assignment::{self, Assignments, PasswordKey},
     metrics::{Operation, ProcessMetrics},
     status::Board,
-    supervisor::acted::Acted,
+    supervisor::applied_revision::Acted,
 };
 
 /// Longest wait for a dial or for the first answer on a stream: masters are near.

@@ -3,7 +3,7 @@
 //! Owns the set of running subtasks. [`plan`] decides what to do, [`subtask`] does it. Ends when it was told to drain
 //! and all subtasks have ended.
 
-pub mod acted;
+pub mod applied_revision;
 pub mod backoff;
 pub mod plan;
 pub mod subtask;
@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use self::{
-    acted::Acted,
+    applied_revision::Acted,
     plan::{Have, Step, Want},
 };
 use crate::{

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use super::{
     deployment::{Deployment, N_CALM_ACKS, RECOVERY_LIMIT},
     disk::Disk,
-    flow::Flow,
+    replication_gaps::Flow,
     samples::{Limit, OWN_LEADER_KILL, Samples, Table},
 };
 use dm_tests::probe::Prober;

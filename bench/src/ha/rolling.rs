@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     deployment::{Deployment, RECOVERY_LIMIT},
-    flow::Flow,
+    replication_gaps::Flow,
     samples::{Limit, Samples, Table},
 };
 

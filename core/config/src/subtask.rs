@@ -3,7 +3,7 @@
 //! Combines the settings of the task and of the source. A resolved subtask contains its passwords in plain text.
 //! `Debug` does not show them; whoever serializes it must keep the result out of logs and files.
 
-mod refusal;
+mod unsupported;
 
 use dm_model::{Flavor, SubtaskId};
 use dm_rules::{
@@ -140,7 +140,7 @@ impl SubtaskConfig {
 
     /// Settings that this version cannot fulfil. A subtask with refusals must not start.
     pub fn refusals(&self) -> Vec<Error> {
-        refusal::of(self)
+        unsupported::of(self)
     }
 }
 

@@ -7,8 +7,8 @@ use crate::create_table::TableOption;
 use crate::statement::{Body, Statement, StatementKind};
 use crate::table::Table;
 
-mod modified;
-mod retyped;
+mod column_change;
+mod type_change;
 #[cfg(test)]
 mod tests;
 
@@ -128,8 +128,8 @@ fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
     match change {
         Change::AddConstraint(_) => E::ModifyConstraint,
         Change::DropColumn { .. } => E::DropColumn,
-        Change::ModifyColumn { def, place, .. } => modified::kind(&def.column.name, def, place, before),
-        Change::ChangeColumn { old, def, place, .. } => modified::kind(old, def, place, before),
+        Change::ModifyColumn { def, place, .. } => column_change::kind(&def.column.name, def, place, before),
+        Change::ChangeColumn { old, def, place, .. } => column_change::kind(old, def, place, before),
         Change::RenameColumn { .. } => E::RenameColumn,
         Change::SetDefault { .. } => E::ModifyDefaultValue,
         Change::DropIndex { .. } => E::DropIndex,

@@ -22,8 +22,8 @@ pub mod table;
 pub mod timestamp;
 pub mod tracker;
 pub mod translate;
-mod written;
-pub mod zone_use;
+mod original_text;
+pub mod time_zone_use;
 
 pub use charset_defaults::CharsetDefaults;
 pub use error::Error;
@@ -35,4 +35,4 @@ pub use split::{as_given, renames_together, split};
 pub use sql_mode::SqlMode;
 pub use statement::{Statement, StatementKind, Treatment, parse};
 pub use timestamp::Timestamps;
-pub use zone_use::ZoneUse;
+pub use time_zone_use::ZoneUse;

@@ -11,7 +11,7 @@ mod difference;
 mod identity;
 mod parse;
 pub mod print;
-mod spelling;
+mod normalize;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +20,7 @@ pub use build::Unknown;
 pub use charset::{max_bytes_per_char, of_collation};
 pub use difference::AmbiguousColumns;
 pub use parse::parse_create;
-pub use spelling::{DefaultValue, plain_words};
+pub use normalize::{DefaultValue, plain_words};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {

@@ -15,7 +15,7 @@ use crate::statement::{Body, StatementKind, TableRole};
 use crate::table::{Setting, Table, Unknown};
 
 #[cfg(test)]
-mod servers;
+mod recorded_tests;
 #[cfg(test)]
 mod tests;
 

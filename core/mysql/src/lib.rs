@@ -21,7 +21,7 @@ pub mod probe;
 pub mod redact;
 pub mod replica;
 pub mod schema;
-pub mod scratch;
+pub mod scratch_schema;
 pub mod script;
 pub mod session_setup;
 pub mod text;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     columns::{self, Mapping},
-    held::Fate,
+    overlap::Fate,
     log::Place,
     rows::{Entry, KnownRow, Rows},
     source::ExpectedChange,

@@ -9,7 +9,7 @@ use dm_fence::StreamId;
 
 use crate::{
     apply::{Ground, fate, image_of},
-    held::Fate,
+    overlap::Fate,
     source::ExpectedChange,
     streams::Moves,
     subtask::Subtask,

@@ -77,7 +77,7 @@ mod columns;
 mod copy;
 mod ddl;
 mod due;
-mod held;
+mod overlap;
 mod log;
 mod meta;
 mod rows;

@@ -10,7 +10,7 @@ use dm_fence::{SequenceNumber, StreamId};
 use dm_model::TableName;
 
 use crate::{
-    held::Bounds,
+    overlap::Bounds,
     log::Place,
     meta::{ChunkImage, ChunkState, ProgressImage},
     source::Source,

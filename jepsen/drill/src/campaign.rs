@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
     check::{Finding, register, revision},
-    net::{self, Network, sweep},
+    net::{self, Network, cleanup},
     nodes::WorkerProgram,
     plan::{Plan, Profile, generate, generate::Ground},
     report::{self, Outcome},
@@ -57,7 +57,7 @@ pub fn plan(profile: Profile, number: u64, seed: u64) -> Plan {
 /// # Errors
 /// A run could not continue, or a signal ended the program.
 pub async fn play(request: &Request, say: &(dyn Fn(&str) + Sync)) -> Result<bool> {
-    for line in sweep::sweep() {
+    for line in cleanup::sweep() {
         say(&format!("removed: {line}"));
     }
     let ground = if request.loopback { Ground::Loopback } else { Ground::Namespaces };

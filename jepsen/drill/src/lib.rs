@@ -3,7 +3,7 @@
 //!
 //! These modules do no I/O: plans from seeds ([`plan`]), the record of operations ([`history`]), the checkers
 //! ([`check`]), numbers ([`figures`]) and the report ([`report`]). The others do: namespaces ([`net`]), processes
-//! ([`nodes`], [`place`]), clients ([`workload`]), samples ([`samples`]), faults ([`nemesis`]), and the execution of a
+//! ([`nodes`], [`environment`]), clients ([`workload`]), samples ([`samples`]), faults ([`nemesis`]), and the execution of a
 //! run ([`play`], [`run`]). jepsen/README.md explains how to use it.
 
 pub mod campaign;
@@ -15,7 +15,7 @@ pub mod history;
 pub mod nemesis;
 pub mod net;
 pub mod nodes;
-pub mod place;
+pub mod environment;
 pub mod plan;
 pub mod play;
 pub mod random;

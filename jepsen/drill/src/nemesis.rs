@@ -17,7 +17,7 @@ use anyhow::Result;
 
 use super::{
     check::coverage::Effect,
-    place::Place,
+    environment::Place,
     plan::{Fault, Role},
     random::Random,
 };

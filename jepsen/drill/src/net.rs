@@ -3,11 +3,11 @@
 //! This module creates namespaces, interfaces and addresses; [`filter`] decides which packets pass. Database servers
 //! stay in the machine's own namespace and have addresses on its end of the bridge, so a connection between a worker
 //! and a database is cut at the worker. All names contain the process id of the run. Dropping the value removes
-//! everything; if a run was killed, the next one does it ([`sweep`]). It never changes an interface, a namespace or a
+//! everything; if a run was killed, the next one does it ([`cleanup`]). It never changes an interface, a namespace or a
 //! rule that no run has created.
 
 pub mod filter;
-pub mod sweep;
+pub mod cleanup;
 
 use std::{
     collections::BTreeMap,
@@ -178,7 +178,7 @@ RULES",
 impl Drop for Network {
     fn drop(&mut self) {
         if self.ground == Ground::Namespaces {
-            sweep::remove(&self.tag);
+            cleanup::remove(&self.tag);
         }
     }
 }

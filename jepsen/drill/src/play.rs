@@ -17,7 +17,7 @@ use super::{
     check::coverage::{Effect, Happened},
     data::N_SOURCES,
     figures, nemesis,
-    place::Place,
+    environment::Place,
     plan::{Group, Plan, Step},
     random::Random,
     samples::Samples,

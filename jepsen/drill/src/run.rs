@@ -32,12 +32,12 @@ use super::{
     history::{Asked, Operation},
     net::Network,
     nodes::WorkerProgram,
-    place::{self, Place},
+    environment::{self, Place},
     plan::Plan,
     play::{self, Gauges},
     report::Outcome,
     samples::{self, Samples, Seen},
-    workload::{Record, churn, prober, register as register_clients, shards, source},
+    workload::{Record, source_moves, prober, register as register_clients, shards, source},
 };
 
 /// How long the target may need to apply the last changes.
@@ -105,7 +105,7 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
     })?;
     let shard_clients = TASKS.map(|(_, mode)| shards::start(place, &writing, mode, plan.seed));
     let churn =
-        (plan.move_every_ms > 0).then(|| churn::start(place, &writing, Duration::from_millis(plan.move_every_ms)));
+        (plan.move_every_ms > 0).then(|| source_moves::start(place, &writing, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     let (happened, played) = play::play(&gauges, plan, say).await;
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
@@ -259,7 +259,7 @@ fn exactly_once(proof: Result<ProofResult>) -> Finding {
 }
 
 async fn accounts(opts: mysql_async::Opts, schema: &str) -> Result<bank::Accounts> {
-    let mut conn = place::connect(opts).await?;
+    let mut conn = environment::connect(opts).await?;
     let sql = format!("SELECT id, balance, n_changes FROM {schema}.accounts");
     let rows: Vec<(u64, i64, u64)> = conn.query(sql).await?;
     conn.disconnect().await?;
@@ -278,7 +278,7 @@ async fn money(place: &Place, seen: &Seen) -> Result<Finding> {
 }
 
 async fn appended(place: &Place, history: &[Operation]) -> Result<Finding> {
-    let mut conn = place::connect(place.target_opts()).await?;
+    let mut conn = environment::connect(place.target_opts()).await?;
     let mut rows: Vec<append::Row> = Vec::new();
     for k in 1..=N_SOURCES {
         rows.extend(conn.query::<append::Row, _>(format!("SELECT source, writer, n FROM bank_{k}.entries")).await?);

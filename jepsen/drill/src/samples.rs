@@ -19,7 +19,7 @@ use super::{
         control::{EpochSample, MasterSample},
     },
     data::{META, N_SOURCES, TASK},
-    place::{self, Place},
+    environment::{self, Place},
     workload::Record,
 };
 
@@ -73,7 +73,7 @@ async fn look_at_target(place: Arc<Place>, record: Record, samples: Samples) {
         pace.tick().await;
         let mut open = match conn.take() {
             Some(conn) => conn,
-            None => match place::connect(place.target_opts()).await {
+            None => match environment::connect(place.target_opts()).await {
                 Ok(conn) => conn,
                 Err(_) => continue,
             },

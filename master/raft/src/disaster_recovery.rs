@@ -36,7 +36,7 @@ use crate::{
     error::Error,
     keys,
     log_store::{LogStore, StoreIdentity, acked::AckedMark, database, writer},
-    machine::check_version,
+    state_machine::check_version,
     node::InitialCluster,
     snapshot_store::{self, SnapshotStore},
     types::{LeaderId, LogId, MasterNode, Membership, SnapshotMeta, StoredMembership, Vote},

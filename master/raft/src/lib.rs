@@ -14,7 +14,7 @@ mod entry_codec;
 pub mod error;
 mod keys;
 pub mod log_store;
-mod machine;
+mod state_machine;
 mod network;
 pub mod node;
 pub mod parts;
@@ -24,6 +24,6 @@ mod wire;
 
 pub use backup::{Backup, BackupError};
 pub use error::{Corrupt, Error};
-pub use machine::Change;
+pub use state_machine::Change;
 pub use node::{Node, ProposeError};
 pub use types::MasterNode;

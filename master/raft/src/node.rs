@@ -5,7 +5,7 @@
 //! join. [`ProposeError`] tells why a command has failed; [`Node::fatal`] returns when the node cannot continue.
 
 mod backup;
-mod figures;
+mod statistics;
 mod health;
 mod identity;
 mod leadership;
@@ -36,7 +36,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
-    figures::Figures,
+    statistics::Figures,
     health::{Agreement, Alarm},
     leadership::{LeaderHint, LeaderToken, Leadership},
     members::Member,
@@ -49,7 +49,7 @@ use crate::{
     disk::Disk,
     error::Error,
     log_store::StoreIdentity,
-    machine::{Applied, Change, Raft},
+    state_machine::{Applied, Change, Raft},
     network::{Peers, server::Service},
 };
 

@@ -12,7 +12,7 @@ use dm_state::{
 use serde::Serialize;
 
 use super::{status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leading::Leading};
+use crate::{context::Context, error::Error, leader_state::Leading};
 
 pub(super) async fn handle(
     context: &Context,

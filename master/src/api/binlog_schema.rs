@@ -23,7 +23,7 @@ use dm_state::State;
 use tokio::time::timeout;
 
 use super::{status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, precheck::look, tables};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::Leading, precheck::gather, tables};
 
 /// For one source.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -61,7 +61,7 @@ async fn one(
     request: &OperateSchemaRequest,
 ) -> Result<String, Error> {
     let subtask = config_of(context, state, id)?;
-    let target = look::meta_tables(&subtask).await?;
+    let target = gather::meta_tables(&subtask).await?;
     let table = TableName::new(&request.database, &request.table);
     let create_sql = match request.op() {
         SchemaOp::GetSchema => return list(&target, &table).await,

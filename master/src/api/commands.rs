@@ -11,7 +11,7 @@ use super::{
     unlock, update_task,
 };
 use crate::{
-    authority::{Role, Rpc},
+    authorization::{Role, Rpc},
     backup::{self, BackupStream},
     error::Error,
     forward::{self, Retries, Route},

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tonic::{Request, Status};
 
 use super::{Service, View, marked};
-use crate::{context::Context, error::Error, forward::was_forwarded, leading::Leading};
+use crate::{context::Context, error::Error, forward::was_forwarded, leader_state::Leading};
 
 /// How long another member may take to answer.
 const MEMBER_LIMIT: Duration = Duration::from_secs(5);

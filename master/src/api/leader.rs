@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::{context::Context, error::Error, evict, leading::Leading};
+use crate::{context::Context, error::Error, evict, leader_state::Leading};
 
 /// Pause between two probe writes.
 const PROBE_PERIOD: Duration = Duration::from_millis(2);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::{View, marked, placement};
-use crate::{cluster::client_address, context::Context, error::Error, evict, leading::Leading};
+use crate::{cluster::client_address, context::Context, error::Error, evict, leader_state::Leading};
 
 pub(super) fn list(context: &Context, view: &View, request: pb::ListMemberRequest) -> pb::ListMemberResponse {
     let all = !request.leader && !request.master && !request.worker && !request.why;

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use super::{Service, check_size, marked, no_leader};
 use crate::{
-    authority::Rpc,
+    authorization::Rpc,
     error::Error,
     forward::{self, Retries, Route},
 };

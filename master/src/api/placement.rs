@@ -18,7 +18,7 @@ use super::View as Read;
 use crate::{
     context::Context,
     error::Error,
-    leading::{Leading, now, placements::unsettled},
+    leader_state::{Leading, now, placements::unsettled},
 };
 
 /// How long a move is waited for. Its owner has ten seconds to drain.

@@ -9,11 +9,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Service;
 use crate::{
-    authority::Rpc,
+    authorization::Rpc,
     error::Error,
     forward::Route,
     leader::{
-        attach::{self, OUTBOX},
+        worker_stream::{self, OUTBOX},
         locks,
     },
 };
@@ -35,13 +35,13 @@ impl Session for Service {
         let refusal = match self.route(request.metadata()).await? {
             Route::Here(leading) => {
                 let (context, inbox) = (self.context.clone(), request.into_inner());
-                self.context.tasks.spawn("session", attach::serve(context, leading, inbox, outbox));
+                self.context.tasks.spawn("session", worker_stream::serve(context, leading, inbox, outbox));
                 return Ok(Response::new(ReceiverStream::new(queue)));
             }
             Route::There(leader) => {
-                attach::rejected(&self.context, Reason::NotLeader, format!("the leader is {}", leader.name))
+                worker_stream::rejected(&self.context, Reason::NotLeader, format!("the leader is {}", leader.name))
             }
-            Route::Nowhere { .. } => attach::rejected(&self.context, Reason::NotReady, "no leader"),
+            Route::Nowhere { .. } => worker_stream::rejected(&self.context, Reason::NotReady, "no leader"),
         };
         // the queue is new and has room
         let _ = outbox.try_send(Ok(refusal));

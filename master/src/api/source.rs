@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::{View, update_task::not_running};
-use crate::{context::Context, error::Error, leading::Leading};
+use crate::{context::Context, error::Error, leader_state::Leading};
 
 /// Connecting to a source and reading its settings.
 const VERIFY_LIMIT: Duration = Duration::from_secs(30);

@@ -27,7 +27,7 @@ use crate::{
     context::Context,
     error::Error,
     leader::fence::{Foreign, config_of, go_on_from_dm, remove_meta, stored_epoch},
-    leading::Leading,
+    leader_state::Leading,
     precheck::{
         self, Limits,
         from_dm::{self, Flags},

@@ -11,7 +11,7 @@ use dm_state::{
 };
 
 use super::View;
-use crate::{context::Context, leading::statuses::Reported};
+use crate::{context::Context, leader_state::statuses::Reported};
 
 /// Workers report twice a second, so one without a report for this long may hang.
 const SILENCE_MS: i64 = 2_000;

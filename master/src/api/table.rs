@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::{binlog::check_unit, status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, tables};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::Leading, tables};
 
 pub(super) async fn operate(
     context: &Context,

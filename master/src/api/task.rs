@@ -19,7 +19,7 @@ use super::{
     status::unknown_task,
     wait::{self, Goal, Outcome},
 };
-use crate::{context::Context, error::Error, leader::fence::fence_off, leading::Leading};
+use crate::{context::Context, error::Error, leader::fence::fence_off, leader_state::Leading};
 
 pub(super) async fn operate(
     context: &Context,

@@ -11,7 +11,7 @@ use dm_shard::{Mode, Shard, Unlock};
 use dm_state::{Command, Reply, command::UnlockShards};
 use tracing::info;
 
-use crate::{context::Context, error::Error, leading::Leading};
+use crate::{context::Context, error::Error, leader_state::Leading};
 
 pub(super) async fn unlock(
     _context: &Context,

@@ -23,7 +23,7 @@ use super::{
     start_task::{self, Request},
     wait::{self, Goal, Outcome},
 };
-use crate::{context::Context, error::Error, leader::fence::config_of, leading::Leading, tables};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::Leading, tables};
 
 pub(super) async fn update(
     context: &Context,

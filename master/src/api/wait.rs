@@ -13,7 +13,7 @@ use dm_proto::pb;
 use dm_state::{State, record::Subtask};
 use tokio::time::{Instant, timeout_at};
 
-use crate::leading::{Leading, statuses::Reported};
+use crate::leader_state::{Leading, statuses::Reported};
 
 /// DM polls ten times, a second apart.
 pub const LIMIT: Duration = Duration::from_secs(10);
@@ -159,7 +159,7 @@ mod tests {
     use dm_state::record::{ConfigText, DesiredStage, Ownership};
 
     use super::*;
-    use crate::leading::report::Report;
+    use crate::leader_state::report::Report;
 
     const ASKED: Revision = Revision(20);
 

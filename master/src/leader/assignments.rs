@@ -11,7 +11,7 @@ use dm_state::{
     },
 };
 
-use crate::leading::statuses::Statuses;
+use crate::leader_state::statuses::Statuses;
 
 /// Subtasks that are finished or must be stopped end here, and so do those of a source that is being moved away. They
 /// are released when the worker does not report them any more.

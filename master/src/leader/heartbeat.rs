@@ -9,7 +9,7 @@ use dm_proto::{
 };
 use dm_state::record::{Chunks, OperatorId, Watermark};
 
-use crate::leading::report::{Heartbeat, Report};
+use crate::leader_state::report::{Heartbeat, Report};
 
 pub fn read(message: wire::Heartbeat) -> Heartbeat {
     let of_source =

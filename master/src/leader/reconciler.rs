@@ -13,7 +13,7 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{Leading, moves::Moves, now};
-use crate::{context::Context, error::Error, leading::placements::unsettled};
+use crate::{context::Context, error::Error, leader_state::placements::unsettled};
 
 /// How often sessions are checked; this is short compared to every time limit.
 const TICK: Duration = Duration::from_millis(50);

@@ -10,7 +10,7 @@ use dm_state::{
     record::{DesiredStage, OperatorId},
 };
 
-use crate::leading::{
+use crate::leader_state::{
     report::{Heartbeat, Report},
     statuses::Statuses,
 };

@@ -15,7 +15,7 @@ use dm_rules::{
     shard_marks::{OtherWriters, ShardMarks},
 };
 
-use super::look::{Both, SourceTable};
+use super::gather::{Both, SourceTable};
 
 const MERGED: &str = "it has foreign keys with CASCADE or SET NULL, and its target table gets rows of several tables. The source does not log \
     what these keys change, and the shards' parents may have the same keys, so such changes are LOST. Mark each shard's rows with \

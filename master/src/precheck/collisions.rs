@@ -11,7 +11,7 @@ use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
 use super::{
-    look::{Both, SourceTable, Target},
+    gather::{Both, SourceTable, Target},
     verdict::Finding,
 };
 

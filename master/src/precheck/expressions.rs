@@ -4,7 +4,7 @@ use dm_config::SubtaskConfig;
 use dm_expression::Error;
 
 use super::{
-    look::Source,
+    gather::Source,
     verdict::{Check, Finding},
 };
 

@@ -19,7 +19,7 @@ use futures::future::try_join_all;
 use tokio::time::timeout;
 
 use super::{
-    look::{self, Both, LIMIT, Source, Target, Unseen},
+    gather::{self, Both, LIMIT, Source, Target, Unseen},
     progress::Steps,
 };
 use crate::error::Error;
@@ -101,7 +101,7 @@ pub async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
             continue;
         }
         let read = async {
-            let target = look::meta_tables(subtask).await?;
+            let target = gather::meta_tables(subtask).await?;
             let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
             let global = tables::read_global(&mut conn, &target).await;
             let _closed = conn.disconnect().await;
@@ -116,7 +116,7 @@ pub async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
 
 /// `None` when the start has nothing to do with DM.
 async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, Situation)>, Error> {
-    let target = look::meta_tables(subtask).await?;
+    let target = gather::meta_tables(subtask).await?;
     let connector = Connector::new(&subtask.target, Purpose::Check);
     let mut conn = connector.connect().await.map_err(|error| Error::of_database(Scope::Downstream, error))?;
     let mut stored = tables::read(&mut conn, &target).await?;
@@ -162,7 +162,7 @@ async fn complete(
 }
 
 async fn look_at(subtask: &SubtaskConfig) -> Result<(Source, Target), Error> {
-    let Both { source, target } = look::look(subtask, &Steps::default()).await;
+    let Both { source, target } = gather::look(subtask, &Steps::default()).await;
     let source = source.map_err(|unseen| match unseen {
         Unseen::Failed(error) => Error::of_database(Scope::Upstream, error),
         Unseen::Silent => Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() },

@@ -9,7 +9,7 @@ use dm_model::TableName;
 use regex::RegexSet;
 
 use super::{
-    look::{Both, SourceTable},
+    gather::{Both, SourceTable},
     verdict::{Check, Finding, State},
 };
 

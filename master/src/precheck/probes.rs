@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{
     collisions,
-    look::{Both, LIMIT, Source},
+    gather::{Both, LIMIT, Source},
     verdict::{Check, Finding, State},
 };
 

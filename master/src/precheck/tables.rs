@@ -9,9 +9,9 @@ use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
 
 use super::{
     cascades,
-    look::{Both, SourceTable, Target},
+    gather::{Both, SourceTable, Target},
     translation,
-    trial::Trials,
+    dry_run::Trials,
     verdict::{Check, Finding, State},
 };
 

@@ -2,10 +2,10 @@
 
 use dm_ddl::table::{DataType, Table};
 use dm_model::error::{Chain, Coded as _};
-use dm_mysql::scratch::Answer;
+use dm_mysql::scratch_schema::Answer;
 
 use super::{
-    trial::Trials,
+    dry_run::Trials,
     verdict::{Finding, State},
 };
 

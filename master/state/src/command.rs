@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Applied, Rejection, Reply, State,
     apply::{self, Change, Transition},
-    stamp::{ClientSeq, Stamp},
+    entry_metadata::{ClientSeq, Stamp},
 };
 
 pub use crate::apply::{

@@ -12,11 +12,11 @@ pub mod record;
 pub mod rejection;
 pub mod reply;
 pub mod scheduler;
-pub mod stamp;
+pub mod entry_metadata;
 pub mod state;
 
 pub use command::{Command, Entry, apply};
 pub use rejection::Rejection;
 pub use reply::{Applied, Reply, Touched};
-pub use stamp::{ClientId, ClientSeq, Stamp};
+pub use entry_metadata::{ClientId, ClientSeq, Stamp};
 pub use state::State;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::TcpListener, sync::Arc, time::Duration};
 use dm_config::master::Membership;
 use dm_master::{
     Error, Master, Options,
-    authority::{Authority, EveryoneAdmitted},
+    authorization::{Authority, EveryoneAdmitted},
     context::Context,
 };
 use dm_model::MasterName;

@@ -10,8 +10,8 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use nix::sys::signal::Signal;
 
 use super::{
-    bench::{Bench, SOON, rows},
-    cases::Cases,
+    fixture::{Bench, SOON, rows},
+    runner::Cases,
     gauges::total,
     load::Load,
 };

@@ -8,8 +8,8 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use nix::sys::signal::Signal;
 
 use super::{
-    bench::{Bench, SOON, has_code, rows},
-    cases::Cases,
+    fixture::{Bench, SOON, has_code, rows},
+    runner::Cases,
     gauges::wait_gauge,
     load::Load,
 };

@@ -9,8 +9,8 @@ use dm_tests::{
 use serde_json::Value;
 
 use super::{
-    bench::{Bench, SOON, has_code, refused, rows, source_text, task_text},
-    cases::Cases,
+    fixture::{Bench, SOON, has_code, refused, rows, source_text, task_text},
+    runner::Cases,
 };
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";

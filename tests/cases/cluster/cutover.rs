@@ -11,8 +11,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    bench::{SOON, source_text},
-    cases::Cases,
+    fixture::{SOON, source_text},
+    runner::Cases,
 };
 
 const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";

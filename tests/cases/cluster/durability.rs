@@ -19,8 +19,8 @@ use dm_tests::{
 };
 
 use super::{
-    bench::{Bench, SOON},
-    cases::Cases,
+    fixture::{Bench, SOON},
+    runner::Cases,
     load::Load,
     writes::{Writes, nothing_lost},
 };

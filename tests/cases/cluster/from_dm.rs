@@ -17,7 +17,7 @@ mod way_back;
 
 use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
 
-use super::{bench::Bench, cases::Cases};
+use super::{fixture::Bench, runner::Cases};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn from_dm() {

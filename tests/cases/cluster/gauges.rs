@@ -7,7 +7,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::bench::{Bench, SOON};
+use super::fixture::{Bench, SOON};
 
 async fn scrape(addr: &str) -> Result<String> {
     let mut stream = TcpStream::connect(addr).await?;

@@ -10,7 +10,7 @@ use dm_tests::{Server, wait};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use tokio::task::JoinHandle;
 
-use super::bench::SOON;
+use super::fixture::SOON;
 
 /// Dropping it ends the client.
 pub(crate) struct Load {

@@ -5,7 +5,7 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use mysql_async::prelude::Queryable;
 use nix::sys::signal::Signal;
 
-use super::bench::{Bench, SOON, rows};
+use super::fixture::{Bench, SOON, rows};
 
 /// The connection that executes the statement. No row of its table is looked at: that would wait for it.
 async fn executor(bench: &Bench) -> Result<Option<String>> {

@@ -8,8 +8,8 @@ use dm_tests::{
 };
 
 use super::{
-    bench::{Bench, SOON, execute, rows, source_text},
-    cases::Cases,
+    fixture::{Bench, SOON, execute, rows, source_text},
+    runner::Cases,
 };
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
 
 use super::{
-    bench::{Bench, SOON, refused},
-    cases::Cases,
+    fixture::{Bench, SOON, refused},
+    runner::Cases,
     gauges::wait_gauge,
     load::Load,
     writes::{Writes, nothing_lost},

@@ -8,8 +8,8 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use serde_json::Value;
 
 use super::{
-    bench::{Bench, SOON, rows},
-    cases::Cases,
+    fixture::{Bench, SOON, rows},
+    runner::Cases,
 };
 
 #[tokio::test(flavor = "multi_thread")]

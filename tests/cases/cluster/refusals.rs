@@ -11,8 +11,8 @@ use dm_tests::{
 };
 
 use super::{
-    bench::{Bench, SOON, execute, has_code, refused, rows, source_text},
-    cases::Cases,
+    fixture::{Bench, SOON, execute, has_code, refused, rows, source_text},
+    runner::Cases,
 };
 use dm_tests::wait;
 

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, certificates::Authority, cluster::Options};
 
-use super::{bench::Bench, cases::Cases, tls};
+use super::{fixture::Bench, runner::Cases, tls};
 
 const SECRET: &str = "open-sesame-4711";
 const WRONG: &str = "wrong-sesame-0815";

@@ -7,8 +7,8 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use serde_json::{Value, json};
 
 use crate::{
-    bench::{Bench, SOON, refused, rows, says},
-    cases::Cases,
+    fixture::{Bench, SOON, refused, rows, says},
+    runner::Cases,
     gauges::wait_gauge,
 };
 

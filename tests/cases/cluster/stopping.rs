@@ -14,8 +14,8 @@ use dm_tests::{
 use nix::sys::signal::Signal;
 
 use super::{
-    bench::{Bench, SOON, rows},
-    cases::Cases,
+    fixture::{Bench, SOON, rows},
+    runner::Cases,
 };
 
 /// How long a worker may run after it was frozen, before it can reach the masters again.

@@ -17,7 +17,7 @@ use dm_tests::{
 };
 use tempfile::TempDir;
 
-use super::{bench::SOON, cases::Cases};
+use super::{fixture::SOON, runner::Cases};
 
 const SOON_ENDED: Duration = Duration::from_secs(15);
 /// The number of writes in the store before it is damaged.

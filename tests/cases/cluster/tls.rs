@@ -13,8 +13,8 @@ use dm_tests::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{
-    bench::{Bench, SOON},
-    cases::Cases,
+    fixture::{Bench, SOON},
+    runner::Cases,
 };
 
 #[tokio::test(flavor = "multi_thread")]

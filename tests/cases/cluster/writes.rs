@@ -13,7 +13,7 @@ use dm_proto::meta::{CasRequest, GetRequest, PutRequest, meta_client::MetaClient
 use dm_tests::wait;
 use tokio::{task::JoinHandle, time::timeout};
 
-use super::bench::{Bench, SOON};
+use super::fixture::{Bench, SOON};
 
 const KEY: &str = "acknowledged";
 const ANSWER: Duration = Duration::from_secs(3);

@@ -17,9 +17,9 @@ use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
 use crate::{
-    life::Life,
-    place::{self, Stream},
-    texts::{self, Texts},
+    worker_process::Life,
+    environment::{self, Stream},
+    config::{self, Texts},
 };
 
 const SOON: Duration = Duration::from_secs(20);
@@ -87,17 +87,17 @@ impl<'a> Trial<'a> {
         let (source, target) = (stream.servers.source(kind), stream.servers.target(kind));
         // the tables exist before the task, so if it begins too early, the target refuses nothing
         for server in [source, target] {
-            place::execute(server, &format!("CREATE DATABASE {schema}")).await?;
-            place::execute(server, &format!("CREATE TABLE {schema}.k (id INT PRIMARY KEY, v INT)")).await?;
-            place::execute(server, &format!("CREATE TABLE {schema}.bag (a INT)")).await?;
-            place::execute(server, &format!("INSERT INTO {schema}.k VALUES (1, 0), (2, 0), (3, 0)")).await?;
+            environment::execute(server, &format!("CREATE DATABASE {schema}")).await?;
+            environment::execute(server, &format!("CREATE TABLE {schema}.k (id INT PRIMARY KEY, v INT)")).await?;
+            environment::execute(server, &format!("CREATE TABLE {schema}.bag (a INT)")).await?;
+            environment::execute(server, &format!("INSERT INTO {schema}.k VALUES (1, 0), (2, 0), (3, 0)")).await?;
         }
         let since = (Since::now(source).await?, Since::now(target).await?);
-        let from = place::end_of_log(source).await?;
+        let from = environment::end_of_log(source).await?;
         let (meta, source_id) = (format!("meta_{schema}"), format!("s_{schema}"));
         let texts = Texts {
-            source: texts::source(&source_id, true, source),
-            task: texts::task(&texts::Task {
+            source: config::source(&source_id, true, source),
+            task: config::task(&config::Task {
                 schema: &schema,
                 meta: &meta,
                 source_id: &source_id,
@@ -112,7 +112,7 @@ impl<'a> Trial<'a> {
         let mut trial =
             Self { stream, source, target, schema, source_id, meta, texts, mutant, sleeps, lives: Vec::new(), since };
         trial.start()?;
-        texts::begin(stream, &trial.schema, &trial.source_id, &trial.texts).await?;
+        config::begin(stream, &trial.schema, &trial.source_id, &trial.texts).await?;
         trial.write("UPDATE k SET v = 5 WHERE id = 3").await?;
         trial.wait_value(3, 5).await?;
         Ok(trial)
@@ -171,7 +171,7 @@ impl<'a> Trial<'a> {
         let waits = "SELECT variable_value FROM information_schema.global_status \
                      WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS'";
         wait::until("an owner to wait for a row", SOON, || async {
-            let found = place::column(self.target, waits).await?;
+            let found = environment::column(self.target, waits).await?;
             Ok(found.first().is_some_and(|text| text != "0").then_some(()))
         })
         .await
@@ -181,11 +181,11 @@ impl<'a> Trial<'a> {
     /// transaction.
     async fn an_owner_sleeps(&mut self) -> Result<()> {
         let mut holder = self.block().await?;
-        let epoch = place::newest_epoch(self.target, &self.meta).await?;
+        let epoch = environment::newest_epoch(self.target, &self.meta).await?;
         self.last()?.process.signal(Signal::SIGSTOP)?;
         self.start()?;
         wait::until("a successor", SOON, || async {
-            Ok((place::newest_epoch(self.target, &self.meta).await? > epoch).then_some(()))
+            Ok((environment::newest_epoch(self.target, &self.meta).await? > epoch).then_some(()))
         })
         .await?;
         holder.query_drop("ROLLBACK").await?;
@@ -235,7 +235,7 @@ impl<'a> Trial<'a> {
     }
 
     async fn compare(&self, tail: Tail) -> Result<(ProofResult, Option<String>)> {
-        let difference = place::difference_of(self.source, self.target, &self.schema).await?;
+        let difference = environment::difference_of(self.source, self.target, &self.schema).await?;
         let source = (self.texts.source.as_str(), self.since.0.clone());
         let verdict = binlog_text::prove(&self.texts.task, [source], self.since.1.clone(), tail).await?;
         Ok((verdict, difference))

@@ -16,10 +16,10 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     cell::{Action, Cell, Scenario, Trap},
-    life::Life,
+    worker_process::Life,
     load::{self, Load},
-    place::{self, Stream},
-    texts::{self, Texts},
+    environment::{self, Stream},
+    config::{self, Texts},
 };
 
 const SOON: Duration = Duration::from_secs(40);
@@ -83,7 +83,7 @@ impl<'a> Run<'a> {
         let is_copy = scenario == Scenario::Copy;
         let opts = self.source.root_opts();
         let since = (Since::now(self.source).await?, Since::now(self.target).await?);
-        let from = place::end_of_log(self.source).await?;
+        let from = environment::end_of_log(self.source).await?;
         load::create(&opts, &self.schema, is_copy).await.context("make the schema")?;
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
@@ -103,12 +103,12 @@ impl<'a> Run<'a> {
             self.wait_sync().await?;
         }
         load.finish().await.context("the application")?;
-        place::settle(self.source, self.target, &self.schema).await?;
+        environment::settle(self.source, self.target, &self.schema).await?;
         self.end_former().await?;
-        if let Some(difference) = place::difference_of(self.source, self.target, &self.schema).await? {
+        if let Some(difference) = environment::difference_of(self.source, self.target, &self.schema).await? {
             bail!("equal at first, then not: {difference}");
         }
-        place::check_progress_rows(self.target, &self.meta).await?;
+        environment::check_progress_rows(self.target, &self.meta).await?;
         let source = (self.texts.source.as_str(), since.0);
         let verdict = binlog_text::prove(&self.texts.task, [source], since.1, Tail::Settled).await.context("prove")?;
         ensure!(verdict.is_proven(), "equal rows, but not proven: {verdict}");
@@ -135,7 +135,7 @@ impl<'a> Run<'a> {
         let mut epoch = 0;
         for (idx, _) in armed.iter().enumerate() {
             self.hit(idx).await?;
-            epoch = place::newest_epoch(self.target, &self.meta).await?;
+            epoch = environment::newest_epoch(self.target, &self.meta).await?;
             self.begin_life(armed.get(idx + 1).cloned().unwrap_or_default())?;
         }
         Ok(epoch)
@@ -177,7 +177,7 @@ impl<'a> Run<'a> {
         let sql = format!("SELECT COUNT(*) FROM {}.log", self.schema);
         wait::until("rows in the target", SOON, || async {
             let n_rows =
-                place::column(self.target, &sql).await.ok().and_then(|found| found.first()?.parse::<u64>().ok());
+                environment::column(self.target, &sql).await.ok().and_then(|found| found.first()?.parse::<u64>().ok());
             Ok(n_rows.filter(|n| *n > 5))
         })
         .await?;
@@ -188,7 +188,7 @@ impl<'a> Run<'a> {
     async fn wait_sync(&self) -> Result<()> {
         let sql = format!("SELECT COALESCE(MAX(low_watermark_file), '') FROM {}.dm_applier_progress", self.meta);
         wait::until("the end of the copy", SOON, || async {
-            let found = place::column(self.target, &sql).await?;
+            let found = environment::column(self.target, &sql).await?;
             Ok(found.first().is_some_and(|file| !file.is_empty()).then_some(()))
         })
         .await
@@ -197,7 +197,7 @@ impl<'a> Run<'a> {
     /// Waits until the target has a newer epoch than `epoch`.
     async fn wait_owner(&self, epoch: u64) -> Result<()> {
         wait::until("a new owner of the target", SOON, || async {
-            Ok((place::newest_epoch(self.target, &self.meta).await? > epoch).then_some(()))
+            Ok((environment::newest_epoch(self.target, &self.meta).await? > epoch).then_some(()))
         })
         .await
     }
@@ -205,8 +205,8 @@ impl<'a> Run<'a> {
     async fn begin_task(&mut self, from: &(String, u64, String)) -> Result<()> {
         let by_gtid = self.cell.by_gtid;
         self.texts = Texts {
-            source: texts::source(&self.source_id, by_gtid, self.source),
-            task: texts::task(&texts::Task {
+            source: config::source(&self.source_id, by_gtid, self.source),
+            task: config::task(&config::Task {
                 schema: &self.schema,
                 meta: &self.meta,
                 source_id: &self.source_id,
@@ -216,7 +216,7 @@ impl<'a> Run<'a> {
                 chunk_rows: if self.cell.row.point.starts_with("chunk") { 100_000 } else { 12_000 },
             }),
         };
-        texts::begin(self.stream, &self.schema, &self.source_id, &self.texts).await
+        config::begin(self.stream, &self.schema, &self.source_id, &self.texts).await
     }
 
     /// Waits until the owners that were frozen have learned that they own nothing. Then ends all workers except the
@@ -243,9 +243,9 @@ impl<'a> Run<'a> {
             life.process.kill()?;
         }
         for server in [self.source, self.target] {
-            place::execute(server, &format!("DROP DATABASE IF EXISTS {}", self.schema)).await?;
+            environment::execute(server, &format!("DROP DATABASE IF EXISTS {}", self.schema)).await?;
         }
-        place::execute(self.target, &format!("DROP DATABASE IF EXISTS {}", self.meta)).await?;
+        environment::execute(self.target, &format!("DROP DATABASE IF EXISTS {}", self.meta)).await?;
         stopped.context("stop the task")?;
         removed.context("remove the source")?;
         Ok(())

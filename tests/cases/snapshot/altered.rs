@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{
     pair::Pair,
-    whole::Whole,
+    cluster_fixture::Whole,
     writers::{Kind, Writer},
 };
 

@@ -10,7 +10,7 @@ use dm_worker::{
 };
 use mysql_async::prelude::Queryable;
 
-use super::bench::{BIG, Bench, wait_until};
+use super::fixture::{BIG, Bench, wait_until};
 
 async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind, "threads: 3, rows: 5000").await?;

@@ -9,7 +9,7 @@ use dm_tests::{
 
 use super::{
     pair::Pair,
-    whole::{READER, Whole},
+    cluster_fixture::{READER, Whole},
     writers::{Kind, Writer},
 };
 

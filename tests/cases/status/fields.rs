@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::{
     ask::{metrics, number, sample},
-    bench::{Bench, SOON},
-    cases::Cases,
+    fixture::{Bench, SOON},
+    runner::Cases,
 };
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::{
     ask::{in_time, metrics_in_time, number},
-    bench::{Bench, SOON},
-    cases::Cases,
+    fixture::{Bench, SOON},
+    runner::Cases,
 };
 
 #[tokio::test(flavor = "multi_thread")]

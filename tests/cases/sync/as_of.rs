@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_worker::assignment::{Operator, OperatorKind};
 
 use crate::{
-    bench::{Bench, end_of_log},
+    fixture::{Bench, end_of_log},
     on_pairs,
 };
 

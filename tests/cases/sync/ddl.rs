@@ -16,7 +16,7 @@ use dm_worker::{
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    bench::{Bench, Run},
+    fixture::{Bench, Run},
     on_pairs,
 };
 

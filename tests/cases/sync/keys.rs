@@ -7,7 +7,7 @@ use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{bench::Bench, on_pairs};
+use crate::{fixture::Bench, on_pairs};
 
 /// Texts that are equal in some collations, or have a common prefix.
 const TEXTS: [&str; 30] = [

@@ -17,7 +17,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    bench::{self, Bench},
+    fixture::{self, Bench},
     on_pairs,
 };
 
@@ -87,7 +87,7 @@ impl Process {
     /// Waits until the worker reports that it has applied everything, and only then counts the rows. So a large table
     /// is not read while it is written.
     async fn until_rows(&self, n_rows: u64) -> Result<()> {
-        let end = bench::end_of_log(&self.source).await?.gtid.context("GTIDs of the source")?.to_string();
+        let end = fixture::end_of_log(&self.source).await?.gtid.context("GTIDs of the source")?.to_string();
         let dmctl = self.cluster.dmctl();
         // a worker reports twice a second
         let pause = Duration::from_millis(250);

@@ -8,7 +8,7 @@ use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    bench::{Bench, Run},
+    fixture::{Bench, Run},
     on_pairs,
 };
 

@@ -19,7 +19,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use rand::Rng;
 use tokio::task::JoinHandle;
 
-use crate::{bench::Bench, on_pairs};
+use crate::{fixture::Bench, on_pairs};
 
 const TABLES: [&str; 4] = [
     "CREATE DATABASE app",

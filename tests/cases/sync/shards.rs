@@ -5,7 +5,7 @@ use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use dm_worker::status::AwayState;
 use mysql_async::prelude::Queryable;
 
-use crate::{bench::Bench, shard_group::Group};
+use crate::{fixture::Bench, shard_group::Group};
 
 const ALTERS: [&str; 7] = [
     "ALTER TABLE orders_# ADD c INT NOT NULL DEFAULT 5; UPDATE orders_# SET c = id",

@@ -6,7 +6,7 @@ use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use dm_worker::{assignment::TableAction, status::AwayState};
 
 use crate::{
-    bench::{Bench, Run},
+    fixture::{Bench, Run},
     on_pairs,
 };
 

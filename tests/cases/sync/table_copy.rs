@@ -13,7 +13,7 @@ use dm_worker::assignment::TableAction::{self, Add, Copy, Resume, Suspend};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
-    bench::{Bench, Run},
+    fixture::{Bench, Run},
     on_pairs,
     shard_group::Group,
 };

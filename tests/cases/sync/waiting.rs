@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::wait;
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{bench::Bench, on_pairs};
+use crate::{fixture::Bench, on_pairs};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

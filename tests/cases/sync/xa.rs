@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use dm_tests::wait;
 use mysql_async::prelude::Queryable;
 
-use crate::{bench::Bench, on_pairs};
+use crate::{fixture::Bench, on_pairs};
 
 const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);
 const ROWS: &str = "SELECT COUNT(*) FROM app.t";

@@ -15,7 +15,7 @@ mod leader;
 pub mod rules;
 pub mod scenario;
 pub mod streams;
-pub mod taking;
+pub mod takeover;
 pub mod target;
 pub mod task;
 pub mod worker;

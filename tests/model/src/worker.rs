@@ -21,7 +21,7 @@ use crate::{
     applier::Applier,
     rules::{Mutant, Rules},
     scenario::{Kind, Scenario},
-    taking::Taking,
+    takeover::Taking,
     target::Target,
     task::Task,
 };

@@ -14,7 +14,7 @@ use crate::{
     leader::Leader,
     rules::{Mutant, Rules},
     scenario::{Faults, Scenario},
-    taking::Taking,
+    takeover::Taking,
     target::{InFlight, Target, Transaction, Write},
     task::Stage,
     worker::{End, Ownership, Role, Went, Worker},

@@ -4,7 +4,7 @@
 //! call the same functions for decisions: timers and health of sessions, expiry, placement, assignments, and the
 //! meaning of reports.
 
-pub mod attach;
+pub mod worker_stream;
 mod duties;
 
 use std::{
@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use dm_master::leading::sessions::Sessions;
+use dm_master::leader_state::sessions::Sessions;
 use dm_model::{ClusterId, SubtaskId};
 use dm_raft::node::LeaderToken;
 use dm_state::{

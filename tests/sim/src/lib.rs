@@ -10,7 +10,7 @@ pub mod disk;
 pub mod history;
 pub mod leader;
 pub mod log;
-pub mod machine;
+pub mod state_machine;
 pub mod master;
 pub mod mutants;
 pub mod nemesis;

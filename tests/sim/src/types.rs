@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dm_raft::types::{Answer, MasterNode, Proposal};
 
-use crate::{machine::Machine, runtime::SimRuntime};
+use crate::{state_machine::Machine, runtime::SimRuntime};
 
 openraft::declare_raft_types!(
     pub SimConfig:

@@ -27,7 +27,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use self::subtask::Life;
 use crate::{
     history::{self, Event},
-    leader::attach,
+    leader::worker_stream,
     master::Service,
     network::{self, Addr},
     runtime::{self, SimInstant, sleep, timeout},
@@ -95,7 +95,7 @@ impl Worker {
         };
         up.send(WorkerMessage { body: Some(Up::Hello(hello)) }).ok()?;
         let act = move |service: Arc<Service>| async move {
-            runtime::spawn(attach::serve(service, inbox, outbox));
+            runtime::spawn(worker_stream::serve(service, inbox, outbox));
         };
         timeout(ANSWER_LIMIT, network::call(me, it, act)).await.ok()?.ok()?;
         let first = timeout(ANSWER_LIMIT, down.recv()).await.ok()??;

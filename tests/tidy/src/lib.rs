@@ -1,8 +1,8 @@
 //! Conventions that are checked as tests: allowed dependencies, and what source files may not contain. The sizes of
 //! files and functions are printed but not judged.
 
-pub mod circles;
+pub mod import_cycles;
 pub mod citations;
-pub mod laws;
+pub mod dependencies;
 pub mod sizes;
 pub mod tree;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dm_tidy::{circles, citations, laws, sizes, tree};
+use dm_tidy::{import_cycles, citations, dependencies, sizes, tree};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
@@ -16,7 +16,7 @@ fn crates_depend_downwards_only() {
         .other_options(["--offline".to_owned()])
         .exec()
         .unwrap();
-    let graph: laws::Graph = metadata
+    let graph: dependencies::Graph = metadata
         .packages
         .iter()
         .map(|package| {
@@ -29,8 +29,8 @@ fn crates_depend_downwards_only() {
             (package.name.to_string(), uses)
         })
         .collect();
-    assert!(graph.len() >= laws::LAWS.len(), "the workspace has lost crates: {:?}", graph.keys());
-    let found = laws::violations(&graph);
+    assert!(graph.len() >= dependencies::LAWS.len(), "the workspace has lost crates: {:?}", graph.keys());
+    let found = dependencies::violations(&graph);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
@@ -44,7 +44,7 @@ fn files_keep_the_rules() {
 
 #[test]
 fn modules_do_not_use_each_other_in_circles() {
-    let found = circles::violations(&tree::sources(&root()).unwrap());
+    let found = import_cycles::violations(&tree::sources(&root()).unwrap());
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 

@@ -5,7 +5,7 @@
 //! caller does not need these columns.
 
 mod compressed;
-mod kept;
+mod owned;
 mod partial;
 mod plan;
 mod reader;
@@ -13,7 +13,7 @@ mod temporal;
 
 use std::borrow::Cow;
 
-pub use kept::KeptRow;
+pub use owned::KeptRow;
 pub use plan::Plan;
 pub use reader::RowReader;
 

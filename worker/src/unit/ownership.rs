@@ -14,7 +14,7 @@ use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{KnownFault, Location, Pauses, error::Retry};
 use dm_mysql::{
     Connector, Purpose, capabilities, facts,
-    fence::{Applier, Contents, FenceTarget, TakeoverOptions, TakeoverReport, appliers_present, fact, take_over},
+    fence::{Applier, Contents, FenceTarget, TakeoverOptions, TakeoverReport, appliers_present, task_fact, take_over},
 };
 use dm_rules::OtherSources;
 use dm_rules::online_ddl::OnlineDdl;
@@ -144,7 +144,7 @@ async fn inspect_target(target: &FenceTarget) -> Result<Capabilities, Leave> {
                 let present = appliers_present(&mut conn, target).await?;
                 let facts = facts(&mut conn).await?;
                 let supported = capabilities::of_target(&mut conn, &facts).await?;
-                Ok::<_, dm_mysql::Error>((present, fact::load(&mut conn, target).await?.n_appliers, supported))
+                Ok::<_, dm_mysql::Error>((present, task_fact::load(&mut conn, target).await?.n_appliers, supported))
             }
             .await;
             // if the connection does not close, the server ends it

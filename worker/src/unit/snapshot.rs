@@ -1,6 +1,6 @@
 //! The full copy: copies all tables of the source, as of one snapshot position, into the target (exactly-once.md).
 //!
-//! Read in this order: [`options`] (what the task asks for), [`view`] (a consistent view of the source), [`source`] and
+//! Read in this order: [`options`] (what the task asks for), [`read_view`] (a consistent view of the source), [`source`] and
 //! [`target`] (tables), [`plan`] (what is left to do), [`copy`] (rows), [`round`] (one pass over everything). The plan
 //! and its progress are in `dm_snapshot_chunk`, written under the fence together with the rows, so that a new owner
 //! continues from there. The rules about chunks, texts and skipped changes are in dm-sync-core.
@@ -8,16 +8,16 @@
 mod copy;
 pub mod error;
 mod identity;
-mod known;
+mod planned_table;
 mod options;
 mod plan;
-mod prepared;
+mod prepared_xa;
 mod progress;
 mod round;
 mod single_tables;
 mod source;
 mod target;
-mod view;
+mod read_view;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
-    fence::{chunk, fact, outcome::OWNERSHIP_ENDED, structure, table_stream},
+    fence::{chunk, task_fact, outcome::OWNERSHIP_ENDED, structure, table_stream},
 };
 use dm_sync_core::{
     chunk::{
@@ -48,7 +48,7 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 pub use self::single_tables::SingleTables;
-use self::{copy::locked, error::Error, known::PlannedTable, options::Options, progress::Meter, round::RoundEnd};
+use self::{copy::locked, error::Error, planned_table::PlannedTable, options::Options, progress::Meter, round::RoundEnd};
 use super::{
     config::checks_foreign_keys,
     end::{Failure, Leave, Stop, UnitEnd},
@@ -176,7 +176,7 @@ impl<'a> Snapshot<'a> {
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
         let chunks = chunk::load(&mut conn, target).await?;
         let stored = structure::load(&mut conn, target).await?;
-        let facts = fact::load(&mut conn, target).await?;
+        let facts = task_fact::load(&mut conn, target).await?;
         self.has_away_tables = !table_stream::is_empty(&mut conn, target).await?;
         // If the connection does not close, the server ends it.
         let _ = conn.disconnect().await;

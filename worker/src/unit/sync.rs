@@ -6,12 +6,12 @@
 //! rows, tables, DDL or positions is decided here.
 
 mod applier;
-mod archive;
+mod xa_archive;
 mod cascade;
 mod config;
 mod divergence;
 mod driver;
-mod log_ahead;
+mod look_ahead;
 mod meter;
 mod running_ddls;
 mod sharing;

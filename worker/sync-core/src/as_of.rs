@@ -19,12 +19,12 @@ use dm_model::{BinlogPosition, Flavor, KnownFault, TableName};
 use self::lineage::Lineage;
 use crate::{
     changed_tables::changed_tables,
-    fits::{fits, misfit},
+    table_map_check::{fits, misfit},
 };
 
 pub(crate) mod foreign_keys;
 pub(crate) mod lineage;
-mod source_terms;
+mod from_target;
 #[cfg(test)]
 mod tests;
 mod undone;

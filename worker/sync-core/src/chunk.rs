@@ -8,7 +8,7 @@
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
 //! exactly one chunk. The last one only contains rows that were added after planning.
 
-mod answer;
+mod text_protocol;
 pub mod bound;
 pub mod copy;
 pub mod family;

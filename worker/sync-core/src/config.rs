@@ -14,7 +14,7 @@ use dm_rules::{
 };
 
 use crate::{
-    batch::StoredStructure, chunk::timeline::SnapshotPosition, error_op::Operator,
+    batch::StoredStructure, chunk::timeline::SnapshotPosition, binlog_operator::Operator,
     expression_filter::ExpressionFilters, literal::Dialect, overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode,
     table_stream::TableStream, views::Views, xa::Xid,
 };

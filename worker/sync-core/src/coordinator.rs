@@ -29,7 +29,7 @@ use crate::{
     catalog::is_replicated,
     engine::{Config, Held},
     family::Families,
-    spelling::Spelling,
+    name_case::Spelling,
     table_stream::{TableState, TableStream},
 };
 

@@ -40,7 +40,7 @@ pub use crate::{
     views::Views,
     watermark::Reached,
 };
-use crate::{spelling::Spelling, stored::Stored};
+use crate::{name_case::Spelling, schema_versions::Stored};
 
 /// See the module.
 #[derive(Debug)]
@@ -275,7 +275,7 @@ impl Engine {
 }
 
 #[cfg(test)]
-mod large;
+mod large_tests;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]

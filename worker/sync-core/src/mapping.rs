@@ -5,7 +5,7 @@
 //! both as 36027.
 
 mod error;
-mod lenient;
+mod non_strict;
 mod plan;
 mod shard;
 
@@ -16,7 +16,7 @@ use dm_ddl::table::DataType;
 use dm_model::{TableName, name::quote_identifier};
 
 pub use self::error::{Error, USE_DATETIME};
-use self::lenient::Strictness;
+use self::non_strict::Strictness;
 pub use crate::mapping_spec::Spec;
 pub(crate) use crate::mapping_spec::index_columns;
 use crate::{

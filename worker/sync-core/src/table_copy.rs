@@ -27,7 +27,7 @@ use crate::{
     family::connects,
     literal::text::push_quoted,
     mapping::{Mapping, Spec},
-    spelling::Spelling,
+    name_case::Spelling,
     table_stream::{TableState, TableStream, TargetRows},
 };
 

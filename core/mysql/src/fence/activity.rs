@@ -9,7 +9,7 @@ use mysql_async::{
     prelude::{FromRow, Queryable},
 };
 
-use super::{sender::Sender, session::cluster_prefix};
+use super::{tidb_server::Sender, session::cluster_prefix};
 use crate::{Product, text::literal};
 
 /// See the module.

@@ -2,7 +2,7 @@
 //!
 //! A transaction is `BEGIN; fence; statements` in as few packets as possible. `COMMIT` is sent only after the fence's
 //! UPDATE has changed exactly one row (rule 2). After an error before COMMIT the transaction is rolled back, or its
-//! connection dropped (rule 5). An error at COMMIT is resolved by [`super::resolve`] (rule 3). Only this connection
+//! connection dropped (rule 5). An error at COMMIT is resolved by [`super::resolve_commit`] (rule 3). Only this connection
 //! writes the applier's progress row.
 
 use std::{
@@ -303,7 +303,7 @@ impl Applier {
         guard: &str,
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierOutcome> {
-        let settings = || super::mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
+        let settings = || super::sql_mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
         let takes_hints = self.connected.as_ref().is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;

@@ -1,7 +1,7 @@
 //! Executes a piece of a DDL on an applier: announce, execute, complete (exactly-once.md rule 7).
 //!
 //! [`DdlRun`] decides the order of steps; this module executes them. [`packet`](self::packet) builds the packet with
-//! the statement, and [`running`](super::running) finds out whether a statement still runs. The caller makes sure that
+//! the statement, and [`running_ddl`](super::running_ddl) finds out whether a statement still runs. The caller makes sure that
 //! all earlier transactions of the table are acknowledged, and holds back later ones.
 
 mod packet;
@@ -18,7 +18,7 @@ use super::{
     activity::{self, Activity},
     applier::{Applier, Connected, Fence, closed},
     intent,
-    running::{self, Life},
+    running_ddl::{self, Life},
 };
 use crate::{Error, ddl_jobs, error_number, fail_point, text::literal};
 
@@ -172,7 +172,7 @@ impl Applier {
     async fn end_ddl(&mut self, sent: &Intent) -> Result<(), ApplierOutcome> {
         self.open().await?;
         let ended = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => running::end(conn, &self.target, facts, sent).await,
+            Some(Connected { conn, facts, .. }) => running_ddl::end(conn, &self.target, facts, sent).await,
             None => Ok(false),
         };
         match ended {
@@ -229,7 +229,7 @@ impl Applier {
             Some(Connected { conn, facts, .. }) => {
                 async {
                     let job_floor = if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
-                    Ok((running::observe(conn, facts, &piece.target, piece.effect).await?, job_floor))
+                    Ok((running_ddl::observe(conn, facts, &piece.target, piece.effect).await?, job_floor))
                 }
                 .await
             }
@@ -278,7 +278,7 @@ impl Applier {
             });
         };
         let looked = async {
-            let (connection, activity) = match running::life(conn, &self.target, facts, sent).await? {
+            let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent).await? {
                 Life::Runs { connection: Some(id) } => {
                     (Some(id), activity::of_connection(conn, facts.product(), id).await)
                 }
@@ -289,13 +289,13 @@ impl Applier {
                 Life::Undone { error: None } => return Ok(Ok(DdlAnswer::NotExecuted)),
                 Life::Undone { error: Some((number, message)) } => return Ok(failed_job(piece, number, message)),
                 Life::Over => {
-                    let now = running::observe(conn, facts, &sent.target, sent.effect).await?;
+                    let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
                     return Ok(Ok(DdlAnswer::Over(now)));
                 }
             };
             let age = intent::age(conn, &self.target, sent).await?;
             tell(RunningDdl { statement: sent.statement.clone(), connection, age, is_adopted: true, activity });
-            tokio::time::sleep(running::POLL).await;
+            tokio::time::sleep(running_ddl::POLL).await;
             Ok::<_, Error>(Ok(DdlAnswer::Running))
         };
         match looked.await {

@@ -7,7 +7,7 @@ use dm_fence::{IntentState, TakeoverError};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    FenceTarget, intent, row, running,
+    FenceTarget, intent, row, running_ddl,
     tables::{self, ALL},
 };
 use crate::{Error, Result};
@@ -30,7 +30,7 @@ pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
     }
     for sent in intent::read(&mut conn, target).await?.iter().filter(|intent| intent.state == IntentState::Sent) {
         // Otherwise its intent would be lost, and the DDL could take effect in the middle of a new copy.
-        if !running::end(&mut conn, target, &facts, sent).await? {
+        if !running_ddl::end(&mut conn, target, &facts, sent).await? {
             return Err(Error::Takeover(TakeoverError::DdlStays { statement: sent.statement.clone() }));
         }
     }

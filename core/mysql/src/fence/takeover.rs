@@ -15,7 +15,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use super::{
     FenceTarget, ensure_meta_tables, intent, regions,
     row::{self, Contents, Lock, ReadError, Unsummed, Which},
-    running, session,
+    running_ddl, session,
 };
 use crate::{Error, Result, ServerFacts, error_number, facts, fail_point, session_setup};
 
@@ -210,12 +210,12 @@ impl Connected {
         let low_watermark = row::low_watermark(&mut self.conn, target).await?;
         let mut sent = intent::read(&mut self.conn, target).await?;
         sent.retain(|intent| intent.state == IntentState::Sent && intent.is_continued(low_watermark));
-        let executors = running::executors(&mut self.conn, target, &self.facts, &sent).await?;
+        let executors = running_ddl::executors(&mut self.conn, target, &self.facts, &sent).await?;
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }
 
     async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<Answer> {
-        if !running::end(&mut self.conn, target, &self.facts, sent).await? {
+        if !running_ddl::end(&mut self.conn, target, &self.facts, sent).await? {
             return Ok(Answer::StillThere);
         }
         query(&mut self.conn, &intent::withdraw_sql(target, sent.transaction, sent.piece)).await?;

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::{
     check::coverage::Effect,
     nodes::state_of,
-    place::{self, Place},
+    environment::{self, Place},
     plan::Database,
 };
 
@@ -65,7 +65,7 @@ pub(super) async fn up(place: &Place, down: Down) -> Result<Effect> {
 
 /// Ends all sessions of the workers in the target, and returns how many there were.
 pub(super) async fn kill_sessions(place: &Place) -> Result<u64> {
-    let mut conn = place::connect(place.target_opts()).await?;
+    let mut conn = environment::connect(place.target_opts()).await?;
     let ids: Vec<u64> = conn.query("SELECT id FROM information_schema.processlist WHERE user = 'dm'").await?;
     let mut n = 0;
     for id in ids {

@@ -15,7 +15,7 @@ use crate::{
     check::coverage::Effect,
     net::filter::{Block, Side},
     nodes,
-    place::Place,
+    environment::Place,
     plan::{self, generate::Ground},
     random::Random,
 };

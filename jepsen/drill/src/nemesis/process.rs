@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use dm_tests::wait;
 use nix::sys::signal::Signal;
 
-use crate::{check::coverage::Effect, nodes::state_of, place::Place};
+use crate::{check::coverage::Effect, nodes::state_of, environment::Place};
 
 #[derive(Debug)]
 pub(super) struct Killed {

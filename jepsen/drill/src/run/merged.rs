@@ -9,7 +9,7 @@ use mysql_async::{Opts, prelude::Queryable};
 use crate::{
     check::Finding,
     data::{Shard, TASKS},
-    place::{self, Place},
+    environment::{self, Place},
 };
 
 const NAME: &str = "10 shards: structures, no lock, no table away";
@@ -30,7 +30,7 @@ pub(super) async fn check(place: &Place) -> Finding {
 }
 
 async fn look(place: &Place, task: &str, mode: &str) -> Result<()> {
-    shard_state::ensure_nothing_waits(&place.dmctl(), &mut place::connect(place.target_opts()).await?, task).await?;
+    shard_state::ensure_nothing_waits(&place.dmctl(), &mut environment::connect(place.target_opts()).await?, task).await?;
     let target = columns(place.target_opts(), mode, "items").await?;
     for shard in Shard::all(mode) {
         let own = columns(place.source_opts(shard.k)?, &shard.schema, &shard.table).await?;
@@ -44,5 +44,5 @@ async fn columns(opts: Opts, schema: &str, table: &str) -> Result<Vec<String>> {
         "SELECT CONCAT_WS(' ', column_name, column_type, is_nullable, column_default, column_key) \
          FROM information_schema.columns WHERE table_schema = '{schema}' AND table_name = '{table}' ORDER BY ordinal_position"
     );
-    Ok(place::connect(opts).await?.query(sql).await?)
+    Ok(environment::connect(opts).await?.query(sql).await?)
 }

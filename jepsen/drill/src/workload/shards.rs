@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::{Record, alters::Alters};
 use crate::{
     data::Shard,
-    place::{self, Place},
+    environment::{self, Place},
     random::Random,
 };
 
@@ -80,7 +80,7 @@ impl Client {
         let (opts, name) = (self.place.source_opts(self.shards[at].k)?, self.shards[at].name());
         let sql = format!("ALTER TABLE {name} {}", self.alters.clause(self.n_done[at]));
         let structure = || async {
-            let mut conn = place::connect(opts.clone()).await?;
+            let mut conn = environment::connect(opts.clone()).await?;
             conn.query_first::<(String, String), _>(format!("SHOW CREATE TABLE {name}"))
                 .await
                 .context("read a structure")
@@ -89,7 +89,7 @@ impl Client {
         wait::until(&sql, LIMIT, || async {
             // The source may have died after it had executed the statement.
             if structure().await?.as_ref() == Some(&before) {
-                place::connect(opts.clone()).await?.query_drop(sql.as_str()).await?;
+                environment::connect(opts.clone()).await?.query_drop(sql.as_str()).await?;
             }
             Ok(Some(()))
         })
@@ -105,7 +105,7 @@ impl Client {
         let statements = ["BEGIN".to_owned(), count, self.change(at), self.change(other), "COMMIT".to_owned()];
         let opts = self.place.source_opts(k)?;
         wait::until("a transaction on shards", LIMIT, || async {
-            let mut conn = place::connect(opts.clone()).await?;
+            let mut conn = environment::connect(opts.clone()).await?;
             for sql in &statements {
                 conn.query_drop(sql.as_str()).await?;
             }

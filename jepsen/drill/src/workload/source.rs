@@ -18,7 +18,7 @@ use super::Record;
 use crate::{
     data::{self, N_ACCOUNTS, N_TOKENS},
     history::{Asked, Told},
-    place,
+    environment,
     random::Random,
 };
 
@@ -73,7 +73,7 @@ impl Writer {
     async fn execute(&mut self, sql: &str) -> Result<()> {
         let mut conn = match self.conn.take() {
             Some(conn) => conn,
-            None => place::connect(self.opts.clone()).await?,
+            None => environment::connect(self.opts.clone()).await?,
         };
         tokio::time::timeout(LIMIT, conn.query_drop(sql)).await??;
         self.conn = Some(conn);

@@ -12,7 +12,7 @@ use openraft::{
 
 use super::*;
 use crate::{
-    machine::Machine,
+    state_machine::Machine,
     snapshot_store::SnapshotStore,
     types::{LeaderId, Proposal},
 };

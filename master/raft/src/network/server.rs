@@ -25,7 +25,7 @@ use crate::{
     disk::Disk,
     entry_codec,
     error::Corrupt,
-    machine::{Applied, Raft, hashes::Hashes},
+    state_machine::{Applied, Raft, hashes::Hashes},
     snapshot_store,
     types::{MasterNode, Proposal, Snapshot, TypeConfig},
     wire,

@@ -24,7 +24,7 @@ use super::{Node, identity};
 use crate::{
     disk::Disk,
     error::Error,
-    machine::{
+    state_machine::{
         Raft,
         hashes::{Hashes, StateHashes},
     },

@@ -16,7 +16,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::{
     error::Error,
-    machine::Raft,
+    state_machine::Raft,
     network::{self, Client, Peers, Traffic},
     wire,
 };

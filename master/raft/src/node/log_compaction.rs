@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio_util::sync::CancellationToken;
 
-use crate::{machine::Raft, network::Peers};
+use crate::{state_machine::Raft, network::Peers};
 
 /// Pause between two looks.
 const LOOK: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use openraft::{
 use super::{LeaderHint, LeaderToken, Node};
 use crate::{
     codec,
-    machine::SLOW_KINDS,
+    state_machine::SLOW_KINDS,
     network::Traffic,
     types::{LeaderId, Proposal, TypeConfig},
 };

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    machine::Raft,
+    state_machine::Raft,
     network::{Peers, Traffic},
     wire,
 };

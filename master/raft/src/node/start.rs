@@ -25,7 +25,7 @@ use crate::{
     disk::Disk,
     error::Error,
     log_store::{self, LogStore, StoreIdentity, writer},
-    machine::{Machine, Raft},
+    state_machine::{Machine, Raft},
     network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, server::Service},
     snapshot_store::SnapshotStore,
     types::{MasterNode, TypeConfig},

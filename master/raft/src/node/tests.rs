@@ -2,8 +2,8 @@
 
 mod disaster_recovery;
 mod durability;
-mod lost;
-mod reaching;
+mod lost_disk;
+mod reachability;
 mod versions;
 mod voters;
 

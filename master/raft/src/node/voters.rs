@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    machine::Raft,
+    state_machine::Raft,
     types::{LogId, TypeConfig},
 };
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Rejection, Reply,
-    stamp::{ClientId, ClientSeq},
+    entry_metadata::{ClientId, ClientSeq},
 };
 
 pub const MAX_CLIENTS: usize = 1024;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::{
     record::{Cluster, Master, Session, Source, Subtask, Task, Worker},
-    stamp::ClientSeq,
+    entry_metadata::ClientSeq,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use dm_tests::{
 };
 
 use super::super::{
-    bench::{Bench, SOON},
+    fixture::{Bench, SOON},
     gauges::wait_gauge,
     writes::{Writes, nothing_lost},
 };

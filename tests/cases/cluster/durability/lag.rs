@@ -6,7 +6,7 @@ use dm_tests::wait;
 use tokio::time::{sleep, timeout};
 
 use super::super::{
-    bench::{Bench, SOON},
+    fixture::{Bench, SOON},
     gauges::gauge,
     writes::{Writes, nothing_lost},
 };

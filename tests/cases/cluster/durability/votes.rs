@@ -6,7 +6,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::bench::Bench;
+use super::super::fixture::Bench;
 
 /// Term, node and committed, in the order in which Raft compares votes. One term can have several leaders, one after
 /// the other.

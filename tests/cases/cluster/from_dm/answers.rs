@@ -5,7 +5,7 @@ use dm_proto::pb::{CheckProgressRequest, master_client::MasterClient};
 use dm_tests::{http, pair::end_of_log, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::bench::{Bench, SOON, says};
+use crate::fixture::{Bench, SOON, says};
 
 pub(super) async fn of_members(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::pair::end_of_log;
 
-use crate::bench::{Bench, refused, says};
+use crate::fixture::{Bench, refused, says};
 
 pub(super) async fn tells_what_rows_mean(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();

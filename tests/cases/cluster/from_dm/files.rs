@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_config::{SecretKey, secret};
 use dm_tests::{pair::end_of_log, wait};
 
-use crate::bench::{Bench, SOON, refused, says};
+use crate::fixture::{Bench, SOON, refused, says};
 
 pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();

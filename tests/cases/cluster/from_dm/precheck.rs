@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, pair::end_of_log};
 
-use crate::bench::{Bench, source_text};
+use crate::fixture::{Bench, source_text};
 
 pub(super) async fn items(bench: &Bench) -> Result<()> {
     bench

@@ -10,7 +10,7 @@ use dm_tests::{
     wait,
 };
 
-use crate::bench::{Bench, SOON, rows, says};
+use crate::fixture::{Bench, SOON, rows, says};
 
 const TYPES: &str = "CREATE TABLE back.types (id BIGINT UNSIGNED NOT NULL, code VARCHAR(20) NOT NULL, tiny TINYINT UNSIGNED, \
     price DECIMAL(12, 3), ratio DOUBLE, kind ENUM('a', 'b'), tags SET('x', 'y'), bits BIT(9), day DATE, made DATETIME(6), \

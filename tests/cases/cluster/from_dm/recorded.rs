@@ -11,8 +11,8 @@ use dm_tests::{Server, ServerKind, ServerOptions, contents, wait};
 use serde_json::Value;
 
 use crate::{
-    bench::{Bench, SOON, refused, rows, says},
-    cases::Cases,
+    fixture::{Bench, SOON, refused, rows, says},
+    runner::Cases,
 };
 
 const SIDES: [&str; 2] = ["north", "south"];

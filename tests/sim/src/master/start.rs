@@ -19,7 +19,7 @@ use crate::{
     history::{self, Event},
     leader,
     log::LogStore,
-    machine::Machine,
+    state_machine::Machine,
     network::{self, Addr},
     raft_network::Factory,
     runtime::{self, timeout},

@@ -33,7 +33,7 @@ use super::{
     error::Error,
     identity::{self, Identity},
     source::{MAX_KEY_BYTES, values},
-    view,
+    read_view,
 };
 use crate::unit::{
     end::{Leave, Stop},
@@ -238,7 +238,7 @@ async fn read_chunk(
 /// Then releases it.
 async fn ends_unchanged(table: &TableCopy, reader: &mut Conn) -> Result<bool, mysql_async::Error> {
     let now = identity::created(reader, table.copy.mapping().source()).await?;
-    match view::release(reader).await {
+    match read_view::release(reader).await {
         Ok(()) => {}
         Err(Error::Read(error)) => return Err(error),
         // The server asks for nothing else.

@@ -31,7 +31,7 @@ use mysql_async::Conn;
 use tracing::{info, warn};
 
 use super::{
-    Estimated, Snapshot, copy::locked, error::Error, identity::Identity, known::PlannedTable, source, target, view,
+    Estimated, Snapshot, copy::locked, error::Error, identity::Identity, planned_table::PlannedTable, source, target, read_view,
 };
 use crate::unit::{
     config::checks_foreign_keys,
@@ -146,7 +146,7 @@ impl Snapshot<'_> {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
         }
         let chunks = source::split(from, name, &structure, &routed.entry, &self.options).await?;
-        view::release(from).await?;
+        read_view::release(from).await?;
         let known = PlannedTable { structure, identity: routed.identity.clone(), found_empty };
         Ok(TablePlan { name: name.clone(), rows: planned(name, &chunks), create_sql, known })
     }
@@ -234,7 +234,7 @@ impl Snapshot<'_> {
         let mut verdicts = BTreeMap::new();
         for name in unfinished {
             let now = source::structure(from, &name).await?;
-            view::release(from).await?;
+            read_view::release(from).await?;
             let verdict = match (tables.get(&name), now) {
                 (Some(routed), Some((_, now))) => Some(self.judge(&name, routed, &now, tables, to).await?),
                 (Some(_) | None, _) => None,

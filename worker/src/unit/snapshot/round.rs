@@ -32,10 +32,10 @@ use super::{
     copy::{PairEnd, Round, TableCopy, locked, pair},
     error::Error,
     identity,
-    known::PlannedTable,
+    planned_table::PlannedTable,
     plan::Routed,
-    prepared, source, target,
-    view::{self, View},
+    prepared_xa, source, target,
+    read_view::{self, View},
 };
 use crate::unit::{
     end::{Failure, Leave, Stop, UnitEnd},
@@ -102,8 +102,8 @@ impl Snapshot<'_> {
             let timeline = locked(&self.ledger).timeline()?;
             let view = match timeline.newest() {
                 // Replication goes on from the first view, and sees what is prepared after it.
-                Some(_) => view::open(&ownership.source, n, consistency, &names).await?,
-                None => prepared::open_view(&ownership.source, &mut conn, n, consistency, &names).await?,
+                Some(_) => read_view::open(&ownership.source, n, consistency, &names).await?,
+                None => prepared_xa::open_view(&ownership.source, &mut conn, n, consistency, &names).await?,
             };
             if let Some(newest) = timeline.newest()
                 && !newest.is_seen_from(&view.snapshot_position)
@@ -146,7 +146,7 @@ impl Snapshot<'_> {
         for name in unfinished {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::structure(from, &name).await?;
-            view::release(from).await?;
+            read_view::release(from).await?;
             // A table that was created from another structure than the planned one could not be told from somebody
             // else's table.
             let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.structure, now)) else {

@@ -17,7 +17,7 @@ use super::{
     error::Error,
     identity::{self, Identity},
     options::{self, Options},
-    prepared, source, target, view,
+    prepared_xa, source, target, read_view,
 };
 use crate::unit::{
     end::Leave,
@@ -82,7 +82,7 @@ impl Opened {
         let mut conn = ownership.source.connector.connect().await?;
         let identities = identity::all(&mut conn).await?;
         let names: Vec<TableName> = tables.values().flatten().map(|(entry, _)| entry.name.clone()).collect();
-        let mut view = prepared::open_view(&ownership.source, &mut conn, 1, options.consistency, &names).await?;
+        let mut view = prepared_xa::open_view(&ownership.source, &mut conn, 1, options.consistency, &names).await?;
         let mut create_sqls = BTreeMap::new();
         for (table, before) in &tables {
             let now = source::structure(&mut conn, table).await?;
@@ -131,7 +131,7 @@ impl Opened {
                 }
             }
             drop(answer);
-            view::release(reader).await?;
+            read_view::release(reader).await?;
             if batches.send(open.into_rows()).await.is_err() {
                 break;
             }

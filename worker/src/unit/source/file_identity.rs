@@ -8,7 +8,7 @@
 
 use dm_fence::Resume;
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
-use dm_mysql::fence::fact::BinlogFileIdentity;
+use dm_mysql::fence::task_fact::BinlogFileIdentity;
 use tracing::info;
 
 use super::{Source, start_time};

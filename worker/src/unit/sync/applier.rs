@@ -17,7 +17,7 @@ use dm_model::{
     error::{Report, Retry, Scope},
 };
 use dm_mysql::{
-    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, Part, RunningDdl, SqlWrite, prepared},
+    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, Part, RunningDdl, SqlWrite, prepared_xa},
     time_zone::offset_at,
 };
 use dm_sync_core::{
@@ -248,7 +248,7 @@ impl ApplierTask {
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
         let target = &self.shared.target;
         statements.extend(
-            batch.archived.iter().flat_map(|it| prepared::archive(target, it.number, it.xid.as_str(), &it.events)),
+            batch.archived.iter().flat_map(|it| prepared_xa::archive(target, it.number, it.xid.as_str(), &it.events)),
         );
         statements.extend(batch.suspended.iter().map(|row| structures::put_table(target, row)));
         let n_before = statements.len();
@@ -267,8 +267,8 @@ impl ApplierTask {
 
     fn put_events(&self, stored: &StoredEvents) -> Vec<SqlWrite> {
         match stored {
-            StoredEvents::Store { xid, events } => prepared::put(&self.shared.target, xid.as_str(), events),
-            StoredEvents::Delete { xid } => vec![prepared::delete(&self.shared.target, xid.as_str())],
+            StoredEvents::Store { xid, events } => prepared_xa::put(&self.shared.target, xid.as_str(), events),
+            StoredEvents::Delete { xid } => vec![prepared_xa::delete(&self.shared.target, xid.as_str())],
         }
     }
 

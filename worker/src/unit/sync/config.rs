@@ -8,7 +8,7 @@ use dm_model::{
 };
 use dm_sync_core::{
     engine::{Config, Limits, Merges, Views},
-    error_op,
+    binlog_operator,
     expression_filter::ExpressionFilters,
     literal::Dialect,
     safe_mode::Holder,
@@ -105,15 +105,15 @@ pub(super) fn dialect(ownership: &Ownership) -> Dialect {
 }
 
 /// The leader's operators in the engine's form.
-pub(super) fn operators(wanted: &[Operator]) -> Vec<error_op::Operator> {
+pub(super) fn operators(wanted: &[Operator]) -> Vec<binlog_operator::Operator> {
     wanted
         .iter()
-        .map(|operator| error_op::Operator {
+        .map(|operator| binlog_operator::Operator {
             position: operator.position.clone(),
             action: match &operator.kind {
-                OperatorKind::Skip => error_op::Action::Skip,
-                OperatorKind::Replace(sqls) => error_op::Action::Replace(sqls.clone()),
-                OperatorKind::Inject(sqls) => error_op::Action::Inject(sqls.clone()),
+                OperatorKind::Skip => binlog_operator::Action::Skip,
+                OperatorKind::Replace(sqls) => binlog_operator::Action::Replace(sqls.clone()),
+                OperatorKind::Inject(sqls) => binlog_operator::Action::Inject(sqls.clone()),
             },
         })
         .collect()

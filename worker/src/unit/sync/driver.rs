@@ -40,9 +40,9 @@ use self::handle::Request;
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent};
 use super::{
     applier::{ApplierEnd, ApplierTask, FromApplier, Job, Shared, What},
-    archive,
+    xa_archive,
     divergence::Teller,
-    log_ahead::LogAhead,
+    look_ahead::LogAhead,
     meter::Meter,
     running_ddls::RunningDdls,
     sharing,
@@ -164,7 +164,7 @@ impl Driver {
         tasks.spawn("sharing", sharing::serve(Arc::clone(&ownership.target), asked, answers));
         let (archive_questions, asked) = mpsc::unbounded_channel();
         let (answers, archive_answers) = mpsc::channel(ANSWER_QUEUE);
-        tasks.spawn("archive", archive::serve(Arc::clone(&ownership.target), asked, answers));
+        tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers));
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let (status, last_read) = (engine.status(), Arc::new(AtomicU64::new(engine.last_read().0)));
         let driver = Self {

@@ -16,9 +16,9 @@ use dm_mysql::{
     checkpoint::replay,
     fence::{
         SqlWrite,
-        fact::{self, Fact},
+        task_fact::{self, Fact},
         outcome::OWNERSHIP_ENDED,
-        prepared, stream, structure, table_stream,
+        prepared_xa, stream, structure, table_stream,
     },
     foreign_keys,
     schema::{self, TableEntry},
@@ -96,9 +96,9 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
     let Tables { merges, targets, children, source_zone, views, replicated } = Tables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let mut structures = structures::load(&mut conn, target).await?;
-    let facts = fact::load(&mut conn, target).await?;
+    let facts = task_fact::load(&mut conn, target).await?;
     let mut replay = replay::load(&mut conn, target).await?;
-    let stored = prepared::load(&mut conn, target).await?;
+    let stored = prepared_xa::load(&mut conn, target).await?;
     let mut away = structures::load_tables(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
@@ -143,14 +143,14 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
         && let Some(row) = rows.first_mut()
     {
         let progress = unchanged(row);
-        write(ownership, row, progress, &[fact::put(target, &Fact::BinlogFile(identity))]).await?;
+        write(ownership, row, progress, &[task_fact::put(target, &Fact::BinlogFile(identity))]).await?;
     }
     let n_appliers = u16::try_from(rows.len()).unwrap_or(u16::MAX);
     if facts.n_appliers < n_appliers
         && let Some(row) = rows.first_mut()
     {
         let progress = unchanged(row);
-        write(ownership, row, progress, &[fact::put(target, &Fact::Appliers(n_appliers))]).await?;
+        write(ownership, row, progress, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
     let control_rows = control_rows(ownership, &mut rows).await?;
     if crate::fail_point::is_mutant(crate::fail_point::Mutant::ResumeWithoutCommittedAbove) {
@@ -283,7 +283,7 @@ async fn persist(
                 && wanted_time.is_none()
                 && let Some(row) = rows.first_mut()
             {
-                let statements = [fact::put(&ownership.target, &Fact::StartTime(None))];
+                let statements = [task_fact::put(&ownership.target, &Fact::StartTime(None))];
                 let progress = unchanged(row);
                 write(ownership, row, progress, &statements).await?;
             }
@@ -307,9 +307,9 @@ async fn persist(
                 if idx == 0 {
                     // with the first row: from here on a repetition would apply changes twice
                     let used = wanted_time.clone().map(|text| Fact::StartTime(Some(text)));
-                    statements.extend(used.map(|fact| fact::put(&ownership.target, &fact)));
-                    statements.extend(leaves_copy.then(|| fact::put(&ownership.target, &Fact::CopyLeft)));
-                    statements.push(prepared::clear(&ownership.target));
+                    statements.extend(used.map(|fact| task_fact::put(&ownership.target, &fact)));
+                    statements.extend(leaves_copy.then(|| task_fact::put(&ownership.target, &Fact::CopyLeft)));
+                    statements.push(prepared_xa::clear(&ownership.target));
                     statements.push(table_stream::clear(&ownership.target));
                     statements.extend(forgets_structures.then(|| structure::clear(&ownership.target)));
                 }

@@ -23,7 +23,7 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
-use dm_mysql::fence::{SqlWrite, fact, merged_table};
+use dm_mysql::fence::{SqlWrite, task_fact, merged_table};
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
     batch::Metadata,
@@ -121,7 +121,7 @@ impl Streams {
         if !begin.control_rows.is_empty() {
             let (mut conn, target) = (control.connect().await?, &ownership.target);
             merged = merged_table::load(&mut conn, target).await?;
-            last_command = fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
+            last_command = task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
             let _closed = conn.disconnect().await;
             let learned = members::learn(&ownership, &config, &begin).await?;
             control.write(&structures::put(target, &learned, &[])).await?;

@@ -25,7 +25,7 @@ use mysql_async::Conn;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
-use super::log_ahead::LogAhead;
+use super::look_ahead::LogAhead;
 use crate::unit::{end::Failure, schema_defaults, target::refuse_engine};
 
 /// How often a question is repeated after a lost connection.

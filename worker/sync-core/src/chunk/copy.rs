@@ -9,7 +9,7 @@ use dm_ddl::table::Table;
 
 use super::{
     Chunk, ChunkKey, Error,
-    answer::{TextColumn, TextKind, key_bound, key_list, key_plans, selected, write_text},
+    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected, write_text},
     bound::Bound,
     select,
 };

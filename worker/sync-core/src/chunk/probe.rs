@@ -7,7 +7,7 @@ use dm_model::TableName;
 
 use super::{
     Chunk, ChunkKey, Error, MAX_CHUNKS,
-    answer::{TextColumn, key_bound, key_plans},
+    text_protocol::{TextColumn, key_bound, key_plans},
     bound::Bound,
     from_bounds, select,
 };

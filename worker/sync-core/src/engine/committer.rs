@@ -27,7 +27,7 @@ use crate::{
     graph::{Graph, Load, Relaxed},
     keys::ddl_key,
     literal::Dialect,
-    stored::Stored,
+    schema_versions::Stored,
     table_stream::TableStream,
     transaction::Transaction,
     watermark::{Outcome, Watermark},

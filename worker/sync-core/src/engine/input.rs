@@ -7,7 +7,7 @@ use dm_model::{Location, TableName, error::Report};
 use crate::as_of::LaterStatement;
 use crate::{
     batch::{BatchId, StoredStructure},
-    error_op::Operator,
+    binlog_operator::Operator,
     sharing::TargetObject,
 };
 

@@ -17,7 +17,7 @@ use crate::{
         table_filter::TableFilter,
         timeline::{Rank, SnapshotPosition, Timeline},
     },
-    error_op::{Action, Operator},
+    binlog_operator::{Action, Operator},
     xa::StoredEvents,
 };
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_ddl::table::{self, DataType, Index, IndexKind};
 use dm_model::name::quote_identifier;
 
-use super::{Column, Error, From, Mapping, RowKeys, Spec, index_columns, lenient::holds_all, plan};
+use super::{Column, Error, From, Mapping, RowKeys, Spec, index_columns, non_strict::holds_all, plan};
 
 impl Mapping {
     pub fn of_shard(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {

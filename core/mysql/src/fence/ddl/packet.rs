@@ -16,7 +16,7 @@ use crate::{
         activity::Activity,
         applier::{Applier, Connected, closed},
         intent, row,
-        running::{self, Life},
+        running_ddl::{self, Life},
     },
     packet,
     text::literal,
@@ -148,7 +148,7 @@ impl Applier {
                     Err(source) => return Err(source),
                 }
             }
-            running::take_lock(conn, announced).await
+            running_ddl::take_lock(conn, announced).await
         };
         match prepared.await {
             Ok(()) => Ok(()),
@@ -232,7 +232,7 @@ impl Applier {
     async fn job_may_succeed(&mut self, sent: &Intent) -> bool {
         match &mut self.connected {
             Some(Connected { conn, facts, .. }) if facts.is_tidb => {
-                !matches!(running::job(conn, sent).await, Ok(None | Some(Life::Undone { .. })))
+                !matches!(running_ddl::job(conn, sent).await, Ok(None | Some(Life::Undone { .. })))
             }
             Some(_) | None => false,
         }
@@ -242,7 +242,7 @@ impl Applier {
     async fn interrupted(&mut self, announced: &Intent, error: Error) -> Executed {
         let sent = Intent { state: IntentState::Sent, ..announced.clone() };
         let now = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => running::observe(conn, facts, &sent.target, sent.effect).await,
+            Some(Connected { conn, facts, .. }) => running_ddl::observe(conn, facts, &sent.target, sent.effect).await,
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
         match now.map(|now| judge_sent(&sent, &now)) {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dm_fence::{ReadPoint, SequenceNumber, StreamId};
-use dm_mysql::fence::{SqlWrite, prepared, stream, table_stream};
+use dm_mysql::fence::{SqlWrite, prepared_xa, stream, table_stream};
 use dm_runtime::clock;
 use dm_sync_core::engine::{Held, Input, StreamRole};
 use tokio::{
@@ -122,7 +122,7 @@ impl Streams {
         if self.core.forget_returned(watermark) {
             let oldest = self.oldest_away().map_or(watermark, |(number, _)| number.min(watermark));
             statements.push(table_stream::remove_returned(target, watermark));
-            statements.push(prepared::prune_archive(target, oldest));
+            statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));
         }
         self.commit(self.core.left_behind(watermark), statements).await

@@ -6,7 +6,7 @@ use dm_fence::{Intent, ProgressRow, Resume, StreamId};
 use dm_model::error::{Report, Retry};
 use dm_mysql::{
     Purpose,
-    fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared, stream},
+    fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared_xa, stream},
 };
 use dm_sync_core::{batch::StoredStructure, xa::Xid};
 use mysql_async::Conn;
@@ -63,7 +63,7 @@ impl Control {
         let rows = stream::rows(&mut conn, target, stream).await?;
         let structures = structures::load(&mut conn, target).await?;
         let intents = intent::read(&mut conn, target).await?;
-        let prepared = if stream == StreamId::MAIN { prepared::load(&mut conn, target).await? } else { Vec::new() };
+        let prepared = if stream == StreamId::MAIN { prepared_xa::load(&mut conn, target).await? } else { Vec::new() };
         let _closed = conn.disconnect().await;
         // The rows are ours only if nobody has taken them over before they were read.
         self.transact(&[]).await?;

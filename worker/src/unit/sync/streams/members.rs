@@ -6,13 +6,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::TableName;
-use dm_sync_core::{batch::StoredStructure, engine::Config, spelling::Spelling, structures::Answer};
+use dm_sync_core::{batch::StoredStructure, engine::Config, name_case::Spelling, structures::Answer};
 use tracing::warn;
 
 use super::{Begin, structures::Reader};
 use crate::{
     assignment::TableAction,
-    unit::{end::Leave, ownership::Ownership, sync::log_ahead::LogAhead},
+    unit::{end::Leave, ownership::Ownership, sync::look_ahead::LogAhead},
 };
 
 /// The structures that are not stored yet, as of the main stream's watermark.

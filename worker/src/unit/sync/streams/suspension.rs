@@ -10,14 +10,14 @@ use dm_fence::{Resume, StreamId};
 use dm_model::{TableName, error::Retry};
 use dm_mysql::fence::{
     SqlWrite,
-    fact::{self, Fact},
+    task_fact::{self, Fact},
     stream,
 };
 use dm_runtime::clock;
 use dm_sync_core::{
     batch::Metadata,
     coordinator::{Reaction, RefusalKind},
-    spelling::Spelling,
+    name_case::Spelling,
     table_stream::{TableState, TableStream},
 };
 use tracing::{info, warn};
@@ -74,7 +74,7 @@ impl Streams {
             info!(%table, ?action, "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
-            let done = vec![fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
+            let done = vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
             match action {
                 TableAction::Suspend => self.suspend(&[table], done, |row| row.reason.is_paused = true).await?,
                 TableAction::Resume => self.resume_table(&table, done).await?,

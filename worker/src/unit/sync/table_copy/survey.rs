@@ -12,7 +12,7 @@ use dm_mysql::{
 };
 use dm_sync_core::{
     catalog::is_replicated,
-    spelling::Spelling,
+    name_case::Spelling,
     table_copy::{DueTable, EmptyTarget, Found, Method, TargetKind},
     table_stream::{TableStream, TargetRows},
 };

@@ -8,7 +8,7 @@ use dm_rules::online_ddl::TableKind;
 
 use super::{DdlEvent, Reader, RunError, streams::pieces};
 use crate::{
-    batch::Metadata, changed_tables::changed_tables, engine::Error, error_op::Instead, structures::Runs,
+    batch::Metadata, changed_tables::changed_tables, engine::Error, binlog_operator::Instead, structures::Runs,
     table_copy::keys,
 };
 

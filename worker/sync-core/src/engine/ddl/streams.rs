@@ -24,7 +24,7 @@ use crate::{
     engine::Error,
     family::connects,
     graph::Access,
-    spelling::Spelling,
+    name_case::Spelling,
     table_stream::{Owner, ShardDdl, TableState, TableStream},
     transaction::Transaction,
 };

@@ -9,7 +9,7 @@ use super::{Blocked, Command, Error, Need, Read, Reader, RunError};
 use crate::{
     catalog::{self, Routed, TargetKnowledge},
     engine::Span,
-    fits::fits,
+    table_map_check::fits,
     mapping::Mapping,
     postponed::PostponedTransaction,
     postponed_row::{self, PostponedRow},

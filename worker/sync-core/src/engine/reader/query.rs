@@ -13,7 +13,7 @@ use dm_rules::event_filter::FilterDecision;
 use super::{Config, Error, Reader, RunError, Spelling, dml_target, events::Flow};
 use crate::{
     batch::DdlSession,
-    error_op::Instead,
+    binlog_operator::Instead,
     literal::{
         Dialect,
         charset::{self, Charset},

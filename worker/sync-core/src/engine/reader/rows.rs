@@ -13,7 +13,7 @@ use crate::{
     catalog::{Route, Routed, TargetKnowledge},
     change::Children,
     expression_filter::RowFilter,
-    fits::fits,
+    table_map_check::fits,
     mapping::Mapping,
     postponed_row::PostponedRow,
     structures::Knowledge,

@@ -9,7 +9,7 @@ use crate::{
         reader::{Numbered, Read, Reader, Turn, Work},
     },
     literal::Dialect,
-    stored::Stored,
+    schema_versions::Stored,
 };
 
 fn into_tidb() -> Config {

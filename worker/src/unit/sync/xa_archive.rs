@@ -8,7 +8,7 @@ use dm_mysql::{
     Purpose,
     fence::{
         FenceTarget,
-        prepared::{self, Archived},
+        prepared_xa::{self, Archived},
     },
 };
 use dm_sync_core::{engine::Input, xa::Xid};
@@ -50,7 +50,7 @@ async fn read(
     };
     let mut pauses = PAUSES;
     loop {
-        match prepared::archived(conn, target, number, xid.as_str()).await? {
+        match prepared_xa::archived(conn, target, number, xid.as_str()).await? {
             Archived::Events(events) => return Ok(Some(events)),
             Archived::Never => return Ok(None),
             Archived::NotYet => tokio::time::sleep(pauses.after_failure()).await,

@@ -7,9 +7,9 @@ use dm_tests::{ServerKind, ServerOptions, wait};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    bench::Bench,
+    fixture::Bench,
     failover::{caught_up, promote, replica_of},
-    middleman::Middleman,
+    source_proxy::Middleman,
     on_pairs,
 };
 

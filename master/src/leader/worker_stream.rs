@@ -30,7 +30,7 @@ use super::{Leading, assignments, heartbeat, now, reports};
 use crate::{
     context::Context,
     error::Error,
-    leading::sessions::{Liveness, Stream},
+    leader_state::sessions::{Liveness, Stream},
 };
 
 /// How long the first message may take.

@@ -6,7 +6,7 @@
 //! reused after a restart.
 //!
 //! On TiDB the job with the intent's uuid shows it. The user lock, which holds in the whole cluster, and the
-//! [`sender`] only say whether a job can still appear.
+//! [`tidb_server`] only say whether a job can still appear.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     FenceTarget,
-    sender::{self, Sender},
+    tidb_server::{self, Sender},
 };
 use crate::{Error, Result, ServerFacts, ddl_jobs, error_number, schema, text::literal};
 
@@ -134,7 +134,7 @@ async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) ->
     }
     let sql = format!("DO RELEASE_LOCK({name})");
     conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
-    if let Some(sender) = sender::pending(conn, target, intent).await? {
+    if let Some(sender) = tidb_server::pending(conn, target, intent).await? {
         return Ok(Life::Unsubmitted(sender));
     }
     // The sender may have submitted the job between our two questions.

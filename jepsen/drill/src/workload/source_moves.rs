@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::Record;
 use crate::{
     data::{self, N_SOURCES},
-    place::Place,
+    environment::Place,
 };
 
 /// How often to check whether the clients have stopped.

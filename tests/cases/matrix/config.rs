@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::Server;
 
-use crate::place::Stream;
+use crate::environment::Stream;
 
 /// The texts of source.yaml and task.yaml.
 #[derive(Debug, Default, Clone)]

@@ -8,8 +8,8 @@ use dm_tests::{ServerKind, ServerOptions, wait};
 use dm_worker::unit::UnitEnd;
 
 use crate::{
-    bench::Bench,
-    middleman::{Harm, Middleman},
+    fixture::Bench,
+    source_proxy::{Harm, Middleman},
     on_pairs,
 };
 
@@ -20,7 +20,7 @@ const TABLES: [&str; 3] = [
 ];
 
 /// A running task with both tables. A proxy between source and worker can damage events.
-async fn behind_a_middleman(bench: &mut Bench) -> Result<(Middleman, crate::bench::Run)> {
+async fn behind_a_middleman(bench: &mut Bench) -> Result<(Middleman, crate::fixture::Run)> {
     let middleman = Middleman::start(bench.source.port()).await?;
     bench.source_port = Some(middleman.port());
     let run = bench.begin().await?;

@@ -17,8 +17,8 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use super::{
-    bench::{Bench, SOON, refused},
-    cases::Cases,
+    fixture::{Bench, SOON, refused},
+    runner::Cases,
     load::Load,
 };
 

@@ -1,11 +1,11 @@
-//! One worker's stream at the leader, with the same structure as `dm_master::leader::attach`. Assignments, commands and
+//! One worker's stream at the leader, with the same structure as `dm_master::leader::worker_stream`. Assignments, commands and
 //! progress are computed by production code.
 
 use std::{sync::Arc, time::Duration};
 
 use dm_master::{
     leader::{assignments, heartbeat, reports},
-    leading::sessions::Stream,
+    leader_state::sessions::Stream,
 };
 use dm_model::{SessionId, WorkerName};
 use dm_proto::session::{

@@ -1,5 +1,5 @@
-//! Histories that once had a wrong result, as scripts in `found/`. A script has the format in which [`History`] is
-//! printed. `DM_FOUND=NAME` plays only one.
+//! Histories that once had a wrong result, as scripts in `regressions/`. A script has the format in which [`History`] is
+//! printed. `DM_REGRESSION=NAME` plays only one.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -13,12 +13,12 @@ use super::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_that_were_found_end_equal() -> Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/found");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/regressions");
     let mut by_servers: BTreeMap<String, Vec<(String, History)>> = BTreeMap::new();
     for file in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
         let path = file?.path();
         let name = path.file_stem().context("a name")?.to_string_lossy().into_owned();
-        if std::env::var("DM_FOUND").is_ok_and(|only| only != name) {
+        if std::env::var("DM_REGRESSION").is_ok_and(|only| only != name) {
             continue;
         }
         let history = History::parse(&fs::read_to_string(&path)?).with_context(|| name.clone())?;

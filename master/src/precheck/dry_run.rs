@@ -8,10 +8,10 @@ use dm_ddl::{Piece, translate::Refusal};
 use dm_model::TableName;
 use dm_mysql::{
     Connector, Error, Purpose, capabilities,
-    scratch::{Answer, Scratch},
+    scratch_schema::{Answer, Scratch},
 };
 
-use super::{look::Both, progress::Steps};
+use super::{gather::Both, progress::Steps};
 
 /// What would happen to the schemas and tables of one source.
 #[derive(Debug, Default)]

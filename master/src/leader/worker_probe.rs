@@ -1,5 +1,5 @@
 //! Looks for the workers that a new leader has not heard yet: a worker that lives connects by itself within a moment, and the address
-//! of one that died refuses connections. Reports what it finds to [`sessions`](crate::leading::sessions); the planner decides which
+//! of one that died refuses connections. Reports what it finds to [`sessions`](crate::leader_state::sessions); the planner decides which
 //! sessions to end.
 
 use std::{sync::Arc, time::Duration};
@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::{Leading, attach::redial, now};
+use super::{Leading, worker_stream::redial, now};
 
 /// The pause between two checks. A process that is being killed may answer once more.
 const LOOK: Duration = Duration::from_millis(200);

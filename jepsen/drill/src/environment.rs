@@ -28,7 +28,7 @@ use tempfile::TempDir;
 use super::{
     clock::Clocks,
     data::{self, N_SOURCES},
-    net::{Network, sweep},
+    net::{Network, cleanup},
     nodes::{Nodes, WorkerProgram},
     plan::Plan,
 };
@@ -62,7 +62,7 @@ impl Place {
     /// # Errors
     /// Something does not start.
     pub async fn start(network: Network, plan: &Plan, worker: WorkerProgram) -> Result<Self> {
-        let prefix = format!("{}{}-", sweep::FOLDER_PREFIX, std::process::id());
+        let prefix = format!("{}{}-", cleanup::FOLDER_PREFIX, std::process::id());
         let folder = tempfile::Builder::new().prefix(&prefix).tempdir().context("make a folder")?;
         let mut hosts = Vec::new();
         for k in 1..=N_SOURCES {
@@ -267,7 +267,7 @@ impl Place {
         .await
     }
 
-    /// Records the process ids of the servers, so that [`sweep`] can end them later.
+    /// Records the process ids of the servers, so that [`cleanup`] can end them later.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -279,7 +279,7 @@ impl Place {
                 text.push_str(&format!("{pid} {}\n", server.dir().display()));
             }
         }
-        fs::write(self.folder.path().join(sweep::LEFTOVERS), text).context("write down the servers' pids")
+        fs::write(self.folder.path().join(cleanup::LEFTOVERS), text).context("write down the servers' pids")
     }
 
     /// Proves from the binlogs that every change took effect exactly once.

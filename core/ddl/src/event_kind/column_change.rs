@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::{EventKind, retyped};
+use super::{EventKind, type_change};
 use crate::alter::Place;
 use crate::column::ColumnDef;
 use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, of_collation};
@@ -20,7 +20,7 @@ pub(super) fn kind(name: &str, def: &ColumnDef, place: &Place, before: Option<&T
         return E::AlterTable;
     }
     let Ok(new) = table.resolve(def) else { return E::ModifyColumn };
-    if let Some(kind) = retyped::kind(old, &new) {
+    if let Some(kind) = type_change::kind(old, &new) {
         return kind;
     }
     let is_in = |index: &Index| {

@@ -10,7 +10,7 @@ use dm_mysql::{
 };
 
 use super::{
-    look::{Both, Source, Target, Unseen},
+    gather::{Both, Source, Target, Unseen},
     verdict::{Check, Finding},
 };
 

@@ -1,6 +1,6 @@
 //! The state machine as Raft uses it: production's, with snapshots on the simulated disk.
 //!
-//! It replaces `dm_raft::machine::Machine`; decoding, applying and the format of snapshots are production code. Every
+//! It replaces `dm_raft::state_machine::Machine`; decoding, applying and the format of snapshots are production code. Every
 //! applied entry is passed to the checkers.
 
 use std::{io, sync::Arc};

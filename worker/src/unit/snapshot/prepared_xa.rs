@@ -10,7 +10,7 @@ use tracing::warn;
 use super::{
     error::Error,
     options::Consistency,
-    view::{self, View},
+    read_view::{self, View},
 };
 use crate::unit::source::Source;
 
@@ -21,7 +21,7 @@ const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(50);
 /// A view that lacks no row of a transaction that was prepared before it.
 ///
 /// # Errors
-/// [`Error::Prepared`] names transactions that stay undecided. Those of [`view::open`].
+/// [`Error::Prepared`] names transactions that stay undecided. Those of [`read_view::open`].
 pub(super) async fn open_view(
     source: &Source,
     conn: &mut Conn,
@@ -31,7 +31,7 @@ pub(super) async fn open_view(
 ) -> Result<View, Error> {
     let mut names = Vec::new();
     for _ in 0..TRIES {
-        let view = view::open(source, n, consistency, tables).await?;
+        let view = read_view::open(source, n, consistency, tables).await?;
         // What was prepared before the view and is not decided is still prepared now.
         names = undecided(conn).await?;
         if names.is_empty() {
