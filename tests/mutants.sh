@@ -11,10 +11,10 @@ wanted=" $* "
 passed=
 status=0
 
-# run FAULT KIND NAME. `found` plays a script of the differential run, and `random` its random histories.
+# run FAULT KIND NAME. `regression` plays a script of the differential run, and `random` its random histories.
 run() {
     case $2 in
-    found) DM_FAULT=$1 DM_REGRESSION=$3 $RUN differential -- regressions:: ;;
+    regression) DM_FAULT=$1 DM_REGRESSION=$3 $RUN differential -- regressions:: ;;
     random)
         DM_FAULT=$1 DM_ONLY=$3 DM_SHRINK=0 DM_PAIR='mariadb-10.11 to mariadb-10.11' $RUN differential -- random::
         ;;
@@ -40,32 +40,32 @@ finds() {
     fi
 }
 
-finds NewestStructure found dumped_before_an_alter
-finds ClauseByClause found options_first
-finds TargetCharsets found renamed_later
-finds TrustsCreate found created_before
-finds SplitAlter found automatic_key
-finds AlterWithoutStructure found alter_first
-finds TargetDefaults found server_charset
-finds NewestSchemaDefaults found schema_altered_later
-finds AlwaysStrict found lenient
-finds KeysAsBytes found equal_keys
+finds NewestStructure regression dumped_before_an_alter
+finds ClauseByClause regression options_first
+finds TargetCharsets regression renamed_later
+finds TrustsCreate regression created_before
+finds SplitAlter regression automatic_key
+finds AlterWithoutStructure regression alter_first
+finds TargetDefaults regression server_charset
+finds NewestSchemaDefaults regression schema_altered_later
+finds AlwaysStrict regression lenient
+finds KeysAsBytes regression equal_keys
 finds UnfencedDdl fence mariadb::a_truncate_that_arrives_late
 finds LostCommitsIgnored fence mariadb::a_target_that_lost_commits
-finds HighestGtid found gtid_goes_back
-finds RollbackIgnored found rolled_back
-finds AllTargetsShared found truncated
-finds BinaryAsHex found large_binary
-finds EngineKept found myisam
-finds OutdatedTableKept found altered_during_copy
+finds HighestGtid regression gtid_goes_back
+finds RollbackIgnored regression rolled_back
+finds AllTargetsShared regression truncated
+finds BinaryAsHex regression large_binary
+finds EngineKept regression myisam
+finds OutdatedTableKept regression altered_during_copy
 finds StartsAtNewestFile sync start::without_meta_all_binlogs_are_replicated::mariadb
 finds NoCascade random foreign_keys
 finds OneLevel random foreign_keys
 finds IgnoresSession random foreign_keys
-finds NoOrder found cascade_order
-finds DroppedWithParent found parent_copied_later
-finds ChangesNewerChildren found child_copied_later
-finds NeverBeginsAgain found child_copied_later
+finds NoOrder regression cascade_order
+finds DroppedWithParent regression parent_copied_later
+finds ChangesNewerChildren regression child_copied_later
+finds NeverBeginsAgain regression child_copied_later
 finds ChangesFilteredChildren sync cascades::a_filter_keeps
 finds CascadesTwice sync cascades::logged_cascades
 finds IgnoresShard sync cascades::only_the_own_shard

@@ -12,7 +12,7 @@ use dm_config::{
 };
 use dm_runtime::tls::{self, Tls};
 
-use crate::args::Command;
+use crate::args::CtlCommand;
 
 /// What every command gets.
 #[derive(Debug, Clone, Default)]
@@ -29,8 +29,8 @@ pub(crate) struct Globals {
 
 /// The meaning of a command line.
 #[derive(Debug)]
-pub(crate) enum Parsed {
-    Once(Globals, Command),
+pub(crate) enum CtlInvocation {
+    Once(Globals, CtlCommand),
     /// No command: read commands from standard input.
     Prompt(Globals),
     /// Help or version: to standard output, exit 0.
@@ -70,7 +70,7 @@ struct App {
     #[arg(short = 'V', long = "version")]
     version: bool,
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<CtlCommand>,
 }
 
 /// All commands and options.
@@ -118,16 +118,16 @@ fn normalize(words: Vec<String>) -> Vec<String> {
 }
 
 /// Reads the words after the program's name.
-pub(crate) fn parse(words: Vec<String>) -> Parsed {
+pub(crate) fn parse(words: Vec<String>) -> CtlInvocation {
     parse_words(words, &Globals::default(), std::env::var(MASTER_ADDR_ENV).ok())
 }
 
 /// Reads a line typed at the prompt: options given at the start of the program stay in force.
-pub(crate) fn parse_line(globals: &Globals, words: Vec<String>) -> Parsed {
+pub(crate) fn parse_line(globals: &Globals, words: Vec<String>) -> CtlInvocation {
     parse_words(words, globals, None)
 }
 
-fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<String>) -> Parsed {
+fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<String>) -> CtlInvocation {
     let words = std::iter::once("dmctl".to_owned()).chain(words).collect();
     let matches = App::command().try_get_matches_from(normalize(words));
     let app = match matches.and_then(|matches| App::from_arg_matches(&matches)) {
@@ -135,29 +135,33 @@ fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<Stri
         Err(error) => return refused(&error),
     };
     if app.version {
-        return Parsed::Print(dm_runtime::version::text());
+        return CtlInvocation::Print(dm_runtime::version::text());
     }
     let globals = match globals(&app, inherited, environment) {
         Ok(globals) => globals,
-        Err(text) => return Parsed::Refused(format!("Error: {text}\n")),
+        Err(text) => return CtlInvocation::Refused(format!("Error: {text}\n")),
     };
     match app.command {
-        Some(command) => Parsed::Once(globals, command),
-        None => Parsed::Prompt(globals),
+        Some(command) => CtlInvocation::Once(globals, command),
+        None => CtlInvocation::Prompt(globals),
     }
 }
 
-fn refused(error: &clap::Error) -> Parsed {
+fn refused(error: &clap::Error) -> CtlInvocation {
     let text = error.render().to_string();
-    if error.use_stderr() { Parsed::Refused(text.replacen("error: ", "Error: ", 1)) } else { Parsed::Print(text) }
+    if error.use_stderr() {
+        CtlInvocation::Refused(text.replacen("error: ", "Error: ", 1))
+    } else {
+        CtlInvocation::Print(text)
+    }
 }
 
 /// Options have precedence over the environment, and the environment over the file of `--config`.
 fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Result<Globals, String> {
     let sources = app.source.clone();
     let strict_exit = inherited.strict_exit || app.strict_exit;
-    if matches!(&app.command, Some(Command::OperateSource(args)) if args.print_sample_config)
-        || matches!(&app.command, Some(Command::Completion { .. } | Command::Man { .. } | Command::Other(_)))
+    if matches!(&app.command, Some(CtlCommand::OperateSource(args)) if args.print_sample_config)
+        || matches!(&app.command, Some(CtlCommand::Completion { .. } | CtlCommand::Man { .. } | CtlCommand::Other(_)))
     {
         // needs no master
         return Ok(Globals { sources, strict_exit, ..Globals::default() });
@@ -212,7 +216,7 @@ fn options(app: &App) -> Result<Connection, String> {
 }
 
 fn load(paths: TlsPaths) -> Result<Tls, String> {
-    let files = tls::Files { ca: paths.ca, cert: paths.cert, key: paths.key, allowed_cn: Vec::new() };
+    let files = tls::PemFiles { ca: paths.ca, cert: paths.cert, key: paths.key, allowed_cn: Vec::new() };
     Tls::load(files).map_err(|error| dm_model::error::Chain(&error).to_string())
 }
 
@@ -228,7 +232,7 @@ mod tests {
     #[test]
     fn single_dash_long_options_are_taken() {
         match parse(words("-master-addr 127.0.0.1:8261 start-task -remove-meta task.yaml")) {
-            Parsed::Once(globals, Command::StartTask(start)) => {
+            CtlInvocation::Once(globals, CtlCommand::StartTask(start)) => {
                 assert_eq!(globals.master_addrs, ["127.0.0.1:8261"]);
                 assert!(start.remove_meta);
             }
@@ -244,7 +248,7 @@ mod tests {
             ("start-task -remove-meta=1 t.yaml", true),
         ] {
             match parse(words(&format!("--master-addr=:8261 {line}"))) {
-                Parsed::Once(globals, Command::StartTask(start)) => {
+                CtlInvocation::Once(globals, CtlCommand::StartTask(start)) => {
                     assert_eq!(start.remove_meta, expected, "{line}");
                     assert_eq!(globals.master_addrs, ["127.0.0.1:8261"]);
                 }
@@ -253,13 +257,13 @@ mod tests {
         }
         let (_, switches) = long_options(&App::command());
         assert!(["more", "leader", "strict-exit", "force", "dry-run"].iter().all(|name| switches.contains(*name)));
-        assert!(matches!(parse(words("--master-addr a:1 query-status --more=perhaps")), Parsed::Refused(_)));
+        assert!(matches!(parse(words("--master-addr a:1 query-status --more=perhaps")), CtlInvocation::Refused(_)));
     }
 
     #[test]
     fn sources_may_be_repeated_or_comma_separated_and_stand_anywhere() {
         match parse(words("--master-addr=a:1,b:2 pause-task -s s1,s2 shop -s s3")) {
-            Parsed::Once(globals, Command::PauseTask(args)) => {
+            CtlInvocation::Once(globals, CtlCommand::PauseTask(args)) => {
                 assert_eq!(globals.master_addrs, ["a:1", "b:2"]);
                 assert_eq!(globals.sources, ["s1", "s2", "s3"]);
                 assert_eq!(args.task.as_deref(), Some("shop"));
@@ -271,7 +275,7 @@ mod tests {
     #[test]
     fn a_missing_argument_is_an_error_with_usage() {
         match parse(words("--master-addr a:1 start-task")) {
-            Parsed::Refused(text) => {
+            CtlInvocation::Refused(text) => {
                 assert!(text.starts_with("Error: "), "{text}");
                 assert!(text.contains("Usage: dmctl start-task"), "{text}");
             }
@@ -282,16 +286,16 @@ mod tests {
     #[test]
     fn a_sample_is_printed_without_a_master() {
         let parse = |text| parse_words(words(text), &Globals::default(), None);
-        assert!(matches!(parse("operate-source -p"), Parsed::Once(..)));
+        assert!(matches!(parse("operate-source -p"), CtlInvocation::Once(..)));
         assert!(
-            matches!(parse("operate-source show"), Parsed::Refused(text) if text.starts_with("Error: --master-addr"))
+            matches!(parse("operate-source show"), CtlInvocation::Refused(text) if text.starts_with("Error: --master-addr"))
         );
     }
 
-    fn asked(parsed: Parsed) -> Globals {
+    fn asked(parsed: CtlInvocation) -> Globals {
         match parsed {
-            Parsed::Once(globals, _) | Parsed::Prompt(globals) => globals,
-            Parsed::Print(text) | Parsed::Refused(text) => panic!("{text}"),
+            CtlInvocation::Once(globals, _) | CtlInvocation::Prompt(globals) => globals,
+            CtlInvocation::Print(text) | CtlInvocation::Refused(text) => panic!("{text}"),
         }
     }
 
@@ -336,7 +340,7 @@ mod tests {
         match parse(words(
             "-master-addr a:1 -ssl-ca /nowhere/ca -ssl-cert /nowhere/cert -ssl-key=/nowhere/key list-member",
         )) {
-            Parsed::Refused(text) => assert!(text.contains("/nowhere/"), "{text}"),
+            CtlInvocation::Refused(text) => assert!(text.contains("/nowhere/"), "{text}"),
             other => panic!("{other:?}"),
         }
     }
@@ -345,7 +349,7 @@ mod tests {
     fn members_are_told_by_one_letter_too() {
         for (flag, is_master) in [("-m", true), ("-w", false), ("--master", true), ("--worker", false)] {
             match parse(words(&format!("--master-addr a:1 offline-member {flag} -n x"))) {
-                Parsed::Once(_, Command::OfflineMember(args)) => {
+                CtlInvocation::Once(_, CtlCommand::OfflineMember(args)) => {
                     assert_eq!((args.master, args.worker, args.name.as_str()), (is_master, !is_master, "x"));
                 }
                 other => panic!("{other:?}"),
@@ -356,7 +360,7 @@ mod tests {
     #[test]
     fn old_spellings_are_taken_and_not_shown() {
         match parse(words("--master-addr a:1 handle-error shop -s s1 -b f.000001:4 replace x;y")) {
-            Parsed::Once(globals, Command::HandleError(args)) => {
+            CtlInvocation::Once(globals, CtlCommand::HandleError(args)) => {
                 assert_eq!(
                     (globals.sources, args.task.as_str(), args.operation.as_str()),
                     (vec!["s1".to_owned()], "shop", "replace")
@@ -366,23 +370,23 @@ mod tests {
             other => panic!("{other:?}"),
         }
         match parse(words("--master-addr a:1 get-config source s1 -f out")) {
-            Parsed::Once(_, Command::GetConfig(GetConfig { kind, which })) => {
+            CtlInvocation::Once(_, CtlCommand::GetConfig(GetConfig { kind, which })) => {
                 assert_eq!((kind.as_str(), which.name.as_str(), which.file.as_deref()), ("source", "s1", Some("out")));
             }
             other => panic!("{other:?}"),
         }
         assert!(matches!(
             parse(words("--master-addr a:1 get-task-config shop")),
-            Parsed::Once(_, Command::GetTaskConfig(args)) if args.name == "shop"
+            CtlInvocation::Once(_, CtlCommand::GetTaskConfig(args)) if args.name == "shop"
         ));
         assert!(
-            matches!(parse(words("--help")), Parsed::Print(text) if !text.contains("get-config") && !text.contains("handle-error"))
+            matches!(parse(words("--help")), CtlInvocation::Print(text) if !text.contains("get-config") && !text.contains("handle-error"))
         );
     }
 
     #[test]
     fn without_a_command_commands_are_read() {
-        assert!(matches!(parse(words("--master-addr a:1")), Parsed::Prompt(_)));
-        assert!(matches!(parse(words("-V")), Parsed::Print(text) if text.starts_with("Release Version: v")));
+        assert!(matches!(parse(words("--master-addr a:1")), CtlInvocation::Prompt(_)));
+        assert!(matches!(parse(words("-V")), CtlInvocation::Print(text) if text.starts_with("Release Version: v")));
     }
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use dm_config::duration::GoDuration;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum CtlCommand {
     /// Starts a task as defined in the configuration file
     StartTask(StartTask),
     /// Stops a specified task or all tasks bound to a source
@@ -19,7 +19,7 @@ pub(crate) enum Command {
     CheckTask(CheckTask),
     /// `config task update` as DM 1.0 spelled it
     #[command(hide = true)]
-    UpdateTask(UpdateTask),
+    UpdateTask(UpdateTaskArgs),
     /// Queries task status
     QueryStatus(QueryStatus),
     /// `create`/`update`/`stop`/`show` upstream MySQL/MariaDB source
@@ -33,7 +33,7 @@ pub(crate) enum Command {
     Config(Config),
     /// Manages or shows binlog operations
     #[command(subcommand)]
-    Binlog(Binlog),
+    Binlog(BinlogSubcommand),
     /// Shows or changes the table structures by which the binlog is decoded
     #[command(subcommand)]
     BinlogSchema(BinlogSchema),
@@ -47,10 +47,10 @@ pub(crate) enum Command {
     ShowDdlLocks(ShowLocks),
     /// `shard-ddl-lock unlock` as DM 2.0 spelled it
     #[command(hide = true)]
-    UnlockDdlLock(Unlock),
+    UnlockDdlLock(UnlockArgs),
     /// Suspends, resumes or copies one table while the others go on
     #[command(subcommand)]
-    Table(Table),
+    Table(TableSubcommand),
     /// Encrypts plaintext to ciphertext
     Encrypt { plaintext: String },
     /// `evict`/`cancel-evict` the leader
@@ -73,7 +73,7 @@ pub(crate) enum Command {
     /// Makes another master the leader and prints how long writes stood still
     TransferLeader { name: String },
     /// Writes everything the masters agree on into one file, for `dm-master restore`
-    Backup(Backup),
+    Backup(BackupArgs),
     /// Checks that the application can move to the target, prepares the target and pauses the task
     Cutover(Cutover),
     /// Prints the script that completes commands and options in a shell
@@ -158,7 +158,7 @@ pub(crate) struct CheckTask {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct UpdateTask {
+pub(crate) struct UpdateTaskArgs {
     /// tells what would change, and changes nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -276,7 +276,7 @@ pub(crate) struct ConfigArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Binlog {
+pub(crate) enum BinlogSubcommand {
     /// Skips the current error event or a specific binlog position (binlog-pos) event
     Skip(BinlogArgs),
     /// Replaces the current error event or a specific binlog position (binlog-pos) with some ddls
@@ -385,7 +385,7 @@ pub(crate) struct ShardDdlLock {
 #[derive(Debug, Subcommand)]
 pub(crate) enum LockCommand {
     /// Ends the wait of a lock; try it with --dry-run first
-    Unlock(Unlock),
+    Unlock(UnlockArgs),
 }
 
 #[derive(Debug, Args)]
@@ -397,7 +397,7 @@ pub(crate) struct ShowLocks {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Unlock {
+pub(crate) struct UnlockArgs {
     /// as `shard-ddl-lock` prints it, in single quotes
     pub(crate) lock_id: String,
     /// what happens to the DDL [default: exec in the pessimistic mode, else skip for a named shard]
@@ -432,7 +432,7 @@ pub(crate) enum UnlockAction {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Table {
+pub(crate) enum TableSubcommand {
     /// Stops the replication of a table
     Suspend(TableArgs),
     /// Lets a suspended table catch up from where it has stopped
@@ -454,7 +454,7 @@ pub(crate) struct TableArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Backup {
+pub(crate) struct BackupArgs {
     /// where the backup goes; a file that is there is replaced
     #[arg(short = 'o', long)]
     pub(crate) output: PathBuf,
@@ -490,18 +490,18 @@ pub(crate) struct Cutover {
 pub(crate) struct Output {
     /// how the answer is printed [default: table on a terminal, else json]
     #[arg(long = "output", env = "DMCTL_OUTPUT")]
-    format: Option<Format>,
+    format: Option<OutputFormat>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum OutputFormat {
     Table,
     Json,
 }
 
 impl Output {
     pub(crate) fn is_table(&self) -> bool {
-        self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == Format::Table)
+        self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == OutputFormat::Table)
     }
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use dm_model::error::Chain;
 use dm_proto::pb::{ListMemberRequest, ListMemberResponse, master_client::MasterClient};
 use dm_runtime::{
-    channel::{Dialer, Limits},
+    channel::{ChannelLimits, Dialer},
     tls::Tls,
 };
 use tokio::{
@@ -32,7 +32,7 @@ pub(crate) async fn connect(
     tls: Option<Tls>,
     rpc_timeout: Duration,
 ) -> Result<MasterClient<Channel>> {
-    let limits = Limits { connect: DIAL_LIMIT, keepalive: Duration::from_secs(10) };
+    let limits = ChannelLimits { connect: DIAL_LIMIT, keepalive: Duration::from_secs(10) };
     let dialer = Dialer::new(limits, tls).with_request_limit(rpc_timeout);
     let mut dials = JoinSet::new();
     let mut waiting = addrs.iter().cloned().enumerate();

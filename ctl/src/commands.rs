@@ -29,20 +29,20 @@ use tonic::transport::Channel;
 
 use crate::{
     app::{self, Globals},
-    args::Command,
+    args::CtlCommand,
     client, json, precheck,
     suggestion::did_you_mean,
 };
 
 /// The output of a command.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct CommandOutput {
     /// The answer's own `result`.
     pub(crate) ok: bool,
     pub(crate) text: String,
 }
 
-impl Answer {
+impl CommandOutput {
     /// A response as JSON; `name` is its protobuf name.
     fn json<M: Message>(message: &M, name: &str, ok: bool) -> Result<Self> {
         Ok(Self { ok, text: json::render(message, name)? })
@@ -66,44 +66,44 @@ const NOT_BUILT: [&str; 7] =
 ///
 /// # Errors
 /// Bad arguments, no master, a file that cannot be read, or an RPC that failed.
-pub(crate) async fn run(globals: &Globals, command: Command) -> Result<Answer> {
+pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<CommandOutput> {
     match command {
-        Command::StartTask(args) => start_task::run(globals, args).await,
-        Command::StopTask(args) => operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
-        Command::PauseTask(args) => operate_task::run(globals, TaskOp::Pause, args, false).await,
-        Command::ResumeTask(args) => operate_task::run(globals, TaskOp::Resume, args, false).await,
-        Command::CheckTask(args) => check_task::run(globals, args).await,
-        Command::UpdateTask(args) => update_task::run(globals, args).await,
-        Command::QueryStatus(args) => query_status::run(globals, args).await,
-        Command::OperateSource(args) => operate_source::run(globals, args).await,
-        Command::ListMember(args) => list_member::run(globals, args).await,
-        Command::OfflineMember(args) => offline_member::run(globals, args).await,
-        Command::Config(command) => config::run(globals, command).await,
-        Command::Binlog(command) => binlog::run(globals, command).await,
-        Command::BinlogSchema(command) => binlog_schema::run(globals, command).await,
-        Command::OperateSchema(args) => binlog_schema::operate_schema(globals, args).await,
-        Command::ShardDdlLock(args) => shard_ddl_lock::run(globals, args).await,
-        Command::ShowDdlLocks(args) => shard_ddl_lock::show(globals, args).await,
-        Command::UnlockDdlLock(args) => shard_ddl_lock::unlock(globals, args).await,
-        Command::Table(command) => table::run(globals, command).await,
-        Command::HandleError(args) => binlog::handle_error(globals, args).await,
-        Command::GetConfig(args) => config::get(globals, &args.kind, args.which).await,
-        Command::GetTaskConfig(args) => config::get(globals, "task", args).await,
-        Command::Encrypt { plaintext } => encrypt::run(globals, plaintext).await,
-        Command::OperateLeader(command) => operate_leader::run(globals, command).await,
-        Command::Backup(args) => backup::run(globals, args).await,
-        Command::Cutover(args) => cutover::run(globals, args).await,
-        Command::Completion { shell } => Ok(manual::completion(shell)),
-        Command::Man { folder } => manual::man_pages(&folder),
-        Command::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
-        Command::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
-        Command::Rebalance { operation } => placement::rebalance(globals, &operation).await,
-        Command::TransferLeader { name } => transfer_leader::run(globals, name).await,
-        Command::Other(words) => refuse(&words),
+        CtlCommand::StartTask(args) => start_task::run(globals, args).await,
+        CtlCommand::StopTask(args) => operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
+        CtlCommand::PauseTask(args) => operate_task::run(globals, TaskOp::Pause, args, false).await,
+        CtlCommand::ResumeTask(args) => operate_task::run(globals, TaskOp::Resume, args, false).await,
+        CtlCommand::CheckTask(args) => check_task::run(globals, args).await,
+        CtlCommand::UpdateTask(args) => update_task::run(globals, args).await,
+        CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
+        CtlCommand::OperateSource(args) => operate_source::run(globals, args).await,
+        CtlCommand::ListMember(args) => list_member::run(globals, args).await,
+        CtlCommand::OfflineMember(args) => offline_member::run(globals, args).await,
+        CtlCommand::Config(command) => config::run(globals, command).await,
+        CtlCommand::Binlog(command) => binlog::run(globals, command).await,
+        CtlCommand::BinlogSchema(command) => binlog_schema::run(globals, command).await,
+        CtlCommand::OperateSchema(args) => binlog_schema::operate_schema(globals, args).await,
+        CtlCommand::ShardDdlLock(args) => shard_ddl_lock::run(globals, args).await,
+        CtlCommand::ShowDdlLocks(args) => shard_ddl_lock::show(globals, args).await,
+        CtlCommand::UnlockDdlLock(args) => shard_ddl_lock::unlock(globals, args).await,
+        CtlCommand::Table(command) => table::run(globals, command).await,
+        CtlCommand::HandleError(args) => binlog::handle_error(globals, args).await,
+        CtlCommand::GetConfig(args) => config::get(globals, &args.kind, args.which).await,
+        CtlCommand::GetTaskConfig(args) => config::get(globals, "task", args).await,
+        CtlCommand::Encrypt { plaintext } => encrypt::run(globals, plaintext).await,
+        CtlCommand::OperateLeader(command) => operate_leader::run(globals, command).await,
+        CtlCommand::Backup(args) => backup::run(globals, args).await,
+        CtlCommand::Cutover(args) => cutover::run(globals, args).await,
+        CtlCommand::Completion { shell } => Ok(manual::completion(shell)),
+        CtlCommand::Man { folder } => manual::man_pages(&folder),
+        CtlCommand::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
+        CtlCommand::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
+        CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
+        CtlCommand::TransferLeader { name } => transfer_leader::run(globals, name).await,
+        CtlCommand::Other(words) => refuse(&words),
     }
 }
 
-fn refuse(words: &[String]) -> Result<Answer> {
+fn refuse(words: &[String]) -> Result<CommandOutput> {
     let name = words.first().map_or("", String::as_str);
     if NOT_BUILT.contains(&name) {
         bail!("command `{name}` is not built yet in this version");

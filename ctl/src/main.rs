@@ -20,7 +20,7 @@ mod view;
 
 use std::process::ExitCode;
 
-use app::Parsed;
+use app::CtlInvocation;
 
 fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -35,23 +35,23 @@ fn main() -> ExitCode {
 
 async fn run() -> ExitCode {
     match app::parse(std::env::args().skip(1).collect()) {
-        Parsed::Print(text) => {
+        CtlInvocation::Print(text) => {
             out::print(&text);
             ExitCode::SUCCESS
         }
-        Parsed::Refused(text) => {
+        CtlInvocation::Refused(text) => {
             out::complain(&text);
             ExitCode::FAILURE
         }
-        Parsed::Once(globals, command) => exit_code(commands::run(&globals, command).await, globals.strict_exit),
-        Parsed::Prompt(globals) => prompt::run(globals).await,
+        CtlInvocation::Once(globals, command) => exit_code(commands::run(&globals, command).await, globals.strict_exit),
+        CtlInvocation::Prompt(globals) => prompt::run(globals).await,
     }
 }
 
 /// Prints a failure and returns the exit code.
-fn exit_code(outcome: anyhow::Result<commands::Answer>, strict: bool) -> ExitCode {
+fn exit_code(outcome: anyhow::Result<commands::CommandOutput>, strict: bool) -> ExitCode {
     match outcome {
-        Ok(commands::Answer { ok, text }) => {
+        Ok(commands::CommandOutput { ok, text }) => {
             out::line(&text);
             if strict && !ok { ExitCode::FAILURE } else { ExitCode::SUCCESS }
         }

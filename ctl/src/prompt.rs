@@ -11,7 +11,7 @@ use std::{
 use rustyline::{DefaultEditor, error::ReadlineError};
 
 use crate::{
-    app::{self, Globals, Parsed},
+    app::{self, CtlInvocation, Globals},
     commands, out,
 };
 
@@ -76,7 +76,7 @@ async fn one(globals: &Globals, line: &str) -> bool {
         return false;
     };
     match app::parse_line(globals, words) {
-        Parsed::Once(globals, command) => match commands::run(&globals, command).await {
+        CtlInvocation::Once(globals, command) => match commands::run(&globals, command).await {
             Ok(answer) => {
                 out::line(&answer.text);
                 answer.ok || !globals.strict_exit
@@ -86,14 +86,14 @@ async fn one(globals: &Globals, line: &str) -> bool {
                 false
             }
         },
-        Parsed::Print(text) => {
+        CtlInvocation::Print(text) => {
             out::print(&text);
             true
         }
-        Parsed::Refused(text) => {
+        CtlInvocation::Refused(text) => {
             out::complain(&text);
             false
         }
-        Parsed::Prompt(_) => true,
+        CtlInvocation::Prompt(_) => true,
     }
 }

@@ -6,9 +6,9 @@
 //! logs is kept.
 
 pub mod appliers;
+pub mod environment;
 pub mod faults;
 pub mod monitoring;
-pub mod environment;
 pub mod progress;
 pub mod report;
 pub mod rollout;
@@ -23,9 +23,9 @@ use dm_tests::{Version, rows::Differences};
 use dm_tests::probe::{self, Prober};
 
 use self::{
+    environment::Place,
     faults::Faults,
     monitoring::Prometheus,
-    environment::Place,
     progress::{Console, Phase},
     report::Report,
     rollout::Rollout,

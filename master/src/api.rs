@@ -42,11 +42,11 @@ use tonic::{
 };
 
 use crate::{
-    authorization::{Access, Caller, Rpc},
+    authorization::{ApiAccess, Caller, Rpc},
     context::Context,
     error::Error,
-    forward::{self, FORWARDED, LEADER_WAIT, Route},
-    leader_state::Leading,
+    forward::{self, FORWARDED, LEADER_WAIT, RequestRoute},
+    leader_state::LeaderState,
 };
 
 /// The largest request. Configurations are stored in the log, whose entries have the same limit.
@@ -54,7 +54,7 @@ pub const MAX_REQUEST_BYTES: usize = 1 << 20;
 
 /// All services of a master as one router.
 pub fn routes(context: &Context) -> axum::Router {
-    let service = Service { context: context.clone() };
+    let service = ApiService { context: context.clone() };
     let master = MasterServer::new(service.clone())
         .max_decoding_message_size(2 * MAX_REQUEST_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
@@ -78,19 +78,19 @@ pub async fn nobody_answers(request: axum::extract::Request) -> axum::response::
 const READ_LIMIT: Duration = Duration::from_millis(600);
 
 #[derive(Clone)]
-pub(crate) struct Service {
+pub(crate) struct ApiService {
     pub(crate) context: Context,
 }
 
 /// The state from which a reading request is answered.
-pub(crate) enum View {
+pub(crate) enum StateView {
     /// The leader's state, with everything that was committed before the request.
-    Fresh { state: State, leading: Arc<Leading> },
+    Fresh { state: State, leading: Arc<LeaderState> },
     /// This master's own state; `note` says since when it may be old. `leading`: this master leads, as far as it knows.
-    Stale { state: State, note: String, leading: Option<Arc<Leading>> },
+    Stale { state: State, note: String, leading: Option<Arc<LeaderState>> },
 }
 
-impl View {
+impl StateView {
     pub(crate) fn state(&self) -> &State {
         match self {
             Self::Fresh { state, .. } | Self::Stale { state, .. } => state,
@@ -104,7 +104,7 @@ impl View {
         }
     }
 
-    pub(crate) fn leading(&self) -> Option<&Arc<Leading>> {
+    pub(crate) fn leading(&self) -> Option<&Arc<LeaderState>> {
         match self {
             Self::Fresh { leading, .. } => Some(leading),
             Self::Stale { leading, .. } => leading.as_ref(),
@@ -113,8 +113,8 @@ impl View {
 }
 
 /// The result of looking for a state.
-enum Found<T> {
-    View(View),
+enum StateLookup<T> {
+    View(StateView),
     /// The leader has answered.
     Answer(Result<Response<T>, Status>),
 }
@@ -143,20 +143,20 @@ pub(crate) fn marked<T>(request: T) -> Request<T> {
     request
 }
 
-impl Service {
+impl ApiService {
     /// The first step of every request: whether this caller may ask for this.
     pub(crate) fn admit(&self, extensions: &tonic::Extensions, rpc: Rpc) -> Result<(), Status> {
         let caller = Caller::of(extensions);
         match self.context.authority.decide(&caller, rpc) {
-            Access::Granted => Ok(()),
-            Access::Denied => {
+            ApiAccess::Granted => Ok(()),
+            ApiAccess::Denied => {
                 self.context.metrics.access_denied();
                 Err(Error::Denied { caller: caller.to_string(), rpc: rpc.name }.status())
             }
         }
     }
 
-    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<Route, Status> {
+    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<RequestRoute, Status> {
         forward::route(&self.context, forward::was_forwarded(metadata)).await.map_err(|error| error.status())
     }
 
@@ -169,22 +169,22 @@ impl Service {
         Ok(MetaClient::new(self.context.channel(addr).map_err(|error| error.status())?))
     }
 
-    async fn fresh(&self, leading: Arc<Leading>) -> View {
+    async fn fresh(&self, leading: Arc<LeaderState>) -> StateView {
         match leading.read().await {
-            Ok(state) => View::Fresh { state, leading },
+            Ok(state) => StateView::Fresh { state, leading },
             Err(_) => self.stale(dm_runtime::clock::wall()),
         }
     }
 
     /// What this master knows by itself, when nobody else answers.
-    fn stale(&self, since: dm_model::UnixMillis) -> View {
+    fn stale(&self, since: dm_model::UnixMillis) -> StateView {
         let note = format!(
             "no leader can be reached since {} ms ago: this is what {} knew then, it may be stale",
             dm_runtime::clock::wall().0.saturating_sub(since.0),
             self.context.name
         );
         let leading = self.context.leading.borrow().clone();
-        View::Stale { state: self.context.cluster.local(), note, leading }
+        StateView::Stale { state: self.context.cluster.local(), note, leading }
     }
 }
 
@@ -195,10 +195,10 @@ macro_rules! write {
         let (metadata, extensions, request) = $request.into_parts();
         $self.admit(&extensions, $rpc)?;
         check_size(&request)?;
-        let mut retries = Retries::new(&metadata);
+        let mut retries = ForwardRetries::new(&metadata);
         loop {
             match $self.route(&metadata).await? {
-                Route::Here(leading) => {
+                RequestRoute::Here(leading) => {
                     // a task of its own: what was begun is completed even if the client goes away
                     let context = $self.context.clone();
                     let work = async move { $handler(&context, &leading, request).await };
@@ -207,13 +207,13 @@ macro_rules! write {
                         Err(error) => Err(Error::Fatal { reason: error.to_string() }.status()),
                     };
                 }
-                Route::There(leader) => {
+                RequestRoute::There(leader) => {
                     match $self.master_at(&leader.api_addr)?.$method(marked(request.clone())).await {
                         Err(status) if forward::is_not_done(&status) && retries.once_more(&$self.context).await => {}
                         answer => return answer,
                     }
                 }
-                Route::Nowhere { .. } => {
+                RequestRoute::Nowhere { .. } => {
                     if !retries.has_seen_a_leader_die() || !retries.once_more(&$self.context).await {
                         return Err(no_leader());
                     }
@@ -235,21 +235,23 @@ macro_rules! read {
             // the limit below ends it
             loop {
                 match $self.route(&metadata).await? {
-                    Route::Here(leading) => return Ok::<_, Status>(Found::View($self.fresh(leading).await)),
-                    Route::There(leader) => {
+                    RequestRoute::Here(leading) => {
+                        return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await));
+                    }
+                    RequestRoute::There(leader) => {
                         let mut client = $self.master_at(&leader.api_addr)?;
                         match client.$method(marked(request.clone())).await {
                             Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
-                            answer => return Ok(Found::Answer(answer)),
+                            answer => return Ok(StateLookup::Answer(answer)),
                         }
                     }
-                    Route::Nowhere { since } => return Ok(Found::View($self.stale(since))),
+                    RequestRoute::Nowhere { since } => return Ok(StateLookup::View($self.stale(since))),
                 }
             }
         };
         let view = match tokio::time::timeout(READ_LIMIT, found).await {
-            Ok(Ok(Found::View(view))) => view,
-            Ok(Ok(Found::Answer(answer))) => return answer,
+            Ok(Ok(StateLookup::View(view))) => view,
+            Ok(Ok(StateLookup::Answer(answer))) => return answer,
             Ok(Err(status)) => return Err(status),
             Err(_) => $self.stale(asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()))),
         };

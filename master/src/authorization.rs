@@ -55,13 +55,13 @@ impl fmt::Display for Caller {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum ApiAccess {
     Granted,
     Denied,
 }
 
 pub trait Authority: fmt::Debug + Send + Sync {
-    fn decide(&self, caller: &Caller, rpc: Rpc) -> Access;
+    fn decide(&self, caller: &Caller, rpc: Rpc) -> ApiAccess;
 }
 
 /// Everybody who could connect may do everything.
@@ -69,8 +69,8 @@ pub trait Authority: fmt::Debug + Send + Sync {
 pub struct EveryoneAdmitted;
 
 impl Authority for EveryoneAdmitted {
-    fn decide(&self, _: &Caller, _: Rpc) -> Access {
-        Access::Granted
+    fn decide(&self, _: &Caller, _: Rpc) -> ApiAccess {
+        ApiAccess::Granted
     }
 }
 

@@ -10,13 +10,13 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time
 
 use dm_config::{
     SecretKey,
-    master::{Membership, RaftProfile, Resolved},
+    master::{InitialMembership, RaftProfile, ResolvedMaster},
     server_tls::TlsPaths,
 };
 use dm_model::{MasterName, error::Chain};
 use dm_raft::{
     Node,
-    node::{InitialCluster, Listen, Options as RaftOptions, Profile, SlowDisk, Start},
+    node::{InitialCluster, Listen, NodeOptions, NodeStart, Profile, SlowDisk},
 };
 use dm_runtime::{
     Shutdown, Tasks,
@@ -52,7 +52,7 @@ const FIGURES_PERIOD: Duration = Duration::from_secs(1);
 
 /// The options of a master.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct BootOptions {
     pub name: MasterName,
     /// `host:port` to listen on for clients and workers.
     pub master_addr: String,
@@ -61,7 +61,7 @@ pub struct Options {
     pub peer_addr: String,
     pub advertise_peer_addr: String,
     pub data_dir: PathBuf,
-    pub membership: Membership,
+    pub membership: InitialMembership,
     pub profile: Profile,
     pub secret_key: Option<SecretKey>,
     pub session_ttl: Duration,
@@ -74,13 +74,13 @@ pub struct Options {
     pub config_text: String,
 }
 
-impl Options {
+impl BootOptions {
     /// Reads the key file. Fails for settings that this version does not support.
-    pub fn of_config(config: Resolved) -> Result<Self, Error> {
+    pub fn of_config(config: ResolvedMaster) -> Result<Self, Error> {
         let config_text = config.to_toml();
         let tls = config.tls.map(|paths| {
             let TlsPaths { ca, cert, key, allowed_cn } = paths;
-            Tls::load(tls::Files { ca, cert, key, allowed_cn })
+            Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
         });
         if config.openapi {
             warn!("`openapi` is not built yet in this version and stays off");
@@ -132,7 +132,7 @@ pub(crate) fn authority(url: &str) -> String {
 }
 
 /// A running master.
-pub struct Master {
+pub struct RunningMaster {
     context: Context,
     shutdown: Shutdown,
     api_addr: SocketAddr,
@@ -142,9 +142,9 @@ pub struct Master {
     server_shutdown: Shutdown,
 }
 
-impl Master {
+impl RunningMaster {
     /// Starts everything. Returns when both ports are open, which is before there is a leader.
-    pub async fn start(options: Options, shutdown: Shutdown) -> Result<Self, Error> {
+    pub async fn start(options: BootOptions, shutdown: Shutdown) -> Result<Self, Error> {
         let listener = serve::listen(&options.master_addr).await?;
         let api_addr =
             listener.local_addr().map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
@@ -244,19 +244,19 @@ fn start_server(
     (server, shutdown)
 }
 
-async fn open_raft(options: &Options) -> Result<Node, Error> {
+async fn open_raft(options: &BootOptions) -> Result<Node, Error> {
     let start = match &options.membership {
-        Membership::Bootstrap(members) => Start::Bootstrap(InitialCluster::new(founders(members))),
-        Membership::Existing(members) => {
+        InitialMembership::Bootstrap(members) => NodeStart::Bootstrap(InitialCluster::new(founders(members))),
+        InitialMembership::Existing(members) => {
             let others = founders(members).into_iter().filter(|(name, _)| name != options.name.as_str());
-            Start::Join(others.map(|(_, addr)| addr).collect())
+            NodeStart::Join(others.map(|(_, addr)| addr).collect())
         }
-        Membership::Join(_) if Node::has_joined(&options.data_dir).await? => Start::Join(Vec::new()),
-        Membership::Join(clients) => Start::Join(join::peers_of(clients, options.tls.clone()).await?),
+        InitialMembership::Join(_) if Node::has_joined(&options.data_dir).await? => NodeStart::Join(Vec::new()),
+        InitialMembership::Join(clients) => NodeStart::Join(join::peers_of(clients, options.tls.clone()).await?),
     };
     let peer = std::net::TcpListener::bind(listen_addr(&options.peer_addr))
         .map_err(|source| Error::Listen { addr: options.peer_addr.clone(), source })?;
-    let mut raft = RaftOptions::new(
+    let mut raft = NodeOptions::new(
         options.name.to_string(),
         options.data_dir.clone(),
         options.advertise_peer_addr.clone(),

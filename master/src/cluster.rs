@@ -4,8 +4,8 @@
 
 use dm_model::{MasterName, Revision};
 use dm_raft::{
-    Change, Node,
-    node::{LeaderHint, LeaderToken, Leadership, Member},
+    Node, StateChange,
+    node::{LeaderHint, LeaderToken, Leadership, RaftMember},
 };
 use dm_runtime::clock;
 use dm_state::{ClientId, ClientSeq, Command, Entry, Reply, State};
@@ -15,14 +15,14 @@ use crate::{cluster_version, error::Error};
 
 /// A command that was carried out.
 #[derive(Debug, Clone)]
-pub struct Done {
+pub struct AppliedCommand {
     pub revision: Revision,
     pub reply: Reply,
 }
 
 /// The address of a member for clients: the registered one, or the one that the member has told this node. Empty when
 /// neither is known.
-pub fn client_address(state: &State, member: &Member) -> String {
+pub fn client_address(state: &State, member: &RaftMember) -> String {
     let known = MasterName::parse(member.master.name.clone()).ok();
     let known = known.and_then(|name| state.master(&name).map(|master| master.addresses.client.clone()));
     known.filter(|addr| !addr.is_empty()).unwrap_or_else(|| member.master.api_addr.clone())
@@ -67,27 +67,30 @@ impl Cluster {
         self.node.has_quorum_lease()
     }
 
-    pub fn changes(&self) -> broadcast::Receiver<Change> {
+    pub fn changes(&self) -> broadcast::Receiver<StateChange> {
         self.node.changes()
     }
 
     /// Proposes only under the leadership of `token`. A command that some master may not know is refused before it
     /// reaches the log.
-    pub async fn propose_as(&self, token: LeaderToken, command: Command) -> Result<Done, Error> {
+    pub async fn propose_as(&self, token: LeaderToken, command: Command) -> Result<AppliedCommand, Error> {
         cluster_version::require(&self.local(), command.since())?;
         self.finish(self.node.propose_as(token, Entry::new(clock::wall(), command)).await)
     }
 
     /// A request of a client, which the state carries out once even if it is repeated.
-    pub async fn propose_for(&self, client: Option<(String, u64)>, command: Command) -> Result<Done, Error> {
+    pub async fn propose_for(&self, client: Option<(String, u64)>, command: Command) -> Result<AppliedCommand, Error> {
         cluster_version::require(&self.local(), command.since())?;
         let client = client.map(|(id, seq)| ClientSeq { client: ClientId(id), seq });
         self.finish(self.node.propose(Entry { time: clock::wall(), client, command }).await)
     }
 
-    fn finish(&self, outcome: Result<dm_raft::node::Committed, dm_raft::ProposeError>) -> Result<Done, Error> {
+    fn finish(
+        &self,
+        outcome: Result<dm_raft::node::Committed, dm_raft::ProposeError>,
+    ) -> Result<AppliedCommand, Error> {
         let committed = outcome?;
-        Ok(Done { revision: committed.revision, reply: committed.reply.into_result()? })
+        Ok(AppliedCommand { revision: committed.revision, reply: committed.reply.into_result()? })
     }
 
     /// The client addresses of all masters, the leader's first. Workers and clients find the leader with them. Empty

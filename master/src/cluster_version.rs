@@ -36,7 +36,7 @@ pub(crate) fn lowest<'a>(state: &State, names: impl Iterator<Item = &'a str>) ->
 mod tests {
     use dm_model::{ClusterId, Revision, UnixMillis};
     use dm_state::{
-        Command, Stamp, apply,
+        Command, EntryMetadata, apply,
         command::{Bootstrap, RegisterMaster, SetClusterVersion},
         record::MasterAddresses,
     };
@@ -55,7 +55,7 @@ mod tests {
             })
         });
         for (index, command) in (1..).zip(std::iter::once(boot).chain(registrations)) {
-            apply(&mut state, Stamp::new(Revision(index), UnixMillis(0)), command);
+            apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
         state
     }
@@ -79,7 +79,7 @@ mod tests {
         let error = require(&state, 2).unwrap_err();
         assert!(error.text().starts_with("[code=60418:"), "{}", error.text());
         let raise = Command::SetClusterVersion(SetClusterVersion { version: 2 });
-        apply(&mut state, Stamp::new(Revision(9), UnixMillis(0)), raise);
+        apply(&mut state, EntryMetadata::new(Revision(9), UnixMillis(0)), raise);
         assert!(require(&state, 2).is_ok());
     }
 }

@@ -11,7 +11,7 @@ use dm_config::SecretKey;
 use dm_model::MasterName;
 use dm_runtime::{
     Tasks,
-    channel::{Dialer, Limits},
+    channel::{ChannelLimits, Dialer},
     tls::Tls,
 };
 use dm_state::scheduler::Millis;
@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::{
-    authorization::Authority, cluster::Cluster, error::Error, task_lock::Latches, leader_state::Leading, metrics::MasterMetrics,
-    precheck::progress::Prechecks,
+    authorization::Authority, cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics,
+    precheck::progress::Prechecks, task_lock::Latches,
 };
 
 /// How long a session may be silent. DM's `keepalive-ttl` of workers is 60 s, because nothing fences them. Ours can be
@@ -52,7 +52,7 @@ pub struct Shared {
     pub config_text: String,
     pub prechecks: Prechecks,
     /// What this process knows as a leader; `None` while it does not lead.
-    pub leading: watch::Sender<Option<Arc<Leading>>>,
+    pub leading: watch::Sender<Option<Arc<LeaderState>>>,
     dialer: Dialer,
     channels: Mutex<HashMap<String, Channel>>,
 }
@@ -88,7 +88,7 @@ impl Context {
                 config_text,
                 prechecks: Prechecks::default(),
                 leading: watch::Sender::new(None),
-                dialer: Dialer::new(Limits::default(), tls),
+                dialer: Dialer::new(ChannelLimits::default(), tls),
                 channels: Mutex::new(HashMap::new()),
             }),
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use dm_proto::pb::{CutoverReport, TableResult};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::job::{Job, Leader};
+pub(crate) use self::job::{CutoverJob, LeaderApi};
 use self::{inventory::Inventory, obstacle::Obstacle, watch::Watch};
 use crate::error::Error;
 
@@ -26,7 +26,7 @@ use crate::error::Error;
 const POLL: Duration = Duration::from_millis(250);
 
 /// Runs all steps. The report has what was found until the first step that failed.
-pub(crate) async fn run(job: &Job, leader: &impl Leader) -> CutoverReport {
+pub(crate) async fn run(job: &CutoverJob, leader: &impl LeaderApi) -> CutoverReport {
     let mut report = CutoverReport { dry_run: job.request.dry_run, ..CutoverReport::default() };
     report.obstacles = match Box::pin(steps(job, leader, &mut report)).await {
         Ok(obstacles) => obstacles.iter().map(Obstacle::to_message).collect(),
@@ -44,7 +44,7 @@ pub(crate) async fn run(job: &Job, leader: &impl Leader) -> CutoverReport {
     report
 }
 
-async fn steps(job: &Job, leader: &impl Leader, report: &mut CutoverReport) -> Result<Vec<Obstacle>, Error> {
+async fn steps(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverReport) -> Result<Vec<Obstacle>, Error> {
     let is_dry_run = job.request.dry_run;
     let mut watch = Watch::begin(job).await?;
     let mut obstacles = wait_for_quiet(job, &mut watch).await?;
@@ -84,7 +84,7 @@ async fn steps(job: &Job, leader: &impl Leader, report: &mut CutoverReport) -> R
     report.sources = watch.positions();
     // Before the pause, so that an error leaves the task running. It has no more rows to write.
     let way_back = advice::way_back(job, &inventory).await?;
-    if job.sources.iter().any(job::Source::is_replicated) {
+    if job.sources.iter().any(job::JobSource::is_replicated) {
         job.say("pausing the task");
         if let Err(reason) = leader.pause(&job.request.task).await {
             return Ok(vec![Obstacle::NotPaused { reason }]);
@@ -96,7 +96,7 @@ async fn steps(job: &Job, leader: &impl Leader, report: &mut CutoverReport) -> R
 }
 
 /// Waits until nobody has written to the task's tables for the quiet time. A dry run looks only once.
-async fn wait_for_quiet(job: &Job, watch: &mut Watch<'_>) -> Result<Vec<Obstacle>, Error> {
+async fn wait_for_quiet(job: &CutoverJob, watch: &mut Watch<'_>) -> Result<Vec<Obstacle>, Error> {
     job.say(format!("checking that nobody writes to the source for {:?}", job.quiet_time()));
     let begun = Instant::now();
     loop {
@@ -112,7 +112,7 @@ async fn wait_for_quiet(job: &Job, watch: &mut Watch<'_>) -> Result<Vec<Obstacle
 }
 
 /// Waits until the target has everything that the sources had at the last look.
-async fn wait_for_target(job: &Job, leader: &impl Leader, watch: &Watch<'_>) -> Vec<Obstacle> {
+async fn wait_for_target(job: &CutoverJob, leader: &impl LeaderApi, watch: &Watch<'_>) -> Vec<Obstacle> {
     let begun = Instant::now();
     let mut said_at = begun;
     loop {
@@ -131,12 +131,12 @@ async fn wait_for_target(job: &Job, leader: &impl Leader, watch: &Watch<'_>) -> 
 }
 
 /// Checks that nothing was written since the last look, and that replication has not stopped at anything.
-async fn confirm(job: &Job, leader: &impl Leader, watch: &mut Watch<'_>) -> Result<Vec<Obstacle>, Error> {
+async fn confirm(job: &CutoverJob, leader: &impl LeaderApi, watch: &mut Watch<'_>) -> Result<Vec<Obstacle>, Error> {
     let obstacles = watch.look().await?;
     Ok(if obstacles.is_empty() { wait_for_target(job, leader, watch).await } else { obstacles })
 }
 
-fn of_tables(job: &Job, report: &CutoverReport) -> Vec<Obstacle> {
+fn of_tables(job: &CutoverJob, report: &CutoverReport) -> Vec<Obstacle> {
     let count = |result| report.tables.iter().filter(|table| table.result() == result).count();
     let (n_different, n_not_compared) = (count(TableResult::Different), count(TableResult::NotCompared));
     let obstacles = [

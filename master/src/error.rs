@@ -69,7 +69,7 @@ pub enum Error {
         source: Box<dm_mysql::Error>,
     },
     #[error("cannot take source {source_id} over from DM: {refusal}")]
-    DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::Refusal },
+    DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::ImportRefusal },
     #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
     PasswordKey { key: &'static str },
     #[error("structure of {table}: {why}")]

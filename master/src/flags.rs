@@ -8,7 +8,7 @@ use dm_config::{
     duration::GoDuration,
     flags::normalize_args,
     logging::RawLog,
-    master::{Config, LONG_FLAGS, Resolved},
+    master::{Config, LONG_FLAGS, ResolvedMaster},
     server_tls::RawTls,
 };
 
@@ -148,12 +148,12 @@ struct RecoverFlags {
 
 /// What the command line asks for.
 #[derive(Debug)]
-pub enum Asked {
+pub enum MasterInvocation {
     /// Print this and exit with 0.
     Print(String),
-    Run(Box<Command>),
-    Restore(Box<Command>, Restore),
-    Recover(Box<Command>, Recover),
+    Run(Box<RunCommand>),
+    Restore(Box<RunCommand>, Restore),
+    Recover(Box<RunCommand>, Recover),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,7 +170,7 @@ pub struct Recover {
 }
 
 #[derive(Debug)]
-pub struct Command {
+pub struct RunCommand {
     pub config_file: Option<String>,
     flags: Config,
     /// It does not run, so it does not listen.
@@ -180,9 +180,9 @@ pub struct Command {
 /// Stands for the address to listen on where none is needed.
 const NO_ADDRESS: &str = "127.0.0.1:8261";
 
-impl Command {
+impl RunCommand {
     /// The options together with the file, checked. The default name is made from the hostname.
-    pub fn resolve(self, file: Option<&str>, hostname: &str) -> Result<(Resolved, Vec<Warning>), Error> {
+    pub fn resolve(self, file: Option<&str>, hostname: &str) -> Result<(ResolvedMaster, Vec<Warning>), Error> {
         let (mut config, mut warnings) = match file {
             Some(text) => Config::from_toml(text)?,
             None => (Config::default(), Vec::new()),
@@ -197,7 +197,7 @@ impl Command {
 }
 
 /// Reads a command line; the first element is the program. The error has clap's text, which may also be the help.
-pub fn parse(mut args: Vec<String>) -> Result<Asked, clap::Error> {
+pub fn parse(mut args: Vec<String>) -> Result<MasterInvocation, clap::Error> {
     const OWN: [&str; 4] = ["from", "resume", "min-incarnation", "accept-data-loss"];
     let normalize = |args| normalize_args(args, &[LONG_FLAGS, &OWN].concat());
     match args.get(1).map(String::as_str) {
@@ -205,28 +205,30 @@ pub fn parse(mut args: Vec<String>) -> Result<Asked, clap::Error> {
             args.remove(1);
             let RestoreFlags { from, resume, min_incarnation, flags } = RestoreFlags::try_parse_from(normalize(args))?;
             let restore = Restore { from, resume, min_incarnation };
-            with_command(flags, true, |command| Asked::Restore(command, restore))
+            with_command(flags, true, |command| MasterInvocation::Restore(command, restore))
         }
         Some("unsafe-recover") => {
             args.remove(1);
             let RecoverFlags { accept_data_loss, min_incarnation, flags } =
                 RecoverFlags::try_parse_from(normalize(args))?;
-            with_command(flags, true, |command| Asked::Recover(command, Recover { accept_data_loss, min_incarnation }))
+            with_command(flags, true, |command| {
+                MasterInvocation::Recover(command, Recover { accept_data_loss, min_incarnation })
+            })
         }
-        _ => with_command(Flags::try_parse_from(normalize_args(args, LONG_FLAGS))?, false, Asked::Run),
+        _ => with_command(Flags::try_parse_from(normalize_args(args, LONG_FLAGS))?, false, MasterInvocation::Run),
     }
 }
 
 fn with_command(
     flags: Flags,
     is_repair: bool,
-    asked: impl FnOnce(Box<Command>) -> Asked,
-) -> Result<Asked, clap::Error> {
+    asked: impl FnOnce(Box<RunCommand>) -> MasterInvocation,
+) -> Result<MasterInvocation, clap::Error> {
     if flags.version {
-        return Ok(Asked::Print(dm_runtime::version::text()));
+        return Ok(MasterInvocation::Print(dm_runtime::version::text()));
     }
     if flags.print_sample_config {
-        return Ok(Asked::Print(dm_config::master::SAMPLE.to_owned()));
+        return Ok(MasterInvocation::Print(dm_config::master::SAMPLE.to_owned()));
     }
     let rpc_timeout = match flags.rpc_timeout.as_deref().map(GoDuration::parse) {
         None => None,
@@ -266,16 +268,16 @@ fn with_command(
         secret_key_path: flags.secret_key_path,
         raft: None,
     };
-    Ok(asked(Box::new(Command { config_file: flags.config, flags: config, is_repair })))
+    Ok(asked(Box::new(RunCommand { config_file: flags.config, flags: config, is_repair })))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn run(line: &str) -> Box<Command> {
+    fn run(line: &str) -> Box<RunCommand> {
         match parse(line.split(' ').map(str::to_owned).collect()).unwrap() {
-            Asked::Run(command) => command,
+            MasterInvocation::Run(command) => command,
             other => panic!("{other:?}"),
         }
     }
@@ -296,7 +298,7 @@ mod tests {
         match parse("dm-master restore -from b.dmb -name=m1 --data-dir d --resume -initial-cluster m1=http://h:1")
             .unwrap()
         {
-            Asked::Restore(command, restore) => {
+            MasterInvocation::Restore(command, restore) => {
                 assert_eq!(restore, Restore { from: "b.dmb".into(), resume: true, min_incarnation: 0 });
                 assert_eq!(command.resolve(None, "host").unwrap().0.data_dir, "d");
             }
@@ -304,7 +306,7 @@ mod tests {
         }
         assert!(parse("dm-master restore --name m1").is_err());
         match parse("dm-master unsafe-recover --data-dir d -accept-data-loss").unwrap() {
-            Asked::Recover(_, recover) => assert!(recover.accept_data_loss),
+            MasterInvocation::Recover(_, recover) => assert!(recover.accept_data_loss),
             other => panic!("{other:?}"),
         }
     }
@@ -312,7 +314,10 @@ mod tests {
     #[test]
     fn version_and_sample_are_printed() {
         for line in ["dm-master -V", "dm-master -print-sample-config"] {
-            assert!(matches!(parse(line.split(' ').map(str::to_owned).collect()), Ok(Asked::Print(_))), "{line}");
+            assert!(
+                matches!(parse(line.split(' ').map(str::to_owned).collect()), Ok(MasterInvocation::Print(_))),
+                "{line}"
+            );
         }
     }
 }

@@ -11,7 +11,7 @@ use dm_runtime::channel::was_never_sent;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, metadata::MetadataMap};
 
-use crate::{context::Context, error::Error, leader_state::Leading};
+use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 /// Marks a forwarded request.
 pub const FORWARDED: &str = "dm-forwarded";
@@ -23,9 +23,9 @@ const WAIT_LIMIT: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// Where a request goes.
-pub enum Route {
+pub enum RequestRoute {
     /// This master leads and is ready.
-    Here(Arc<Leading>),
+    Here(Arc<LeaderState>),
     There(LeaderHint),
     /// Nobody is known to lead since this time.
     Nowhere {
@@ -35,7 +35,7 @@ pub enum Route {
 
 /// What a master does with a request now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decision {
+pub enum ForwardDecision {
     CarryOut,
     PassOn,
     /// Wait: there is no leader, or it is not ready.
@@ -54,13 +54,13 @@ pub enum LeaderKnown {
 }
 
 /// Pure, so that the test below covers every case.
-pub fn decide(leader: LeaderKnown, was_forwarded: bool) -> Decision {
+pub fn decide(leader: LeaderKnown, was_forwarded: bool) -> ForwardDecision {
     match leader {
-        LeaderKnown::LeadsAndReady => Decision::CarryOut,
-        LeaderKnown::LeadsNotReady | LeaderKnown::NoLeader => Decision::Wait,
-        LeaderKnown::Follows { .. } if was_forwarded => Decision::Refuse,
-        LeaderKnown::Follows { leader_has_address: true } => Decision::PassOn,
-        LeaderKnown::Follows { leader_has_address: false } => Decision::Wait,
+        LeaderKnown::LeadsAndReady => ForwardDecision::CarryOut,
+        LeaderKnown::LeadsNotReady | LeaderKnown::NoLeader => ForwardDecision::Wait,
+        LeaderKnown::Follows { .. } if was_forwarded => ForwardDecision::Refuse,
+        LeaderKnown::Follows { leader_has_address: true } => ForwardDecision::PassOn,
+        LeaderKnown::Follows { leader_has_address: false } => ForwardDecision::Wait,
     }
 }
 
@@ -69,7 +69,7 @@ pub fn was_forwarded(metadata: &MetadataMap) -> bool {
 }
 
 /// Decides where a request goes. Waits up to [`LEADER_WAIT`] for a leader.
-pub async fn route(context: &Context, was_forwarded: bool) -> Result<Route, Error> {
+pub async fn route(context: &Context, was_forwarded: bool) -> Result<RequestRoute, Error> {
     let mut leadership = context.cluster.leadership();
     let mut leading = context.leading.subscribe();
     let until = Instant::now() + LEADER_WAIT;
@@ -85,10 +85,10 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<Route, Erro
             (Leadership::NoLeader { .. }, _) => LeaderKnown::NoLeader,
         };
         match (decide(leader, was_forwarded), now, ready) {
-            (Decision::CarryOut, _, Some(ready)) => return Ok(Route::Here(ready)),
-            (Decision::PassOn, Leadership::Follower { leader }, _) => return Ok(Route::There(leader)),
-            (Decision::Refuse, ..) => return Err(Error::ForwardedTwice),
-            (Decision::CarryOut | Decision::PassOn | Decision::Wait, now, _) => {
+            (ForwardDecision::CarryOut, _, Some(ready)) => return Ok(RequestRoute::Here(ready)),
+            (ForwardDecision::PassOn, Leadership::Follower { leader }, _) => return Ok(RequestRoute::There(leader)),
+            (ForwardDecision::Refuse, ..) => return Err(Error::ForwardedTwice),
+            (ForwardDecision::CarryOut | ForwardDecision::PassOn | ForwardDecision::Wait, now, _) => {
                 let changed = async {
                     tokio::select! {
                         changed = leadership.changed() => changed.is_ok(),
@@ -96,7 +96,7 @@ pub async fn route(context: &Context, was_forwarded: bool) -> Result<Route, Erro
                     }
                 };
                 if !timeout_at(until, changed).await.unwrap_or(false) {
-                    return Ok(Route::Nowhere { since: leaderless_since(&now) });
+                    return Ok(RequestRoute::Nowhere { since: leaderless_since(&now) });
                 }
             }
         }
@@ -118,12 +118,12 @@ pub async fn pause(context: &Context) {
 
 /// How long a request that changes something is sent to new leaders.
 #[derive(Debug)]
-pub struct Retries {
+pub struct ForwardRetries {
     until: Instant,
     n_tries: u32,
 }
 
-impl Retries {
+impl ForwardRetries {
     /// Until the client's own deadline, but for [`WAIT_LIMIT`] at most.
     pub fn new(metadata: &MetadataMap) -> Self {
         let asked = metadata.get("grpc-timeout").and_then(|text| grpc_timeout(text.to_str().ok()?));
@@ -209,16 +209,16 @@ mod tests {
     fn every_standing_has_one_decision() {
         let follows = |leader_has_address| LeaderKnown::Follows { leader_has_address };
         for (leader, was_forwarded, expected) in [
-            (LeaderKnown::LeadsAndReady, false, Decision::CarryOut),
-            (LeaderKnown::LeadsAndReady, true, Decision::CarryOut),
-            (LeaderKnown::LeadsNotReady, false, Decision::Wait),
-            (LeaderKnown::LeadsNotReady, true, Decision::Wait),
-            (LeaderKnown::NoLeader, false, Decision::Wait),
-            (LeaderKnown::NoLeader, true, Decision::Wait),
-            (follows(true), false, Decision::PassOn),
-            (follows(false), false, Decision::Wait),
-            (follows(true), true, Decision::Refuse),
-            (follows(false), true, Decision::Refuse),
+            (LeaderKnown::LeadsAndReady, false, ForwardDecision::CarryOut),
+            (LeaderKnown::LeadsAndReady, true, ForwardDecision::CarryOut),
+            (LeaderKnown::LeadsNotReady, false, ForwardDecision::Wait),
+            (LeaderKnown::LeadsNotReady, true, ForwardDecision::Wait),
+            (LeaderKnown::NoLeader, false, ForwardDecision::Wait),
+            (LeaderKnown::NoLeader, true, ForwardDecision::Wait),
+            (follows(true), false, ForwardDecision::PassOn),
+            (follows(false), false, ForwardDecision::Wait),
+            (follows(true), true, ForwardDecision::Refuse),
+            (follows(false), true, ForwardDecision::Refuse),
         ] {
             assert_eq!(decide(leader, was_forwarded), expected, "{leader:?} {was_forwarded}");
         }

@@ -6,7 +6,6 @@
 //! leader does not restart subtasks: the sessions of workers continue.
 
 pub mod assignments;
-pub mod worker_stream;
 pub mod fence;
 pub mod heartbeat;
 pub mod locks;
@@ -15,8 +14,9 @@ pub mod pusher;
 pub mod reconciler;
 pub mod registrar;
 pub mod reports;
-pub mod worker_probe;
 mod version;
+pub mod worker_probe;
+pub mod worker_stream;
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ use crate::{
     context::Context,
     error::Error,
     leader_state::{
-        Leading, now, placements::Placements, progress, progress::ProgressQueue, sessions::Sessions, statuses::Statuses,
+        LeaderState, now, placements::Placements, progress, progress::ProgressQueue, sessions::Sessions,
+        statuses::Statuses,
     },
 };
 
@@ -97,10 +98,10 @@ fn grace(context: &Context, was_led: bool) -> Millis {
     }
 }
 
-async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<Arc<Leading>, Error> {
+async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<Arc<LeaderState>, Error> {
     let state = context.cluster.read().await?;
     registrar::bootstrap(&context.cluster, token, &state).await?;
-    Ok(Arc::new(Leading {
+    Ok(Arc::new(LeaderState {
         token,
         cluster: context.cluster.clone(),
         sessions: Sessions::new(now(), grace),
@@ -111,7 +112,7 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
     }))
 }
 
-async fn lead(context: &Context, leading: Arc<Leading>, ended: impl Future<Output = ()>, stop: &CancellationToken) {
+async fn lead(context: &Context, leading: Arc<LeaderState>, ended: impl Future<Output = ()>, stop: &CancellationToken) {
     info!(term = leading.token.term, "this dm-master leads");
     context.metrics.leader_started();
     let duties = Tasks::new();

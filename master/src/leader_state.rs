@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 
 use self::{placements::Placements, progress::ProgressQueue, sessions::Sessions, statuses::Statuses};
 use crate::{
-    cluster::{Cluster, Done},
+    cluster::{AppliedCommand, Cluster},
     error::Error,
 };
 
 /// What this process knows during one leadership.
-pub struct Leading {
+pub struct LeaderState {
     pub token: LeaderToken,
     pub cluster: Cluster,
     pub sessions: Sessions,
@@ -31,8 +31,8 @@ pub struct Leading {
     pub cancel: CancellationToken,
 }
 
-impl Leading {
-    pub async fn propose(&self, command: Command) -> Result<Done, Error> {
+impl LeaderState {
+    pub async fn propose(&self, command: Command) -> Result<AppliedCommand, Error> {
         self.cluster.propose_as(self.token, command).await
     }
 

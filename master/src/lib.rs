@@ -16,13 +16,13 @@ pub mod error;
 pub mod evict;
 pub mod flags;
 pub mod forward;
-pub mod task_lock;
 pub mod leader;
 pub mod leader_state;
 pub mod metrics;
 pub mod precheck;
 pub mod restore;
 mod tables;
+pub mod task_lock;
 
-pub use boot::{Master, Options};
+pub use boot::{BootOptions, RunningMaster};
 pub use error::Error;

@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use dm_config::{logging::LogOptions, master::Resolved};
+use dm_config::{logging::LogOptions, master::ResolvedMaster};
 use dm_master::{
-    Error, Master, Options,
-    flags::{self, Asked, Command},
+    BootOptions, Error, RunningMaster,
+    flags::{self, MasterInvocation, RunCommand},
     restore,
 };
 use dm_model::error::Chain;
@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 
 fn main() -> ExitCode {
     let asked = match flags::parse(std::env::args().collect()) {
-        Ok(Asked::Print(text)) => {
+        Ok(MasterInvocation::Print(text)) => {
             print!("{text}");
             return ExitCode::SUCCESS;
         }
@@ -38,22 +38,26 @@ fn main() -> ExitCode {
     }
 }
 
-async fn carry_out(asked: Asked) -> Result<(), Error> {
+async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
     match asked {
-        Asked::Print(_) => {}
-        Asked::Run(command) => {
+        MasterInvocation::Print(_) => {}
+        MasterInvocation::Run(command) => {
             let shutdown = Shutdown::on_signals().map_err(|error| Error::Fatal { reason: error.to_string() })?;
-            let master = Master::start(Options::of_config(configure(*command)?)?, shutdown).await?;
+            let master = RunningMaster::start(BootOptions::of_config(configure(*command)?)?, shutdown).await?;
             return master.run().await;
         }
-        Asked::Restore(command, asked) => print!("{}", restore::restore(&configure(*command)?, asked).await?),
-        Asked::Recover(command, asked) => print!("{}", restore::unsafe_recover(&configure(*command)?, asked).await?),
+        MasterInvocation::Restore(command, asked) => {
+            print!("{}", restore::restore(&configure(*command)?, asked).await?)
+        }
+        MasterInvocation::Recover(command, asked) => {
+            print!("{}", restore::unsafe_recover(&configure(*command)?, asked).await?)
+        }
     }
     Ok(())
 }
 
 /// Reads the configuration and starts logging as it says.
-fn configure(command: Command) -> Result<Resolved, Error> {
+fn configure(command: RunCommand) -> Result<ResolvedMaster, Error> {
     let file = match &command.config_file {
         Some(path) => {
             Some(std::fs::read_to_string(path).map_err(|source| Error::ReadFile { path: path.clone(), source })?)

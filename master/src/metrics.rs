@@ -13,7 +13,7 @@ use dm_raft::node::Figures;
 use dm_runtime::metrics::{CpuUsage, Metrics};
 use dm_state::{
     State,
-    scheduler::{Move, Step},
+    scheduler::{Move, PlacementStep},
     state::WorkerStage,
 };
 use prometheus_client::{
@@ -234,10 +234,10 @@ impl MasterMetrics {
     /// A step of the planner was committed.
     pub fn placed(&self, step: &Move) {
         let kind = match &step.step {
-            Step::Expire { .. } => "expire",
-            Step::Assign { .. } => "assign",
-            Step::BeginMove { to: Some(_), .. } => "begin-move",
-            Step::BeginMove { to: None, .. } => "cancel-move",
+            PlacementStep::Expire { .. } => "expire",
+            PlacementStep::Assign { .. } => "assign",
+            PlacementStep::BeginMove { to: Some(_), .. } => "begin-move",
+            PlacementStep::BeginMove { to: None, .. } => "cancel-move",
         };
         self.inner.placements.get_or_create(&ReasonLabel { reason: kind.to_owned() }).inc();
     }

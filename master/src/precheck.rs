@@ -1,20 +1,21 @@
 //! The precheck of a task: what source and target must be able to do, checked before the task starts.
 //!
-//! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new tables in a scratch schema.
-//! Then the checks judge the answers; they are pure functions. If a server could not be asked, the task fails the precheck.
+//! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new tables in a scratch
+//! schema. Then the checks judge the answers; they are pure functions. If a server could not be asked, the task fails
+//! the precheck.
 
 mod cascades;
 mod collisions;
+pub mod dry_run;
 pub mod expressions;
 pub mod from_dm;
-pub mod server_checks;
-pub mod layout;
 pub mod gather;
+pub mod layout;
 pub mod probes;
 pub mod progress;
+pub mod server_checks;
 pub mod tables;
 mod translation;
-pub mod dry_run;
 pub mod verdict;
 
 use std::time::Duration;
@@ -25,7 +26,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use self::gather::{Both, Unseen};
-pub use self::verdict::{Check, Finding, Limits, PrecheckResult, State};
+pub use self::verdict::{Check, CheckState, Finding, FindingLimits, PrecheckResult};
 
 use crate::error::Error;
 
@@ -40,7 +41,7 @@ pub async fn run(
     task: &TaskConfig,
     subtasks: &[SubtaskConfig],
     warnings: &[Warning],
-    limits: Limits,
+    limits: FindingLimits,
     prechecks: &progress::Prechecks,
 ) -> Result<PrecheckResult, Error> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");

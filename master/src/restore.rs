@@ -5,7 +5,7 @@
 
 use std::{fmt::Write as _, path::Path};
 
-use dm_config::master::{Membership, Resolved};
+use dm_config::master::{InitialMembership, ResolvedMaster};
 use dm_raft::{
     MasterNode,
     disaster_recovery::{self, Renewal},
@@ -21,8 +21,8 @@ use crate::{
 };
 
 /// Executes `restore` and returns the text for the operator.
-pub async fn restore(config: &Resolved, asked: Restore) -> Result<String, Error> {
-    let Membership::Bootstrap(members) = &config.membership else {
+pub async fn restore(config: &ResolvedMaster, asked: Restore) -> Result<String, Error> {
+    let InitialMembership::Bootstrap(members) = &config.membership else {
         return Err(Error::BadArgument {
             what: "option of restore: a restored dm-master founds its cluster, so it takes `initial-cluster`",
             text: "join".to_owned(),
@@ -72,7 +72,7 @@ pub async fn restore(config: &Resolved, asked: Restore) -> Result<String, Error>
 }
 
 /// Executes `unsafe-recover` and returns the text for the operator.
-pub async fn unsafe_recover(config: &Resolved, asked: Recover) -> Result<String, Error> {
+pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<String, Error> {
     if !asked.accept_data_loss {
         return Err(Error::DataLossNotAccepted);
     }

@@ -7,7 +7,7 @@ mod cluster {
 
 use std::{sync::Arc, time::Duration};
 
-use dm_master::authorization::{Access, Authority, Caller, EveryoneAdmitted, Rpc};
+use dm_master::authorization::{ApiAccess, Authority, Caller, EveryoneAdmitted, Rpc};
 use dm_model::{SourceId, TaskName};
 use dm_proto::{
     meta::{CasRequest, GetRequest, PutRequest},
@@ -216,8 +216,8 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
 struct Closed;
 
 impl Authority for Closed {
-    fn decide(&self, _: &Caller, _: Rpc) -> Access {
-        Access::Denied
+    fn decide(&self, _: &Caller, _: Rpc) -> ApiAccess {
+        ApiAccess::Denied
     }
 }
 

@@ -8,16 +8,14 @@
 mod availability;
 #[path = "cluster/backup.rs"]
 mod backup;
-#[path = "cluster/fixture.rs"]
-mod fixture;
-#[path = "cluster/runner.rs"]
-mod runner;
 #[path = "cluster/commands.rs"]
 mod commands;
 #[path = "cluster/cutover.rs"]
 mod cutover;
 #[path = "cluster/durability.rs"]
 mod durability;
+#[path = "cluster/fixture.rs"]
+mod fixture;
 #[path = "cluster/from_dm.rs"]
 mod from_dm;
 #[path = "cluster/gauges.rs"]
@@ -38,6 +36,8 @@ mod placement;
 mod precheck;
 #[path = "cluster/refusals.rs"]
 mod refusals;
+#[path = "cluster/runner.rs"]
+mod runner;
 #[path = "cluster/secrets.rs"]
 mod secrets;
 #[path = "cluster/shards.rs"]

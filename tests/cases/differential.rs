@@ -1,8 +1,8 @@
 //! Source and target are equal after random histories, on servers of all versions.
 //!
 //! A history is generated from a seed ([`history`], [`ddl`], [`world`], [`column`]) or read from a script, and executed
-//! on two servers ([`play`]). [`regressions`] executes the scripts of errors that were found before. [`switches`] lists known
-//! errors, and refusals that are correct.
+//! on two servers ([`play`]). [`regressions`] executes the scripts of errors that were found before. [`switches`] lists
+//! known errors, and refusals that are correct.
 
 #[path = "differential/column.rs"]
 mod column;
@@ -10,14 +10,14 @@ mod column;
 mod ddl;
 #[path = "differential/family.rs"]
 mod family;
-#[path = "differential/regressions.rs"]
-mod regressions;
 #[path = "differential/history.rs"]
 mod history;
 #[path = "differential/play.rs"]
 mod play;
 #[path = "differential/random.rs"]
 mod random;
+#[path = "differential/regressions.rs"]
+mod regressions;
 #[path = "differential/switches.rs"]
 mod switches;
 #[path = "differential/versions.rs"]

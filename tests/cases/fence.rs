@@ -17,7 +17,7 @@ use dm_model::{
 use dm_mysql::{
     Connector, Error, Purpose, facts,
     fence::{
-        Applier, ApplierOutcome, Contents, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TakeoverOptions,
+        Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
         TakeoverReport, remove_meta, take_over,
     },
 };
@@ -63,7 +63,7 @@ mod tidb;
 
 const SLICING: Slicing = Slicing { consistency: Consistency::Transaction, slice_rows: 10_000 };
 const OPTIONS: TakeoverOptions =
-    TakeoverOptions { n_appliers: 2, slicing: SLICING, from_foreign_cluster: false, contents: Contents::Trusted };
+    TakeoverOptions { n_appliers: 2, slicing: SLICING, from_foreign_cluster: false, contents: RowColumns::Trusted };
 
 /// A server with a table `app.t (id, v)`, and functions for a subtask that writes to it.
 struct Bench {
@@ -542,7 +542,7 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     assert_eq!(bench.own(2).await?.report.taken.resume.committed_above.to_string(), "1-2");
     // ending an owner or removing its rows works in spite of the edited row
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE applier = 0").await?;
-    take_over(&bench.target(3), TakeoverOptions { contents: Contents::Ignored, ..OPTIONS }).await?;
+    take_over(&bench.target(3), TakeoverOptions { contents: RowColumns::Ignored, ..OPTIONS }).await?;
     let error = take_over(&bench.target(4), OPTIONS).await.expect_err("the row stays as it was edited");
     assert!(matches!(error, Error::EditedRow { applier: 0, .. }), "{error:?}");
     remove_meta(&bench.target(4)).await?;

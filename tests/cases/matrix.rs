@@ -7,18 +7,18 @@
 
 #[path = "matrix/cell.rs"]
 mod cell;
-#[path = "matrix/worker_process.rs"]
-mod worker_process;
+#[path = "matrix/config.rs"]
+mod config;
+#[path = "matrix/environment.rs"]
+mod environment;
 #[path = "matrix/load.rs"]
 mod load;
 #[path = "matrix/mutants.rs"]
 mod mutants;
-#[path = "matrix/environment.rs"]
-mod environment;
 #[path = "matrix/run.rs"]
 mod run;
-#[path = "matrix/config.rs"]
-mod config;
+#[path = "matrix/worker_process.rs"]
+mod worker_process;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,7 +27,7 @@ use std::{
 };
 
 use cell::{Action, Cell};
-use dm_mysql::fail_point::Mutant;
+use dm_mysql::fail_point::FenceMutant;
 use dm_tests::ServerKind;
 use environment::{Servers, Stream};
 
@@ -114,7 +114,7 @@ async fn the_proof_notices_every_rule_that_is_switched_off() {
     let stream = Stream::start(servers).await.expect("start a master");
     let only = std::env::var("DM_MUTANTS").unwrap_or_default();
     let mut failed = Vec::new();
-    for mutant in Mutant::ALL.into_iter().filter(|mutant| mutant.as_str().contains(&only)) {
+    for mutant in FenceMutant::ALL.into_iter().filter(|mutant| mutant.as_str().contains(&only)) {
         if let Err(error) = mutants::is_caught(&stream, mutant).await {
             failed.push(format!("{}: {error:#}", mutant.as_str()));
         }

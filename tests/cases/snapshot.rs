@@ -2,14 +2,14 @@
 
 #[path = "snapshot/altered.rs"]
 mod altered;
-#[path = "snapshot/fixture.rs"]
-mod fixture;
+#[path = "snapshot/cluster_fixture.rs"]
+mod cluster_fixture;
 #[path = "snapshot/copy.rs"]
 mod copy;
-#[path = "snapshot/target_tables.rs"]
-mod target_tables;
 #[path = "snapshot/edge_cases.rs"]
 mod edge_cases;
+#[path = "snapshot/fixture.rs"]
+mod fixture;
 #[path = "snapshot/pair.rs"]
 mod pair;
 #[path = "snapshot/process.rs"]
@@ -20,7 +20,7 @@ mod resume;
 mod shards;
 #[path = "snapshot/speed.rs"]
 mod speed;
-#[path = "snapshot/cluster_fixture.rs"]
-mod cluster_fixture;
+#[path = "snapshot/target_tables.rs"]
+mod target_tables;
 #[path = "snapshot/writers.rs"]
 mod writers;

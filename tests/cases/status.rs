@@ -4,13 +4,13 @@
 
 #[path = "status/ask.rs"]
 mod ask;
+#[path = "status/fields.rs"]
+mod fields;
 #[path = "cluster/fixture.rs"]
 #[allow(dead_code, reason = "shared with the cluster's cases, which need more of it")]
 mod fixture;
+#[path = "status/hung.rs"]
+mod hung;
 #[path = "cluster/runner.rs"]
 #[allow(dead_code, reason = "shared with the cluster's cases, which need more of it")]
 mod runner;
-#[path = "status/fields.rs"]
-mod fields;
-#[path = "status/hung.rs"]
-mod hung;

@@ -2,10 +2,10 @@
 //! the server's. `DM_DDL_HISTORIES` sets the number of histories, `DM_SEED` the first of them; a difference is printed
 //! with its seed.
 
-#[path = "structures/random_ddl.rs"]
-mod random_ddl;
 #[path = "structures/compare.rs"]
 mod compare;
+#[path = "structures/random_ddl.rs"]
+mod random_ddl;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -19,7 +19,7 @@ use dm_model::{Flavor, TableName};
 use dm_tests::{Server, ServerKind, ServerOptions};
 use mysql_async::{Conn, prelude::Queryable};
 
-use self::{random_ddl::Dice, compare::Collations};
+use self::{compare::Collations, random_ddl::Dice};
 
 /// The number of DDLs in the history of one table.
 const N_STATEMENTS: usize = 12;

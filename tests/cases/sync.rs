@@ -1,36 +1,34 @@
 //! Replication on real servers, without masters: a subtask is run in this process and the servers' tables are compared.
 //!
-//! [`fixture`] starts servers and runs a subtask under an epoch; each other file is a topic. A test's name begins with the
-//! pair of servers it runs on.
+//! [`fixture`] starts servers and runs a subtask under an epoch; each other file is a topic. A test's name begins with
+//! the pair of servers it runs on.
 
 #[path = "sync/alter_phases.rs"]
 mod alter_phases;
 #[path = "sync/as_of.rs"]
 mod as_of;
-#[path = "sync/fixture.rs"]
-mod fixture;
 #[path = "sync/cascades.rs"]
 mod cascades;
-#[path = "sync/failover_after_copy.rs"]
-mod failover_after_copy;
+#[path = "sync/corruption.rs"]
+mod corruption;
 #[path = "sync/ddl.rs"]
 mod ddl;
 #[path = "sync/dml.rs"]
 mod dml;
 #[path = "sync/failover.rs"]
 mod failover;
-#[path = "sync/corruption.rs"]
-mod corruption;
+#[path = "sync/failover_after_copy.rs"]
+mod failover_after_copy;
+#[path = "sync/fixture.rs"]
+mod fixture;
 #[path = "sync/keys.rs"]
 mod keys;
 #[path = "sync/large.rs"]
 mod large;
-#[path = "sync/non_strict.rs"]
-mod non_strict;
-#[path = "sync/source_proxy.rs"]
-mod source_proxy;
 #[path = "sync/names.rs"]
 mod names;
+#[path = "sync/non_strict.rs"]
+mod non_strict;
 #[path = "sync/online_ddl.rs"]
 mod online_ddl;
 #[path = "sync/other_sources.rs"]
@@ -47,6 +45,8 @@ mod shard_group;
 mod shard_speed;
 #[path = "sync/shards.rs"]
 mod shards;
+#[path = "sync/source_proxy.rs"]
+mod source_proxy;
 #[path = "sync/start.rs"]
 mod start;
 #[path = "sync/suspended.rs"]

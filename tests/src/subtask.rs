@@ -13,8 +13,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dm_model::{ClusterId, Epoch, SourceId, Stage, SubtaskId, TableName, TaskName};
 use dm_worker::{
     assignment::{Assignment, Operator, PasswordKey, TableAction, TableCommand},
-    status::{Board, Cell, SyncView, UnitView, View},
-    unit::{self, Context, Failure, Stop, UnitEnd},
+    status::{Board, StatusCell, StatusView, SyncView, UnitView},
+    unit::{self, Failure, Stop, UnitContext, UnitEnd},
 };
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -68,7 +68,7 @@ impl Subtask {
         let cell = Board::new().open(id.clone(), Epoch(epoch), 1);
         let (desired, receiver) = watch::channel(assignment.clone());
         let leader = Leader::of(&self.task_yaml);
-        let context = Context {
+        let context = UnitContext {
             id: id.clone(),
             cluster_id: ClusterId("cluster-a".to_owned()),
             secret_key: PasswordKey::None,
@@ -119,13 +119,13 @@ pub fn log() {
 pub struct Run {
     pub stop: Stop,
     pub ended: JoinHandle<UnitEnd>,
-    pub cell: Cell,
+    pub cell: StatusCell,
     pub leader: Leader,
     desired: watch::Sender<Assignment>,
 }
 
 impl Run {
-    pub fn view(&self) -> View {
+    pub fn view(&self) -> StatusView {
         self.cell.read()
     }
 
@@ -158,7 +158,7 @@ impl Run {
     ///
     /// # Errors
     /// As [`Run::until`].
-    pub async fn until_view(&self, what: &str, is_so: impl Fn(&View) -> bool) -> Result<()> {
+    pub async fn until_view(&self, what: &str, is_so: impl Fn(&StatusView) -> bool) -> Result<()> {
         let waited = wait::until(what, LIMIT, || async {
             // read before the view, which may have become so just before the end
             let has_ended = self.ended.is_finished();

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use dm_config::{
     SecretKey,
     server_tls::TlsPaths,
-    worker::{Config, Resolved},
+    worker::{Config, ResolvedWorker},
 };
 use dm_runtime::{
     Shutdown, Tasks,
@@ -23,7 +23,7 @@ use uuid::Uuid;
 use crate::{
     lock_client::{self, LockClient},
     metrics::ProcessMetrics,
-    session::{self, Identity},
+    session::{self, WorkerIdentity},
     status::Board,
     supervisor,
 };
@@ -41,7 +41,7 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     let tls = config
         .tls
         .clone()
-        .map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(tls::Files { ca, cert, key, allowed_cn }));
+        .map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(tls::PemFiles { ca, cert, key, allowed_cn }));
     let tls = tls.transpose().context("set up TLS")?;
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
@@ -51,7 +51,7 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     ended
 }
 
-fn configure(file: Option<String>, flags: Config) -> Result<(Resolved, Vec<String>)> {
+fn configure(file: Option<String>, flags: Config) -> Result<(ResolvedWorker, Vec<String>)> {
     let (mut config, mut warnings): (_, Vec<String>) = match &file {
         Some(path) => {
             let text = std::fs::read_to_string(path).with_context(|| format!("read config file {path}"))?;
@@ -70,7 +70,7 @@ fn read_key(path: &str) -> Result<SecretKey> {
     SecretKey::parse(&text).with_context(|| format!("read secret key {path}"))
 }
 
-fn log_options(config: &Resolved) -> telemetry::LogOptions {
+fn log_options(config: &ResolvedWorker) -> telemetry::LogOptions {
     telemetry::LogOptions {
         level: config.log.level.as_str().to_owned(),
         file: config.log.file.clone().unwrap_or_default(),
@@ -79,7 +79,7 @@ fn log_options(config: &Resolved) -> telemetry::LogOptions {
     }
 }
 
-async fn run(config: Resolved, tls: Option<Tls>, secret_key: Option<SecretKey>) -> Result<()> {
+async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<SecretKey>) -> Result<()> {
     let shutdown = Shutdown::on_signals().context("listen to signals")?;
     let tasks = Tasks::new();
     let metrics = Metrics::new();
@@ -88,13 +88,13 @@ async fn run(config: Resolved, tls: Option<Tls>, secret_key: Option<SecretKey>) 
     crate::metrics::register(&metrics, &config.name, &board, &counted);
     let listener = serve::listen(&config.worker_addr).await?;
     info!(name = %config.name, addr = %config.worker_addr, version = version::VERSION, "dm-worker starts");
-    let identity = Identity {
+    let identity = WorkerIdentity {
         name: config.name.clone(),
         instance_uuid: Uuid::new_v4().to_string(),
         advertise_addr: config.advertise_addr.clone(),
         keepalive_ttl: config.keepalive_ttl,
     };
-    let session = session::Service::new(
+    let session = session::SessionService::new(
         identity,
         config.join.clone(),
         tls.clone(),
@@ -105,8 +105,14 @@ async fn run(config: Resolved, tls: Option<Tls>, secret_key: Option<SecretKey>) 
     );
     let ((locks, requests), leader) = (LockClient::channel(), session.leader());
     let ask = move |question| lock_client::ask_leader(leader.clone(), question);
-    let supervisor =
-        supervisor::Service::new(session.desired(), board.clone(), counted, tasks.clone(), session.acted(), locks);
+    let supervisor = supervisor::SupervisorService::new(
+        session.desired(),
+        board.clone(),
+        counted,
+        tasks.clone(),
+        session.acted(),
+        locks,
+    );
     let routes = crate::api::routes(&config).merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
     let drained = CancellationToken::new();

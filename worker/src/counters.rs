@@ -10,20 +10,20 @@ use std::{
 
 use prometheus_client::metrics::histogram::Histogram;
 
-use self::series::{COUNTED, Kind};
+use self::series::{COUNTED, SeriesKind};
 
 /// A series has at most this many combinations of label values; further ones are counted under empty labels. A source
 /// may have a hundred thousand tables.
 const MAX_LABEL_VALUES: usize = 4_096;
 
 #[derive(Debug, Clone)]
-pub enum Value {
+pub enum MetricValue {
     Gauge(f64),
     Counter(u64),
     Histogram(Histogram),
 }
 
-type Values = BTreeMap<Vec<String>, Value>;
+type Values = BTreeMap<Vec<String>, MetricValue>;
 
 /// The counters of one subtask, by the names in [`COUNTED`]. Counting a series that is not in that table does nothing.
 #[derive(Debug)]
@@ -44,18 +44,18 @@ impl Default for SubtaskMetrics {
     }
 }
 
-fn first(kind: Kind) -> Value {
+fn first(kind: SeriesKind) -> MetricValue {
     match kind {
-        Kind::Gauge => Value::Gauge(0.0),
-        Kind::Counter => Value::Counter(0),
-        Kind::Histogram(buckets) => Value::Histogram(Histogram::new(buckets.bounds())),
+        SeriesKind::Gauge => MetricValue::Gauge(0.0),
+        SeriesKind::Counter => MetricValue::Counter(0),
+        SeriesKind::Histogram(buckets) => MetricValue::Histogram(Histogram::new(buckets.bounds())),
     }
 }
 
 impl SubtaskMetrics {
     pub fn add(&self, series: &str, labels: &[&str], n: u64) {
         self.change(series, labels, |value| {
-            if let Value::Counter(count) = value {
+            if let MetricValue::Counter(count) = value {
                 *count += n;
             }
         });
@@ -63,7 +63,7 @@ impl SubtaskMetrics {
 
     pub fn set(&self, series: &str, labels: &[&str], to: f64) {
         self.change(series, labels, |value| {
-            if let Value::Gauge(gauge) = value {
+            if let MetricValue::Gauge(gauge) = value {
                 *gauge = to;
             }
         });
@@ -71,7 +71,7 @@ impl SubtaskMetrics {
 
     pub fn observe(&self, series: &str, labels: &[&str], seen: f64) {
         self.change(series, labels, |value| {
-            if let Value::Histogram(histogram) = value {
+            if let MetricValue::Histogram(histogram) = value {
                 histogram.observe(seen);
             }
         });
@@ -81,7 +81,7 @@ impl SubtaskMetrics {
     pub fn histogram(&self, series: &str, labels: &[&str]) -> Option<Histogram> {
         let mut found = None;
         self.change(series, labels, |value| {
-            if let Value::Histogram(histogram) = value {
+            if let MetricValue::Histogram(histogram) = value {
                 found = Some(histogram.clone());
             }
         });
@@ -93,17 +93,17 @@ impl SubtaskMetrics {
         let Some(values) = self.series.get(series) else { return 0 };
         let key: Vec<String> = labels.iter().map(|label| (*label).to_owned()).collect();
         match lock(values).get(&key) {
-            Some(Value::Counter(count)) => *count,
-            Some(Value::Gauge(_) | Value::Histogram(_)) | None => 0,
+            Some(MetricValue::Counter(count)) => *count,
+            Some(MetricValue::Gauge(_) | MetricValue::Histogram(_)) | None => 0,
         }
     }
 
-    pub(crate) fn of(&self, series: &str) -> Vec<(Vec<String>, Value)> {
+    pub(crate) fn of(&self, series: &str) -> Vec<(Vec<String>, MetricValue)> {
         let Some(values) = self.series.get(series) else { return Vec::new() };
         lock(values).iter().map(|(labels, value)| (labels.clone(), value.clone())).collect()
     }
 
-    fn change(&self, series: &str, labels: &[&str], change: impl FnOnce(&mut Value)) {
+    fn change(&self, series: &str, labels: &[&str], change: impl FnOnce(&mut MetricValue)) {
         let Some((name, values)) = self.series.get_key_value(series) else { return };
         let mut values = lock(values);
         let mut key: Vec<String> = labels.iter().map(|label| (*label).to_owned()).collect();

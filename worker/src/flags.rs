@@ -79,7 +79,7 @@ struct Flags {
 
 /// What a command line asks for.
 #[derive(Debug)]
-pub enum Parsed {
+pub enum WorkerInvocation {
     /// The file named by `--config`, if any, and the flags over it.
     Run { file: Option<String>, flags: Box<Config> },
     /// To standard output, exit 0.
@@ -89,22 +89,22 @@ pub enum Parsed {
 }
 
 /// Reads a command line, the program's name first.
-pub fn parse(args: Vec<String>) -> Parsed {
+pub fn parse(args: Vec<String>) -> WorkerInvocation {
     let matches = Flags::command().try_get_matches_from(normalize_args(args, LONG_FLAGS));
     let flags = match matches.and_then(|matches| Flags::from_arg_matches(&matches)) {
         Ok(flags) => flags,
-        Err(error) if error.use_stderr() => return Parsed::Refused(error.render().to_string()),
-        Err(error) => return Parsed::Print(error.render().to_string()),
+        Err(error) if error.use_stderr() => return WorkerInvocation::Refused(error.render().to_string()),
+        Err(error) => return WorkerInvocation::Print(error.render().to_string()),
     };
     if flags.version {
-        return Parsed::Print(dm_runtime::version::text());
+        return WorkerInvocation::Print(dm_runtime::version::text());
     }
     if flags.print_sample_config {
-        return Parsed::Print(SAMPLE.to_owned());
+        return WorkerInvocation::Print(SAMPLE.to_owned());
     }
     let self_fence_after = match flags.self_fence_after.as_deref().map(|text| (text, GoDuration::parse(text))) {
         Some((text, None)) => {
-            return Parsed::Refused(format!("--self-fence-after: `{text}` is not a duration such as 30s\n"));
+            return WorkerInvocation::Refused(format!("--self-fence-after: `{text}` is not a duration such as 30s\n"));
         }
         Some((_, Some(duration))) => Some(duration),
         None => None,
@@ -132,5 +132,5 @@ pub fn parse(args: Vec<String>) -> Parsed {
         redact_info_log: flags.redact_info_log.then_some(true),
         secret_key_path: flags.secret_key_path,
     };
-    Parsed::Run { file: flags.config, flags: Box::new(config) }
+    WorkerInvocation::Run { file: flags.config, flags: Box::new(config) }
 }

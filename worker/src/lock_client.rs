@@ -8,13 +8,13 @@ mod calls;
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{Epoch, SubtaskId};
-use dm_shard::{Answer, Report};
+use dm_shard::{LockAnswer, Report};
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
 
-pub use self::calls::{Question, ask_leader, serve};
+pub use self::calls::{LockQuestion, ask_leader, serve};
 
 /// How long a unit waits. Tables that do not need the lock go on meanwhile.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
@@ -24,19 +24,19 @@ const QUEUE: usize = 64;
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct LockClient {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<QueuedRequest>,
 }
 
 /// The other end of a [`LockClient`], for [`serve`].
 #[derive(Debug)]
-pub struct Requests(mpsc::Receiver<Request>);
+pub struct Requests(mpsc::Receiver<QueuedRequest>);
 
 #[derive(Debug)]
-struct Request {
+struct QueuedRequest {
     id: SubtaskId,
     epoch: Epoch,
     report: Arc<Report>,
-    reply: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<LockAnswer>,
 }
 
 impl LockClient {
@@ -46,10 +46,13 @@ impl LockClient {
     }
 
     /// The leader's answer to exactly this report. `None` if there is none within a second. Cancel safe.
-    pub async fn exchange(&self, id: &SubtaskId, epoch: Epoch, report: &Arc<Report>) -> Option<Answer> {
+    pub async fn exchange(&self, id: &SubtaskId, epoch: Epoch, report: &Arc<Report>) -> Option<LockAnswer> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
-            self.requests.send(Request { id: id.clone(), epoch, report: Arc::clone(report), reply }).await.ok()?;
+            self.requests
+                .send(QueuedRequest { id: id.clone(), epoch, report: Arc::clone(report), reply })
+                .await
+                .ok()?;
             answer.await.ok()
         };
         timeout(ANSWER_LIMIT, asked).await.ok()?
@@ -70,9 +73,12 @@ mod tests {
         let (client, requests) = LockClient::channel();
         let gate = Semaphore::new(0);
         // This leader answers with the version that it was asked about.
-        let leader = |question: Question| {
+        let leader = |question: LockQuestion| {
             gate.acquire().map(move |_| {
-                Some(Answer { versions: vec![(TableName::new("a", "b"), question.version)], ..Answer::default() })
+                Some(LockAnswer {
+                    versions: vec![(TableName::new("a", "b"), question.version)],
+                    ..LockAnswer::default()
+                })
             })
         };
         let unit = async {

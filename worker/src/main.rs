@@ -5,17 +5,17 @@ use std::process::ExitCode;
 use dm_model::error::{Report, Retry};
 use dm_worker::{
     boot,
-    flags::{self, Parsed},
+    flags::{self, WorkerInvocation},
 };
 
 fn main() -> ExitCode {
     let (file, flags) = match flags::parse(std::env::args().collect()) {
-        Parsed::Run { file, flags } => (file, *flags),
-        Parsed::Print(text) => {
+        WorkerInvocation::Run { file, flags } => (file, *flags),
+        WorkerInvocation::Print(text) => {
             print!("{text}");
             return ExitCode::SUCCESS;
         }
-        Parsed::Refused(text) => {
+        WorkerInvocation::Refused(text) => {
             eprint!("{text}");
             return ExitCode::from(2);
         }

@@ -17,36 +17,37 @@ use prometheus_client::{
 };
 
 pub use self::process::{Operation, ProcessMetrics};
-use self::table::{READ, Read};
+use self::table::{READ, SeriesSource};
 use crate::{
     counters::{
-        Value,
-        series::{COUNTED, Kind, Names, Series},
+        MetricValue,
+        series::{COUNTED, NameOrigin, Series, SeriesKind},
     },
-    status::{Board, View},
+    status::{Board, StatusView},
 };
 
 /// Registers the worker's metrics.
 pub fn register(metrics: &Metrics, worker: &WorkerName, board: &Board, process: &Arc<ProcessMetrics>) {
-    let collector =
-        |names| Box::new(Worker { names, worker: worker.clone(), board: board.clone(), process: Arc::clone(process) });
-    metrics.register(|registry| registry.register_collector(collector(Names::OfDm)));
-    metrics.register_of_tools(|registry| registry.register_collector(collector(Names::OfTools)));
+    let collector = |names| {
+        Box::new(WorkerCollector { names, worker: worker.clone(), board: board.clone(), process: Arc::clone(process) })
+    };
+    metrics.register(|registry| registry.register_collector(collector(NameOrigin::OfDm)));
+    metrics.register_of_tools(|registry| registry.register_collector(collector(NameOrigin::OfTools)));
 }
 
 #[derive(Debug)]
-struct Worker {
+struct WorkerCollector {
     /// Which series it collects.
-    names: Names,
+    names: NameOrigin,
     worker: WorkerName,
     board: Board,
     process: Arc<ProcessMetrics>,
 }
 
-impl Collector for Worker {
+impl Collector for WorkerCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let cells = self.board.cells();
-        let views: Vec<View> = cells.iter().map(|(_, cell)| cell.read()).collect();
+        let views: Vec<StatusView> = cells.iter().map(|(_, cell)| cell.read()).collect();
         let now = clock::wall();
         for series in COUNTED.iter().filter(|series| series.names == self.names) {
             let mut out = encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
@@ -59,15 +60,15 @@ impl Collector for Worker {
         for table::ReadSeries { series, read } in READ.iter().filter(|read| read.series.names == self.names) {
             let mut out = encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
             match read {
-                Read::Process(read) => {
+                SeriesSource::Process(read) => {
                     for (values, value) in read(&self.process) {
                         self.sample(&mut out, series, None, &values, &value)?;
                     }
                 }
-                Read::View(read) => {
+                SeriesSource::View(read) => {
                     for ((id, _), view) in cells.iter().zip(&views) {
                         for (values, value) in read(view, now) {
-                            self.sample(&mut out, series, Some(id), &values, &Value::Gauge(value))?;
+                            self.sample(&mut out, series, Some(id), &values, &MetricValue::Gauge(value))?;
                         }
                     }
                 }
@@ -77,7 +78,7 @@ impl Collector for Worker {
     }
 }
 
-impl Worker {
+impl WorkerCollector {
     /// Writes one sample; a histogram has several lines. `values` are those of the labels other than task, source and
     /// worker.
     fn sample(
@@ -86,7 +87,7 @@ impl Worker {
         series: &Series,
         id: Option<&SubtaskId>,
         values: &[String],
-        value: &Value,
+        value: &MetricValue,
     ) -> Result<(), std::fmt::Error> {
         let mut values = values.iter();
         let labels: Vec<(&'static str, String)> = series
@@ -104,18 +105,18 @@ impl Worker {
             .collect();
         let out = out.encode_family(&labels)?;
         match value {
-            Value::Gauge(value) => ConstGauge::<f64>::new(*value).encode(out),
-            Value::Counter(value) => ConstCounter::<u64>::new(*value).encode(out),
-            Value::Histogram(histogram) => histogram.encode(out),
+            MetricValue::Gauge(value) => ConstGauge::<f64>::new(*value).encode(out),
+            MetricValue::Counter(value) => ConstCounter::<u64>::new(*value).encode(out),
+            MetricValue::Histogram(histogram) => histogram.encode(out),
         }
     }
 }
 
 fn type_of(series: &Series) -> MetricType {
     match series.kind {
-        Kind::Gauge => MetricType::Gauge,
-        Kind::Counter => MetricType::Counter,
-        Kind::Histogram(_) => MetricType::Histogram,
+        SeriesKind::Gauge => MetricType::Gauge,
+        SeriesKind::Counter => MetricType::Counter,
+        SeriesKind::Histogram(_) => MetricType::Histogram,
     }
 }
 
@@ -125,7 +126,7 @@ fn seconds(ms: u64) -> f64 {
 }
 
 /// The present lag in seconds.
-fn lag_seconds(view: &View, now: UnixMillis) -> Option<f64> {
+fn lag_seconds(view: &StatusView, now: UnixMillis) -> Option<f64> {
     view.lag_ms(now).map(seconds)
 }
 

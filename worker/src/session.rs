@@ -36,12 +36,12 @@ use tracing::{debug, info, warn};
 
 mod newest_leader;
 
-use self::newest_leader::{Leader, Newest};
+use self::newest_leader::{LeaderTerm, Newest};
 use crate::{
     assignment::{self, Assignments, PasswordKey},
     metrics::{Operation, ProcessMetrics},
     status::Board,
-    supervisor::applied_revision::Acted,
+    supervisor::applied_revision::AppliedRevision,
 };
 
 /// Longest wait for a dial or for the first answer on a stream: masters are near.
@@ -59,7 +59,7 @@ const GOODBYE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Who this worker is.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct WorkerIdentity {
     pub name: WorkerName,
     pub instance_uuid: String,
     pub advertise_addr: String,
@@ -76,10 +76,10 @@ pub enum Error {
     Retired { name: WorkerName, message: String },
 }
 
-/// The session service. `run` drives it; the supervisor watches [`Service::desired`].
+/// The session service. `run` drives it; the supervisor watches [`SessionService::desired`].
 #[derive(Debug)]
-pub struct Service {
-    identity: Identity,
+pub struct SessionService {
+    identity: WorkerIdentity,
     /// The configured masters. They are always kept: a list that was learned later may turn out to be useless.
     join: Vec<String>,
     /// As the masters sent them last.
@@ -103,7 +103,7 @@ pub struct Service {
     /// Stop all subtasks after this long without a leader. With `None` only the fence protects the target.
     self_fence_after: Option<Duration>,
     last_contact: Instant,
-    acted: Acted,
+    acted: AppliedRevision,
     newest: Newest,
 }
 
@@ -115,7 +115,7 @@ enum Reserve {
 }
 
 /// How one stream ended.
-enum End {
+enum SessionStreamEnd {
     /// Try the masters again.
     Lost,
     /// This worker has said goodbye.
@@ -123,9 +123,9 @@ enum End {
     Fatal(Error),
 }
 
-impl Service {
+impl SessionService {
     pub fn new(
-        identity: Identity,
+        identity: WorkerIdentity,
         join: Vec<String>,
         tls: Option<Tls>,
         board: Board,
@@ -139,7 +139,10 @@ impl Service {
             join,
             foreign: BTreeSet::new(),
             is_answered: false,
-            dialer: Dialer::new(channel::Limits { connect: ANSWER_LIMIT, ..channel::Limits::default() }, tls),
+            dialer: Dialer::new(
+                channel::ChannelLimits { connect: ANSWER_LIMIT, ..channel::ChannelLimits::default() },
+                tls,
+            ),
             leader_hint: None,
             board,
             metrics,
@@ -152,13 +155,13 @@ impl Service {
             name_refused_since: None,
             self_fence_after,
             last_contact: Instant::now(),
-            acted: Acted::default(),
+            acted: AppliedRevision::default(),
             newest: Newest::default(),
         }
     }
 
     /// Where the supervisor notes what it has done.
-    pub fn acted(&self) -> Acted {
+    pub fn acted(&self) -> AppliedRevision {
         self.acted.clone()
     }
 
@@ -211,9 +214,9 @@ impl Service {
                 let end = self.converse(outbox, stream, &drained, &shutdown).await;
                 self.leader.send_replace(None);
                 match end {
-                    End::Lost => break,
-                    End::Left => return Ok(()),
-                    End::Fatal(error) => return Err(error),
+                    SessionStreamEnd::Lost => break,
+                    SessionStreamEnd::Left => return Ok(()),
+                    SessionStreamEnd::Fatal(error) => return Err(error),
                 }
             }
             tokio::select! {
@@ -293,7 +296,7 @@ impl Service {
         match first.and_then(|message| message.body) {
             Some(Body::Welcome(welcome)) => {
                 self.is_answered = true;
-                let leader = Leader { term: welcome.term, node: welcome.leader_id };
+                let leader = LeaderTerm { term: welcome.term, node: welcome.leader_id };
                 if !self.newest.takes(leader, Instant::now()) {
                     debug!(addr, ?leader, "an older leader is not listened to");
                     return Ok(None);
@@ -384,7 +387,7 @@ impl Service {
     /// False when a newer leader was heard before: then this answer is ignored.
     fn on_ack(&mut self, ack: wire::Ack) -> bool {
         let now = Instant::now();
-        let leader = Leader { term: ack.term, node: ack.leader_id };
+        let leader = LeaderTerm { term: ack.term, node: ack.leader_id };
         if !self.newest.takes(leader, now) {
             return false;
         }
@@ -420,7 +423,7 @@ impl Service {
         mut stream: Streaming<wire::LeaderMessage>,
         drained: &CancellationToken,
         shutdown: &Shutdown,
-    ) -> End {
+    ) -> SessionStreamEnd {
         let mut seq = 0;
         let mut beat = interval(Duration::from_millis(500));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -430,7 +433,7 @@ impl Service {
         loop {
             tokio::select! {
                 biased;
-                () = shutdown.kill.cancelled() => return End::Left,
+                () = shutdown.kill.cancelled() => return SessionStreamEnd::Left,
                 () = drained.cancelled() => {
                     let goodbye = WorkerMessage { body: Some(Up::Goodbye(wire::Goodbye { reason: "drained".into() })) };
                     let _ = timeout(ANSWER_LIMIT, async {
@@ -441,7 +444,7 @@ impl Service {
                         while let Ok(Some(_)) = stream.message().await {}
                     })
                     .await;
-                    return End::Left;
+                    return SessionStreamEnd::Left;
                 }
                 // `message` is cancel safe: a partly received message stays in the stream
                 message = stream.message() => match message {
@@ -451,21 +454,21 @@ impl Service {
                             Some(Body::Ack(ack)) => {
                                 if !self.on_ack(ack) {
                                     info!("a newer leader was heard, leaving this one");
-                                    return End::Lost;
+                                    return SessionStreamEnd::Lost;
                                 }
                             }
                             Some(Body::Assignments(assignments)) => self.on_assignments(assignments),
                             Some(Body::Rejected(rejected)) => {
                                 return match self.on_rejected("leader", rejected) {
-                                    Ok(()) => End::Lost,
-                                    Err(error) => End::Fatal(error),
+                                    Ok(()) => SessionStreamEnd::Lost,
+                                    Err(error) => SessionStreamEnd::Fatal(error),
                                 };
                             }
                             Some(Body::Welcome(_)) | None => {}
                         }
                     }
-                    Ok(None) => { info!("the leader closed the stream"); return End::Lost; }
-                    Err(status) => { info!(%status, "the stream to the leader broke"); return End::Lost; }
+                    Ok(None) => { info!("the leader closed the stream"); return SessionStreamEnd::Lost; }
+                    Err(status) => { info!(%status, "the stream to the leader broke"); return SessionStreamEnd::Lost; }
                 },
                 () = async { tokio::select! { () = self.board.announced() => {}, () = self.acted.news() => {} } } => {
                     seq += 1;
@@ -475,7 +478,7 @@ impl Service {
                     self.self_fence();
                     if last_heard.elapsed() > silence_limit {
                         info!("the leader is silent");
-                        return End::Lost;
+                        return SessionStreamEnd::Lost;
                     }
                     seq += 1;
                     crate::fail_point::pass("report");

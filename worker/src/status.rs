@@ -16,31 +16,31 @@ use dm_model::{Epoch, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
 use tokio::sync::Notify;
 
-pub use self::view::{AwayState, AwayTable, LoadView, Pause, ProgressView, SyncView, TableView, UnitView, View};
+pub use self::view::{AwayState, AwayTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView};
 use crate::{assignment::Former, counters::SubtaskMetrics};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.
 #[derive(Debug, Clone)]
-pub struct Cell {
-    view: Arc<Mutex<View>>,
+pub struct StatusCell {
+    view: Arc<Mutex<StatusView>>,
     metrics: Arc<SubtaskMetrics>,
     urgent: Arc<Notify>,
 }
 
-impl Cell {
-    pub fn read(&self) -> View {
+impl StatusCell {
+    pub fn read(&self) -> StatusView {
         self.lock().clone()
     }
 
     /// Changes counters and positions. They are sent with the next heartbeat.
-    pub fn update(&self, change: impl FnOnce(&mut View)) {
+    pub fn update(&self, change: impl FnOnce(&mut StatusView)) {
         let mut view = self.lock();
         change(&mut view);
         view.remember();
     }
 
     /// Changes a stage or a result. A heartbeat is sent at once.
-    pub fn announce(&self, change: impl FnOnce(&mut View)) {
+    pub fn announce(&self, change: impl FnOnce(&mut StatusView)) {
         self.update(change);
         self.urgent.notify_one();
     }
@@ -50,7 +50,7 @@ impl Cell {
         &self.metrics
     }
 
-    fn lock(&self) -> MutexGuard<'_, View> {
+    fn lock(&self) -> MutexGuard<'_, StatusView> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -58,7 +58,7 @@ impl Cell {
 /// All subtasks of this worker.
 #[derive(Debug, Clone, Default)]
 pub struct Board {
-    cells: Arc<Mutex<BTreeMap<SubtaskId, Cell>>>,
+    cells: Arc<Mutex<BTreeMap<SubtaskId, StatusCell>>>,
     urgent: Arc<Notify>,
 }
 
@@ -69,7 +69,7 @@ impl Board {
 
     /// Creates the status of a subtask that begins under an epoch, in place of an older status. If the subtask ran
     /// under the same epoch before and left something unsettled, it stays unsettled.
-    pub fn open(&self, id: SubtaskId, epoch: Epoch, desired_revision: u64) -> Cell {
+    pub fn open(&self, id: SubtaskId, epoch: Epoch, desired_revision: u64) -> StatusCell {
         self.succeed(id, epoch, desired_revision, None, UnixMillis(0))
     }
 
@@ -82,14 +82,15 @@ impl Board {
         desired_revision: u64,
         former: Option<&Former>,
         now: UnixMillis,
-    ) -> Cell {
+    ) -> StatusCell {
         let mut cells = self.lock();
-        let mut view = View::new(epoch, desired_revision);
-        view.unsettled = cells.get(&id).map(Cell::read).is_some_and(|old| old.epoch == epoch && old.unsettled);
+        let mut view = StatusView::new(epoch, desired_revision);
+        view.unsettled = cells.get(&id).map(StatusCell::read).is_some_and(|old| old.epoch == epoch && old.unsettled);
         if let Some(former) = former {
             view.inherit(former, now);
         }
-        let cell = Cell { view: Arc::new(Mutex::new(view)), metrics: Arc::default(), urgent: Arc::clone(&self.urgent) };
+        let cell =
+            StatusCell { view: Arc::new(Mutex::new(view)), metrics: Arc::default(), urgent: Arc::clone(&self.urgent) };
         cells.insert(id, cell.clone());
         drop(cells);
         self.urgent.notify_one();
@@ -101,7 +102,7 @@ impl Board {
     /// take it for stopped.
     pub fn close(&self, id: &SubtaskId, epoch: Epoch) {
         let mut cells = self.lock();
-        if cells.get(id).map(Cell::read).is_some_and(|view| view.epoch == epoch && !view.unsettled) {
+        if cells.get(id).map(StatusCell::read).is_some_and(|view| view.epoch == epoch && !view.unsettled) {
             cells.remove(id);
         }
         drop(cells);
@@ -137,15 +138,15 @@ impl Board {
             .collect()
     }
 
-    pub fn views(&self) -> Vec<(SubtaskId, View)> {
+    pub fn views(&self) -> Vec<(SubtaskId, StatusView)> {
         self.cells().into_iter().map(|(id, cell)| (id, cell.read())).collect()
     }
 
-    pub fn cells(&self) -> Vec<(SubtaskId, Cell)> {
+    pub fn cells(&self) -> Vec<(SubtaskId, StatusCell)> {
         self.lock().iter().map(|(id, cell)| (id.clone(), cell.clone())).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SubtaskId, Cell>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SubtaskId, StatusCell>> {
         self.cells.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

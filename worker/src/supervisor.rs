@@ -17,44 +17,44 @@ use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use self::{
-    applied_revision::Acted,
-    plan::{Have, Step, Want},
+    applied_revision::AppliedRevision,
+    plan::{Have, SupervisorStep, Want},
 };
 use crate::{
     assignment::Assignments,
     lock_client::LockClient,
     metrics::ProcessMetrics,
     status::Board,
-    supervisor::subtask::{Life, Mailbox},
+    supervisor::subtask::{Mailbox, SubtaskRunner},
 };
 
 /// The supervisor service.
 #[derive(Debug)]
-pub struct Service {
+pub struct SupervisorService {
     desired: watch::Receiver<Option<Assignments>>,
     board: Board,
     metrics: Arc<ProcessMetrics>,
     tasks: Tasks,
-    acted: Acted,
+    acted: AppliedRevision,
     locks: LockClient,
-    running: BTreeMap<SubtaskId, Running>,
+    running: BTreeMap<SubtaskId, RunningSubtask>,
     ended_tx: mpsc::UnboundedSender<SubtaskId>,
     ended_rx: mpsc::UnboundedReceiver<SubtaskId>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningSubtask {
     have: Have,
     mailbox: Mailbox,
 }
 
-impl Service {
+impl SupervisorService {
     pub fn new(
         desired: watch::Receiver<Option<Assignments>>,
         board: Board,
         metrics: Arc<ProcessMetrics>,
         tasks: Tasks,
-        acted: Acted,
+        acted: AppliedRevision,
         locks: LockClient,
     ) -> Self {
         // one message for each subtask that ends, so its size is limited by the number of subtasks
@@ -121,9 +121,9 @@ impl Service {
         self.acted.on(desired.revision);
     }
 
-    fn act(&mut self, step: Step, desired: &Assignments) {
+    fn act(&mut self, step: SupervisorStep, desired: &Assignments) {
         match step {
-            Step::Start(id) => {
+            SupervisorStep::Start(id) => {
                 let Some(assignment) = desired.subtasks.get(&id) else { return };
                 info!(subtask = %id, epoch = %assignment.epoch, "starting subtask");
                 let have = Have {
@@ -140,7 +140,7 @@ impl Service {
                     former,
                     clock::wall(),
                 );
-                let (life, mailbox) = Life::new(
+                let (life, mailbox) = SubtaskRunner::new(
                     id.clone(),
                     desired,
                     assignment.clone(),
@@ -156,9 +156,9 @@ impl Service {
                     // the supervisor may have ended already
                     let _ = ended.send(ended_id);
                 });
-                self.running.insert(id, Running { have, mailbox });
+                self.running.insert(id, RunningSubtask { have, mailbox });
             }
-            Step::Tell(id) => {
+            SupervisorStep::Tell(id) => {
                 let (Some(running), Some(assignment)) = (self.running.get_mut(&id), desired.subtasks.get(&id)) else {
                     return;
                 };
@@ -166,7 +166,7 @@ impl Service {
                 running.have.operators = assignment.operator_ids();
                 running.mailbox.tell(assignment.clone());
             }
-            Step::End(id) => {
+            SupervisorStep::End(id) => {
                 let Some(running) = self.running.get_mut(&id) else { return };
                 info!(subtask = %id, epoch = %running.have.epoch, "ending subtask");
                 running.have.ending = true;
@@ -203,9 +203,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_unsettled_is_reported_after_its_end_until_the_leader_has_taken_it_away() {
-        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), Acted::default());
+        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), AppliedRevision::default());
         let board = Board::new();
-        let service = Service::new(
+        let service = SupervisorService::new(
             desired.subscribe(),
             board.clone(),
             Arc::default(),
@@ -246,8 +246,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_revision_is_said_once_it_was_acted_on_and_nothing_begins_after_leaving() {
-        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), Acted::default());
-        let service = Service::new(
+        let (desired, shutdown, acted) = (watch::Sender::new(None), Shutdown::new(), AppliedRevision::default());
+        let service = SupervisorService::new(
             desired.subscribe(),
             Board::new(),
             Arc::new(ProcessMetrics::default()),

@@ -25,11 +25,11 @@ use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
 pub use self::end::{Failure, Leave, Stop, UnitEnd};
-use self::{config::Resolved, ownership::Ownership};
+use self::{config::ResolvedSubtask, ownership::Ownership};
 use crate::{
     assignment::{Assignment, PasswordKey},
     lock_client::LockClient,
-    status::Cell,
+    status::StatusCell,
 };
 
 /// How many target ownerships in a row may be lost before the subtask pauses with the error.
@@ -39,7 +39,7 @@ const STEADY: Duration = Duration::from_secs(60);
 
 /// Everything that a unit may know about its subtask.
 #[derive(Debug, Clone)]
-pub struct Context {
+pub struct UnitContext {
     pub id: SubtaskId,
     pub cluster_id: ClusterId,
     pub secret_key: PasswordKey,
@@ -47,7 +47,7 @@ pub struct Context {
     pub assignment: Assignment,
     /// As it is now: binlog operators and table commands may arrive during the run.
     pub desired: watch::Receiver<Assignment>,
-    pub cell: Cell,
+    pub cell: StatusCell,
     pub locks: LockClient,
 }
 
@@ -66,8 +66,8 @@ fn units(mode: TaskMode) -> Vec<Unit> {
 }
 
 /// Runs the units of a subtask one after the other.
-pub async fn run(context: Context, stop: Stop) -> UnitEnd {
-    let resolved = match Resolved::of(&context.assignment, &context.secret_key) {
+pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
+    let resolved = match ResolvedSubtask::of(&context.assignment, &context.secret_key) {
         Ok(resolved) => resolved,
         Err(report) => return UnitEnd::Failed(Failure::new(report)),
     };
@@ -96,7 +96,7 @@ fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
     if lived >= STEADY { 1 } else { n_before + 1 }
 }
 
-async fn run_ownership(context: &Context, resolved: &Resolved, stop: &Stop) -> Result<UnitEnd, Leave> {
+async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, Leave> {
     let ownership = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),

@@ -6,7 +6,7 @@
 use std::{io::Write, sync::Arc};
 
 use anyhow::{Context, Result};
-use dm_binlog::{Body, Decoder, Header, Rows, Table, Tables, Value};
+use dm_binlog::{Body, Decoder, Header, MappedTable, Rows, Tables, Value};
 use dm_model::Flavor;
 use mysql_async::binlog::{
     BinlogVersion,
@@ -86,7 +86,7 @@ pub(super) fn frames(file: &[u8]) -> Result<Vec<&[u8]>> {
 
 /// The number of the frame comes first, so that both sides can be given the same events.
 struct Ours<'a> {
-    events: Vec<(usize, Arc<Table>, Rows<'a>)>,
+    events: Vec<(usize, Arc<MappedTable>, Rows<'a>)>,
 }
 
 impl<'a> Ours<'a> {

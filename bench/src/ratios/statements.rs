@@ -10,7 +10,7 @@ use dm_sync_core::{
     change::RowChange,
     literal::Dialect,
     mapping::{Mapping, Spec},
-    sqlgen::{self, Mode},
+    sqlgen::{self, WriteMode},
 };
 
 use super::Pace;
@@ -85,7 +85,7 @@ impl Work {
             };
             changes.push(self.mapping.change(before, after).context("render a row")?);
         }
-        Ok(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), Mode::NORMAL))
+        Ok(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL))
     }
 
     fn round(&self) -> Result<u64> {

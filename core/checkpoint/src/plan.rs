@@ -15,7 +15,7 @@ use dm_model::{
 
 use crate::{
     replay::Replay,
-    stored::{GlobalPoint, Load, Stored, Writer, has_reached},
+    stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, has_reached},
     table_info,
 };
 
@@ -46,7 +46,7 @@ pub struct Situation {
 
 /// What is written before the subtask starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Plan {
+pub enum ImportPlan {
     /// DM's load is forgotten, and the full copy begins from nothing.
     CopyAnew,
     Import(Box<Import>),
@@ -68,7 +68,7 @@ pub struct Import {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ImportRefusal {
     #[error(
         "DM may have written changes after its checkpoint, and repeating them may overwrite rows of other shards in {tables}"
     )]
@@ -91,7 +91,7 @@ pub enum Refusal {
     DmRuns,
 }
 
-impl Coded for Refusal {
+impl Coded for ImportRefusal {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
             Self::Merged { .. } => (
@@ -132,39 +132,39 @@ impl Coded for Refusal {
 }
 
 /// False when the start has nothing to do with DM, whatever the tables are. Needs only `own`, `replay` and `accepts_replay`.
-pub fn is_needed(stored: &Stored, situation: &Situation) -> bool {
+pub fn is_needed(stored: &StoredCheckpoint, situation: &Situation) -> bool {
     let is_of_dm = match &stored.global {
-        Some(global) => global.writer == Writer::Dm,
+        Some(global) => global.writer == LastWriter::Dm,
         None => stored.load.is_some() && situation.own.is_none(),
     };
     is_of_dm || (situation.accepts_replay && situation.replay.is_some())
 }
 
 /// `None`: the subtask starts like any other.
-pub fn decide(stored: &Stored, situation: &Situation) -> Result<Option<Plan>, Refusal> {
+pub fn decide(stored: &StoredCheckpoint, situation: &Situation) -> Result<Option<ImportPlan>, ImportRefusal> {
     if !is_needed(stored, situation) {
         return Ok(None);
     }
-    if let Some(global) = stored.global.as_ref().filter(|global| global.writer == Writer::Dm) {
-        return Ok(Some(Plan::Import(Box::new(import(stored, global, situation)?))));
+    if let Some(global) = stored.global.as_ref().filter(|global| global.writer == LastWriter::Dm) {
+        return Ok(Some(ImportPlan::Import(Box::new(import(stored, global, situation)?))));
     }
     if let Some(replay) = &situation.replay {
         let replay = Replay { is_accepted: true, ..replay.clone() };
-        return Ok(Some(Plan::Accept { replay, keyless: situation.keyless.clone() }));
+        return Ok(Some(ImportPlan::Accept { replay, keyless: situation.keyless.clone() }));
     }
     if situation.filled.is_empty() {
-        return Ok(Some(Plan::CopyAnew));
+        return Ok(Some(ImportPlan::CopyAnew));
     }
     // A copy over these rows would keep those that the source has deleted since DM's dump.
-    let state = if stored.load == Some(Load::Finished) { "finished" } else { "half done" };
-    Err(Refusal::Loaded { state, tables: list(&situation.filled) })
+    let state = if stored.load == Some(LoadProgress::Finished) { "finished" } else { "half done" };
+    Err(ImportRefusal::Loaded { state, tables: list(&situation.filled) })
 }
 
-fn import(stored: &Stored, global: &GlobalPoint, situation: &Situation) -> Result<Import, Refusal> {
+fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation) -> Result<Import, ImportRefusal> {
     if let Some(age_secs) =
         stored.age_secs.filter(|age| global.exit.is_none() && *age < 3 * situation.flush_interval_secs)
     {
-        return Err(Refusal::Recent { age_secs });
+        return Err(ImportRefusal::Recent { age_secs });
     }
     let mut import = Import { global: global.clone(), structures: Vec::new(), replay: None, notes: Vec::new() };
     if situation.has_start_time {
@@ -199,7 +199,7 @@ fn import(stored: &Stored, global: &GlobalPoint, situation: &Situation) -> Resul
     if !situation.merged.is_empty() {
         let tables = list(&situation.merged);
         if !replay.is_accepted {
-            return Err(Refusal::Merged { tables });
+            return Err(ImportRefusal::Merged { tables });
         }
         import.notes.push(format!("As accepted, they may overwrite rows of other shards in {tables}."));
     }
@@ -207,21 +207,21 @@ fn import(stored: &Stored, global: &GlobalPoint, situation: &Situation) -> Resul
     Ok(Import { replay: Some(replay), ..import })
 }
 
-fn check(stored: &Stored, location: &Location, situation: &Situation) -> Result<(), Refusal> {
+fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) -> Result<(), ImportRefusal> {
     for (what, tables) in [("shard DDLs", &stored.shard_ddls), ("an online schema change", &stored.ghost_tables)] {
         if !tables.is_empty() {
-            return Err(Refusal::SchemaChange { what, tables: list(tables) });
+            return Err(ImportRefusal::SchemaChange { what, tables: list(tables) });
         }
     }
     // DM keeps its locks in its masters, where we cannot read them.
     if !situation.unequal.is_empty() && !situation.accepts_replay {
-        return Err(Refusal::ShardLock { tables: list(&situation.unequal) });
+        return Err(ImportRefusal::ShardLock { tables: list(&situation.unequal) });
     }
     if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own)) {
-        return Err(Refusal::Behind { dm: location.to_string(), own: own.to_string() });
+        return Err(ImportRefusal::Behind { dm: location.to_string(), own: own.to_string() });
     }
     if location.is_empty() || !has_reached(&situation.source_end, location) {
-        return Err(Refusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
+        return Err(ImportRefusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
     }
     Ok(())
 }
@@ -297,7 +297,7 @@ fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
     names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for ImportPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CopyAnew => {

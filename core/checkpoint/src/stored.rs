@@ -5,20 +5,20 @@ use serde_json::{Value, json};
 
 /// All that DM has left of a subtask.
 #[derive(Debug, Clone, Default)]
-pub struct Stored {
+pub struct StoredCheckpoint {
     pub global: Option<GlobalPoint>,
     /// How long ago DM changed the global row, by the target's clock.
     pub age_secs: Option<u64>,
     pub tables: Vec<TablePoint>,
     /// `None`: DM has loaded no row.
-    pub load: Option<Load>,
+    pub load: Option<LoadProgress>,
     /// Merged tables that are between two DDLs of one sequence.
     pub shard_ddls: Vec<String>,
     /// Ghost tables whose ALTER statements DM has collected and not executed yet.
     pub ghost_tables: Vec<String>,
 }
 
-impl Stored {
+impl StoredCheckpoint {
     /// For a source without `enable-gtid`: DM writes GTID sets for it, too, but they may be incomplete.
     pub fn forget_gtids(&mut self) {
         let global = self.global.iter_mut().flat_map(|global| global.exit.iter_mut().chain([&mut global.location]));
@@ -35,7 +35,7 @@ pub struct GlobalPoint {
     pub location: Location,
     /// No change after it is in the target. `None` while DM runs, and after it was killed.
     pub exit: Option<Location>,
-    pub writer: Writer,
+    pub writer: LastWriter,
 }
 
 /// The checkpoint's row for one source table.
@@ -50,7 +50,7 @@ pub struct TablePoint {
 
 /// How far DM's load of the dumped files has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Load {
+pub enum LoadProgress {
     Running,
     Finished,
 }
@@ -58,12 +58,12 @@ pub enum Load {
 /// Who wrote the global row last. DM does not read `table_info` of that row, and sets it to `null` with every write. So our epoch
 /// stays there exactly until DM writes again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Writer {
+pub enum LastWriter {
     Dm,
     Ours(Epoch),
 }
 
-impl Writer {
+impl LastWriter {
     const KEY: &str = "trailing_copy_epoch";
 
     pub fn parse(table_info: &str) -> Self {

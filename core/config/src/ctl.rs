@@ -11,7 +11,7 @@ use crate::{
     duration::GoDuration,
     flags::overlay,
     server_tls::{RawTls, TlsPaths},
-    toml_file::{self, Keys, Problem},
+    toml_file::{self, Keys, TomlProblem},
 };
 
 /// The file's keys, or the command line's flags. The caller merges the environment's `DM_MASTER_ADDR` between the two.
@@ -26,7 +26,7 @@ pub struct Config {
 
 /// What dmctl runs with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resolved {
+pub struct ResolvedCtl {
     /// Client addresses of masters, to be tried in this order; at least one.
     pub master_addr: Vec<String>,
     pub rpc_timeout: Duration,
@@ -58,8 +58,8 @@ const KEYS: Keys = Keys {
 impl Config {
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
-            Problem::Syntax(source) => Error::Toml { source },
-            Problem::UnknownKeys(keys) => Error::CtlUnknown { keys },
+            TomlProblem::Syntax(source) => Error::Toml { source },
+            TomlProblem::UnknownKeys(keys) => Error::CtlUnknown { keys },
         })
     }
 
@@ -71,11 +71,11 @@ impl Config {
     }
 
     /// Fills defaults and checks.
-    pub fn finish(self) -> Result<Resolved, Error> {
+    pub fn finish(self) -> Result<ResolvedCtl, Error> {
         let text = self.master_addr.filter(|text| !text.is_empty()).ok_or(Error::Missing { key: "master-addr" })?;
         let addresses: Option<Vec<String>> =
             address::list(&text).map(on_this_machine).map(|one| address::client_address(&one)).collect();
-        Ok(Resolved {
+        Ok(ResolvedCtl {
             master_addr: addresses.filter(|addresses| !addresses.is_empty()).ok_or(Error::Value {
                 key: "master-addr",
                 text,

@@ -7,12 +7,12 @@ use toml::{Table, Value};
 use crate::{
     duration::GoDuration,
     logging::LogOptions,
-    master::{self, Membership, RaftProfile},
+    master::{self, InitialMembership, RaftProfile},
     server_tls::TlsPaths,
     worker,
 };
 
-impl master::Resolved {
+impl master::ResolvedMaster {
     pub fn to_toml(&self) -> String {
         let mut file = File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref());
         file.set("name", self.name.as_str());
@@ -22,11 +22,11 @@ impl master::Resolved {
         file.set("advertise-peer-urls", self.advertise_peer_urls.join(","));
         file.set("data-dir", self.data_dir.as_str());
         match &self.membership {
-            Membership::Join(addresses) => file.set("join", addresses.join(",")),
-            Membership::Bootstrap(members) | Membership::Existing(members) => {
+            InitialMembership::Join(addresses) => file.set("join", addresses.join(",")),
+            InitialMembership::Bootstrap(members) | InitialMembership::Existing(members) => {
                 let all = members.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
                 file.set("initial-cluster", all.collect::<Vec<_>>().join(","));
-                let is_new = matches!(self.membership, Membership::Bootstrap(_));
+                let is_new = matches!(self.membership, InitialMembership::Bootstrap(_));
                 file.set("initial-cluster-state", if is_new { "new" } else { "existing" });
             }
         }
@@ -40,7 +40,7 @@ impl master::Resolved {
     }
 }
 
-impl worker::Resolved {
+impl worker::ResolvedWorker {
     pub fn to_toml(&self) -> String {
         let mut file = File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref());
         file.set("name", self.name.as_str());

@@ -14,7 +14,7 @@ use crate::{
     flags::overlay,
     logging::{LogOptions, RawLog},
     server_tls::{RawTls, TlsPaths},
-    toml_file::{self, Keys, Problem},
+    toml_file::{self, Keys, TomlProblem},
 };
 
 /// The file's keys, or the command line's flags. [`merge`](Self::merge) puts flags over the file,
@@ -71,7 +71,7 @@ pub enum RaftProfile {
 
 /// What a master runs with.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Resolved {
+pub struct ResolvedMaster {
     pub log: LogOptions,
     pub tls: Option<TlsPaths>,
     pub name: MasterName,
@@ -83,7 +83,7 @@ pub struct Resolved {
     pub peer_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
     pub data_dir: String,
-    pub membership: Membership,
+    pub membership: InitialMembership,
     pub rpc_timeout: Duration,
     /// Requests per second towards one worker, and how many may come at once.
     pub rpc_rate_limit: f64,
@@ -96,7 +96,7 @@ pub struct Resolved {
 
 /// How a master without data gets into its cluster. One that has data ignores this.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Membership {
+pub enum InitialMembership {
     /// Forms a new cluster with these members: name to peer URLs.
     Bootstrap(BTreeMap<MasterName, Vec<String>>),
     /// Asks a running cluster, by its client addresses.
@@ -195,8 +195,8 @@ impl Config {
 
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
-            Problem::Syntax(source) => Error::MasterToml { source },
-            Problem::UnknownKeys(keys) => Error::MasterUnknown { keys },
+            TomlProblem::Syntax(source) => Error::MasterToml { source },
+            TomlProblem::UnknownKeys(keys) => Error::MasterUnknown { keys },
         })
     }
 
@@ -224,7 +224,7 @@ impl Config {
     }
 
     /// Fills defaults and checks. `hostname` is this machine's, for the default name.
-    pub fn finish(self, hostname: &str) -> Result<Resolved, Error> {
+    pub fn finish(self, hostname: &str) -> Result<ResolvedMaster, Error> {
         let set = |text: Option<String>| text.filter(|text| !text.is_empty());
         let tls = self.tls.finish()?;
         let name = set(self.name).unwrap_or_else(|| format!("dm-master-{hostname}"));
@@ -263,7 +263,7 @@ impl Config {
         let experimental = self.experimental.and_then(|experimental| experimental.openapi);
         let profile = self.raft.and_then(|raft| raft.profile).unwrap_or_default();
         let rpc_rate_limit = self.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
-        Ok(Resolved {
+        Ok(ResolvedMaster {
             log: self.log.finish()?,
             tls,
             data_dir: set(self.data_dir).unwrap_or_else(|| format!("default.{name}")),
@@ -304,7 +304,7 @@ fn membership(
     initial_cluster: Option<String>,
     state: Option<String>,
     join: Option<String>,
-) -> Result<Membership, Error> {
+) -> Result<InitialMembership, Error> {
     let refuse = |key, reason: String| Error::MasterCluster { key, reason };
     if let Some(join) = join {
         if initial_cluster.is_some() {
@@ -312,7 +312,7 @@ fn membership(
         }
         let addresses: Option<Vec<String>> = address::list(&join).map(address::client_address).collect();
         return match addresses {
-            Some(addresses) if !addresses.is_empty() => Ok(Membership::Join(addresses)),
+            Some(addresses) if !addresses.is_empty() => Ok(InitialMembership::Join(addresses)),
             Some(_) | None => Err(refuse("join", format!("`{join}` is not a list of host:port"))),
         };
     }
@@ -336,8 +336,8 @@ fn membership(
         }
     }
     match state.as_deref() {
-        None | Some("new") => Ok(Membership::Bootstrap(members)),
-        Some("existing") => Ok(Membership::Existing(members)),
+        None | Some("new") => Ok(InitialMembership::Bootstrap(members)),
+        Some("existing") => Ok(InitialMembership::Existing(members)),
         Some(other) => Err(refuse("initial-cluster-state", format!("`{other}` is not `new` or `existing`"))),
     }
 }

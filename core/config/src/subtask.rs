@@ -18,8 +18,8 @@ use crate::{
     Error, SecretKey, SourceConfig, TaskConfig,
     db::DbConfig,
     task::{
-        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdl, ShardMode, SyncOptions,
-        TaskMode, ValidateOptions, unit,
+        Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdlPatterns, ShardMode,
+        SyncOptions, TaskMode, ValidateOptions, unit,
     },
     timezone::TimeZone,
 };
@@ -38,7 +38,7 @@ pub struct SubtaskConfig {
     pub timezone: Option<TimeZone>,
     pub case: CaseSensitivity,
     pub collation: Collation,
-    pub online_ddl: OnlineDdl,
+    pub online_ddl: OnlineDdlPatterns,
     pub from: DbConfig,
     pub target: DbConfig,
     /// `None`: to be detected from the source's version.

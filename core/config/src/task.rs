@@ -47,7 +47,7 @@ pub struct TaskConfig {
     pub target: db::raw::Db,
     /// At least one; source ids differ.
     pub instances: Vec<Instance>,
-    pub online_ddl: OnlineDdl,
+    pub online_ddl: OnlineDdlPatterns,
     pub clean_dump_file: bool,
     pub async_checkpoint_flush: bool,
 }
@@ -84,7 +84,7 @@ impl Meta {
 
 /// How the tables of gh-ost and pt-online-schema-change are recognized. The patterns are anchored and have one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OnlineDdl {
+pub struct OnlineDdlPatterns {
     pub enabled: bool,
     pub shadow_table_rules: Vec<String>,
     pub trash_table_rules: Vec<String>,

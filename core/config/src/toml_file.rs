@@ -6,7 +6,7 @@ use toml::{Table, Value};
 use crate::Warning;
 
 /// What is wrong with a TOML file; each program has its own code for each case.
-pub(crate) enum Problem {
+pub(crate) enum TomlProblem {
     Syntax(Box<toml::de::Error>),
     UnknownKeys(String),
 }
@@ -19,8 +19,8 @@ pub(crate) struct Keys {
     pub(crate) ignored: &'static [(&'static str, &'static str)],
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(text: &str, keys: &Keys) -> Result<(T, Vec<Warning>), Problem> {
-    let mut table: Table = text.parse().map_err(|error| Problem::Syntax(Box::new(error)))?;
+pub(crate) fn parse<T: DeserializeOwned>(text: &str, keys: &Keys) -> Result<(T, Vec<Warning>), TomlProblem> {
+    let mut table: Table = text.parse().map_err(|error| TomlProblem::Syntax(Box::new(error)))?;
     let mut warnings = Vec::new();
     table.retain(|key, _| match keys.ignored.iter().find(|(ignored, _)| *ignored == key) {
         Some((key, reason)) => {
@@ -31,11 +31,11 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str, keys: &Keys) -> Result<(T, 
     });
     let unknown = unknown(&table, keys.known);
     if !unknown.is_empty() {
-        return Err(Problem::UnknownKeys(unknown.join(", ")));
+        return Err(TomlProblem::UnknownKeys(unknown.join(", ")));
     }
     // Deserializing from the text keeps lines in messages; it is only possible when nothing was taken out.
     let parsed = if warnings.is_empty() { toml::from_str(text) } else { table.try_into() };
-    let parsed = parsed.map_err(|error| Problem::Syntax(Box::new(error)))?;
+    let parsed = parsed.map_err(|error| TomlProblem::Syntax(Box::new(error)))?;
     Ok((parsed, warnings))
 }
 

@@ -11,7 +11,7 @@ use crate::{
     flags::overlay,
     logging::{LogOptions, RawLog},
     server_tls::{RawTls, TlsPaths},
-    toml_file::{self, Keys, Problem},
+    toml_file::{self, Keys, TomlProblem},
 };
 
 /// The file's keys, or the command line's flags. [`merge`](Self::merge) puts flags over the file,
@@ -39,7 +39,7 @@ pub struct Config {
 
 /// What a worker runs with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resolved {
+pub struct ResolvedWorker {
     pub log: LogOptions,
     pub tls: Option<TlsPaths>,
     pub name: WorkerName,
@@ -124,8 +124,8 @@ impl Config {
 
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
-            Problem::Syntax(source) => Error::WorkerToml { source },
-            Problem::UnknownKeys(keys) => Error::WorkerUnknown { keys },
+            TomlProblem::Syntax(source) => Error::WorkerToml { source },
+            TomlProblem::UnknownKeys(keys) => Error::WorkerUnknown { keys },
         })
     }
 
@@ -145,7 +145,7 @@ impl Config {
     }
 
     /// Fills defaults and checks.
-    pub fn finish(self) -> Result<Resolved, Error> {
+    pub fn finish(self) -> Result<ResolvedWorker, Error> {
         let set = |text: Option<String>| text.filter(|text| !text.is_empty());
         let bare = |text: String| text.split_once("://").map_or(text.clone(), |(_, rest)| rest.to_owned());
         let tls = self.tls.finish()?;
@@ -169,7 +169,7 @@ impl Config {
             expected: "a name of at most 255 bytes",
         })?;
         let ttl_s = self.keepalive_ttl.filter(|seconds| *seconds > 0).unwrap_or(Self::DEFAULT_KEEPALIVE_TTL_S);
-        Ok(Resolved {
+        Ok(ResolvedWorker {
             log: self.log.finish()?,
             tls,
             relay_dir: set(self.relay_dir).map(|dir| format!("{}/{name}", dir.trim_end_matches('/'))),

@@ -26,7 +26,7 @@ pub struct AlterClause {
 
 /// Where an added or changed column goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum ColumnPosition {
     /// At the end when added, where it was when changed.
     Same,
     First,
@@ -46,7 +46,7 @@ pub enum Change {
     AddColumn {
         if_not_exists: bool,
         def: Box<ColumnDef>,
-        place: Place,
+        place: ColumnPosition,
     },
     AddList {
         if_not_exists: bool,
@@ -59,13 +59,13 @@ pub enum Change {
     },
     ModifyColumn {
         def: Box<ColumnDef>,
-        place: Place,
+        place: ColumnPosition,
         if_exists: bool,
     },
     ChangeColumn {
         old: String,
         def: Box<ColumnDef>,
-        place: Place,
+        place: ColumnPosition,
         if_exists: bool,
     },
     RenameColumn {
@@ -276,14 +276,14 @@ impl Parser<'_> {
         Ok(options)
     }
 
-    fn place(&mut self) -> Result<Place, Error> {
+    fn place(&mut self) -> Result<ColumnPosition, Error> {
         if self.take(&["FIRST"]) {
-            return Ok(Place::First);
+            return Ok(ColumnPosition::First);
         }
         if self.take(&["AFTER"]) {
-            return Ok(Place::After(self.column_name()?));
+            return Ok(ColumnPosition::After(self.column_name()?));
         }
-        Ok(Place::Same)
+        Ok(ColumnPosition::Same)
     }
 
     fn change_add(&mut self) -> Result<Change, Error> {

@@ -4,7 +4,7 @@
 use crate::create_table::TableOption;
 use crate::error::Error;
 use crate::lexer::{Span, Token, TokenKind, unquote_name};
-use crate::parser::Source;
+use crate::parser::TokenizedText;
 use crate::piece::Piece;
 use crate::statement::{Body, StatementKind, parse};
 use crate::tracker::SchemaDefaults;
@@ -69,12 +69,12 @@ impl Piece {
     }
 }
 
-fn added(source: &Source, token: &Token, text: &str) -> (Span, String) {
+fn added(source: &TokenizedText, token: &Token, text: &str) -> (Span, String) {
     (token.span, format!("{}{text}", source.raw(token)))
 }
 
 /// The parenthesis behind a table's columns.
-fn end_of_list(source: &Source) -> Option<&Token> {
+fn end_of_list(source: &TokenizedText) -> Option<&Token> {
     let mut depth = 0usize;
     source.lexed.tokens.iter().find(|token| {
         match token.kind {
@@ -90,7 +90,7 @@ fn end_of_list(source: &Source) -> Option<&Token> {
 }
 
 /// Each `utf8mb4` behind `CHARACTER SET` or `CHARSET` of a definition or an option that names no collation.
-fn bare_utf8mb4(source: &Source) -> impl Iterator<Item = &Token> {
+fn bare_utf8mb4(source: &TokenizedText) -> impl Iterator<Item = &Token> {
     let tokens = &source.lexed.tokens;
     let is = |token: &Token, word: &str| token.kind == TokenKind::Word && source.raw(token).eq_ignore_ascii_case(word);
     let ends_item = |token: &Token| matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));

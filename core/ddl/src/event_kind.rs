@@ -8,9 +8,9 @@ use crate::statement::{Body, Statement, StatementKind};
 use crate::table::Table;
 
 mod column_change;
-mod type_change;
 #[cfg(test)]
 mod tests;
+mod type_change;
 
 macro_rules! event_kinds {
     ($($variant:ident => $text:literal,)*) => {

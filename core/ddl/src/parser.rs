@@ -9,13 +9,13 @@ use crate::statement::{TableRef, TableRole};
 
 /// The text of one statement with its tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct TokenizedText {
     pub(crate) text: String,
     pub(crate) lexed: Lexed,
     pub(crate) context: ParseContext,
 }
 
-impl Source {
+impl TokenizedText {
     pub(crate) fn new(text: &str, context: &ParseContext) -> Result<Self, Error> {
         Ok(Self { text: text.to_owned(), lexed: lex(text, context)?, context: *context })
     }
@@ -74,7 +74,7 @@ impl Source {
 }
 
 pub(crate) struct Parser<'a> {
-    pub(crate) source: &'a Source,
+    pub(crate) source: &'a TokenizedText,
     pub(crate) at: usize,
     pub(crate) tables: Vec<TableRef>,
     /// Runs of tokens that were accepted without being understood.
@@ -82,7 +82,7 @@ pub(crate) struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    pub(crate) fn new(source: &'a Source) -> Self {
+    pub(crate) fn new(source: &'a TokenizedText) -> Self {
         Self { source, at: 0, tables: Vec::new(), not_modelled: Vec::new() }
     }
 

@@ -5,7 +5,7 @@
 //! (`tests/cases/servers/reserved.rs` asks again). Some of them are also words of the grammar: these are told by their neighbours.
 
 use crate::lexer::{Span, Token, TokenKind};
-use crate::parser::Source;
+use crate::parser::TokenizedText;
 use crate::piece::Piece;
 use crate::statement::Body;
 
@@ -95,7 +95,7 @@ impl Piece {
     }
 }
 
-impl Source {
+impl TokenizedText {
     fn is_reserved_name(&self, at: usize, token: &Token) -> bool {
         if token.kind != TokenKind::Word {
             return false;

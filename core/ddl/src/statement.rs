@@ -5,7 +5,7 @@ use crate::create_table::CreateTable;
 use crate::error::Error;
 use crate::index::IndexDef;
 use crate::lexer::{ParseContext, Span};
-use crate::parser::{Parser, Source};
+use crate::parser::{Parser, TokenizedText};
 
 mod head;
 #[cfg(test)]
@@ -197,7 +197,7 @@ pub struct Statement {
     pub body: Body,
     /// Bytes of clauses that were accepted without being understood. The structure must be read again after them.
     pub not_modelled: Vec<Span>,
-    pub(crate) source: Source,
+    pub(crate) source: TokenizedText,
 }
 
 impl Statement {
@@ -240,9 +240,9 @@ impl Statement {
 /// # Errors
 /// [`Error`] with the byte position where the reading stopped.
 pub fn parse(sql: &str, context: &ParseContext) -> Result<Statement, Error> {
-    let mut source = Source::new(sql, context)?;
+    let mut source = TokenizedText::new(sql, context)?;
     if let Some(at) = Parser::new(&source).behind_set_statement() {
-        source = Source::new(sql.get(at..).unwrap_or_default(), context)?;
+        source = TokenizedText::new(sql.get(at..).unwrap_or_default(), context)?;
     }
     let mut parser = Parser::new(&source);
     let (kind, body) = parser.statement()?;

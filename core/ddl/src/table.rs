@@ -9,9 +9,9 @@ mod build;
 mod charset;
 mod difference;
 mod identity;
+mod normalize;
 mod parse;
 pub mod print;
-mod normalize;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +19,8 @@ pub(crate) use altered::Setting;
 pub use build::Unknown;
 pub use charset::{max_bytes_per_char, of_collation};
 pub use difference::AmbiguousColumns;
-pub use parse::parse_create;
 pub use normalize::{DefaultValue, plain_words};
+pub use parse::parse_create;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {

@@ -30,7 +30,7 @@ pub enum Tracked<'a> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
+struct TrackedTable {
     name: TableName,
     /// `None`: stale.
     table: Option<Table>,
@@ -54,7 +54,7 @@ impl SchemaDefaults {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tracker {
     case_sensitive: bool,
-    tables: BTreeMap<TableName, Entry>,
+    tables: BTreeMap<TableName, TrackedTable>,
     schemas: BTreeMap<String, SchemaDefaults>,
 }
 
@@ -78,8 +78,8 @@ impl Tracker {
 
     pub fn get(&self, name: &TableName) -> Tracked<'_> {
         match self.tables.get(&self.key(name)) {
-            Some(Entry { table: Some(table), .. }) => Tracked::Known(table),
-            Some(Entry { table: None, .. }) => Tracked::Stale,
+            Some(TrackedTable { table: Some(table), .. }) => Tracked::Known(table),
+            Some(TrackedTable { table: None, .. }) => Tracked::Stale,
             None => Tracked::Unknown,
         }
     }
@@ -91,7 +91,7 @@ impl Tracker {
 
     /// Stores a structure that was read from the source or from the target's records. The table is no longer stale.
     pub fn put(&mut self, name: TableName, table: Table) {
-        self.tables.insert(self.key(&name), Entry { name, table: Some(table) });
+        self.tables.insert(self.key(&name), TrackedTable { name, table: Some(table) });
     }
 
     /// Forgets a table; the next row event has to read it.
@@ -101,7 +101,7 @@ impl Tracker {
 
     /// The table exists, but its structure is not certain any more.
     pub fn mark_stale(&mut self, name: &TableName) {
-        self.tables.insert(self.key(name), Entry { name: name.clone(), table: None });
+        self.tables.insert(self.key(name), TrackedTable { name: name.clone(), table: None });
     }
 
     /// Every table in order of its name, `None` for stale ones.
@@ -137,7 +137,7 @@ impl Tracker {
         let renames = new_name.is_some() || piece.renamed_columns().next().is_some();
         let Some(parent) = piece.target().filter(|_| renames).map(|name| self.key(&name)) else { return Vec::new() };
         let (mut tables, mut changed) = (std::mem::take(&mut self.tables), Vec::new());
-        for Entry { name: child, table } in tables.values_mut() {
+        for TrackedTable { name: child, table } in tables.values_mut() {
             let keys = table.iter_mut().flat_map(|table| &mut table.foreign_keys);
             for key in keys.filter(|key| self.key(&key.parent(child)) == parent) {
                 let before = key.clone();
@@ -240,7 +240,7 @@ impl Tracker {
             self.fill_defaults(&mut create, &name.schema);
             Table::of_create(&create, name).ok()
         };
-        self.tables.insert(key, Entry { name: name.clone(), table });
+        self.tables.insert(key, TrackedTable { name: name.clone(), table });
         vec![name.clone()]
     }
 
@@ -266,7 +266,7 @@ impl Tracker {
                     // Its parents stay in their schemas.
                     table.foreign_keys.iter_mut().for_each(|key| key.set_parent(to, &key.parent(from)));
                 }
-                self.tables.insert(self.key(to), Entry { name: to.clone(), table: entry.table });
+                self.tables.insert(self.key(to), TrackedTable { name: to.clone(), table: entry.table });
                 vec![from.clone(), to.clone()]
             }
             None => replaced.map(|_| to.clone()).into_iter().collect(),

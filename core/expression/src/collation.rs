@@ -20,7 +20,7 @@ pub type Folding<'a> = &'a dyn Fn(usize, &str) -> Vec<u8>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Collation {
-    pub(crate) rule: Rule,
+    pub(crate) rule: CollationRule,
     /// Trailing spaces do not count.
     pads: bool,
     /// Text is held in UTF-8 here. False when the source has other bytes for it.
@@ -30,7 +30,7 @@ pub(crate) struct Collation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub(crate) enum CollationRule {
     Bytes,
     Characters,
     Folded(usize),
@@ -38,8 +38,10 @@ pub(crate) enum Rule {
 }
 
 impl Collation {
-    pub(crate) const CONSTANT: Self = Self { rule: Rule::Folded(0), pads: true, has_same_bytes: true, is_weak: true };
-    pub(crate) const BINARY: Self = Self { rule: Rule::Bytes, pads: false, has_same_bytes: true, is_weak: false };
+    pub(crate) const CONSTANT: Self =
+        Self { rule: CollationRule::Folded(0), pads: true, has_same_bytes: true, is_weak: true };
+    pub(crate) const BINARY: Self =
+        Self { rule: CollationRule::Bytes, pads: false, has_same_bytes: true, is_weak: false };
 
     /// `None` for a charset that is not supported.
     pub(crate) fn of(charset: &str, name: Option<&str>) -> Option<Self> {
@@ -57,7 +59,11 @@ impl Collation {
         };
         let folded = FOLDED_COLLATIONS.iter().position(|known| *known == format!("{charset}_{ending}"));
         Some(Self {
-            rule: if ending.ends_with("bin") { Rule::Characters } else { folded.map_or(Rule::Unknown, Rule::Folded) },
+            rule: if ending.ends_with("bin") {
+                CollationRule::Characters
+            } else {
+                folded.map_or(CollationRule::Unknown, CollationRule::Folded)
+            },
             pads: !ending.contains("0900") && !ending.contains("nopad"),
             has_same_bytes: matches!(charset, "utf8mb4" | "ascii"),
             is_weak: false,
@@ -76,30 +82,32 @@ impl Collation {
 
     pub(crate) fn known(self) -> Checked<Self> {
         match self.rule {
-            Rule::Unknown => Err("the column's collation is not supported; `BINARY column` compares its bytes"),
-            Rule::Bytes | Rule::Characters | Rule::Folded(_) => Ok(self),
+            CollationRule::Unknown => {
+                Err("the column's collation is not supported; `BINARY column` compares its bytes")
+            }
+            CollationRule::Bytes | CollationRule::Characters | CollationRule::Folded(_) => Ok(self),
         }
     }
 
     pub(crate) fn has_order(self) -> bool {
-        self.has_same_bytes && matches!(self.rule, Rule::Bytes | Rule::Characters)
+        self.has_same_bytes && matches!(self.rule, CollationRule::Bytes | CollationRule::Characters)
     }
 
     /// Tells only equal from not equal, unless [`has_order`](Self::has_order).
     pub(crate) fn compare(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> Ordering {
         match self.rule {
-            Rule::Folded(idx) => {
+            CollationRule::Folded(idx) => {
                 // Spaces before another character count.
                 let end = if self.pads { "" } else { "0" };
                 let key = |text| fold(idx, &(String::from_utf8_lossy(text) + end));
                 key(a).cmp(&key(b))
             }
-            Rule::Characters if self.pads => {
+            CollationRule::Characters if self.pads => {
                 let byte = |text: &[u8], idx: usize| text.get(idx).copied().unwrap_or(b' ');
                 let all = 0..a.len().max(b.len());
                 all.clone().map(|idx| byte(a, idx)).cmp(all.map(|idx| byte(b, idx)))
             }
-            Rule::Bytes | Rule::Characters | Rule::Unknown => a.cmp(b),
+            CollationRule::Bytes | CollationRule::Characters | CollationRule::Unknown => a.cmp(b),
         }
     }
 
@@ -109,6 +117,6 @@ impl Collation {
 
     /// The characters of a text, or the bytes of a binary string.
     pub(crate) fn characters(self, text: &[u8]) -> Vec<&[u8]> {
-        text.chunk_by(|_, next| self.rule != Rule::Bytes && next & 0xc0 == 0x80).collect()
+        text.chunk_by(|_, next| self.rule != CollationRule::Bytes && next & 0xc0 == 0x80).collect()
     }
 }

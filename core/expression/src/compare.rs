@@ -5,7 +5,7 @@ use std::{cmp::Ordering, sync::Arc};
 use crate::{
     decimal::Decimal,
     error::Checked,
-    term::{Getter, Term, Type, Value},
+    term::{Getter, SqlValue, Term, Type},
 };
 
 /// `holds` tells for which orders the result is true.
@@ -32,7 +32,7 @@ pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checke
         return Err("bits, ZEROFILL and YEAR can only be compared with a number");
     }
     let is_short =
-        |term: &Term| matches!(&term.constant, Some(Value::Exact(year)) if !year.is_zero() && year.to_f64() < 100.0);
+        |term: &Term| matches!(&term.constant, Some(SqlValue::Exact(year)) if !year.is_zero() && year.to_f64() < 100.0);
     if has(Type::Year) && (is_short(a) || is_short(b)) {
         return Err("write the year with four digits");
     }

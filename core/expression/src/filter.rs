@@ -5,7 +5,7 @@ use dm_model::TableName;
 use crate::predicate::Expression;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum FilteredChange {
     Insert,
     Update,
     Delete,
@@ -16,7 +16,7 @@ pub enum Change {
 pub struct Filter {
     pub name: String,
     pub table: TableName,
-    pub change: Change,
+    pub change: FilteredChange,
     /// About the row before the change.
     pub old: Option<Expression>,
     /// About the row after it.

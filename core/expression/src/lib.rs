@@ -18,10 +18,10 @@ pub use collation::{FOLDED_COLLATIONS, Folding};
 pub use date_time::DateTime;
 pub use decimal::Decimal;
 pub use error::Error;
-pub use filter::{Change, Filter};
+pub use filter::{Filter, FilteredChange};
 pub use jiff::tz::TimeZone;
 pub use predicate::{Expression, Predicate};
-pub use term::Value;
+pub use term::SqlValue;
 
 #[cfg(test)]
 mod tests;

@@ -4,19 +4,19 @@ use dm_ddl::table::{DataType, Table};
 use jiff::{Timestamp, tz::TimeZone};
 
 use crate::{
-    collation::{Collation, Folding, Rule},
+    collation::{Collation, CollationRule, Folding},
     date_time::DateTime,
     decimal::Decimal,
     error::Error,
     function,
-    syntax::{self, Form, Node},
-    term::{Row, Term, Type, Value},
+    syntax::{self, SyntaxKind, SyntaxNode},
+    term::{Row, SqlValue, Term, Type},
 };
 
 #[derive(Debug, Clone)]
 pub struct Expression {
     text: String,
-    root: Node,
+    root: SyntaxNode,
 }
 
 /// An expression for the rows of one structure.
@@ -47,8 +47,8 @@ impl Expression {
 
 impl Predicate {
     /// True when the result is 1, as in DM. `values` are those of [`columns`](Self::columns), in this order; `None` is NULL.
-    pub fn holds(&self, values: &[Option<Value>], fold: Folding<'_>) -> bool {
-        matches!((self.term.get)(&Row { values, fold }), Some(Value::Exact(result)) if result.compare(&1.into()).is_eq())
+    pub fn holds(&self, values: &[Option<SqlValue>], fold: Folding<'_>) -> bool {
+        matches!((self.term.get)(&Row { values, fold }), Some(SqlValue::Exact(result)) if result.compare(&1.into()).is_eq())
     }
 }
 
@@ -61,15 +61,17 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    fn term(&mut self, node: &Node) -> Result<Term, Error> {
+    fn term(&mut self, node: &SyntaxNode) -> Result<Term, Error> {
         let term = match &node.form {
-            Form::Null => Ok(Term::new(Type::Null, |_| None)),
-            Form::Number(text) => number(text).ok_or("this form of a number is not supported"),
-            Form::Text(text) => {
-                Ok(Term::constant(Type::String(Collation::CONSTANT), Value::String(text.clone().into_bytes())))
+            SyntaxKind::Null => Ok(Term::new(Type::Null, |_| None)),
+            SyntaxKind::Number(text) => number(text).ok_or("this form of a number is not supported"),
+            SyntaxKind::Text(text) => {
+                Ok(Term::constant(Type::String(Collation::CONSTANT), SqlValue::String(text.clone().into_bytes())))
             }
-            Form::Column(name) => return self.column(name).ok_or_else(|| Error::UnknownColumn { name: name.clone() }),
-            Form::Call(name, arguments) => {
+            SyntaxKind::Column(name) => {
+                return self.column(name).ok_or_else(|| Error::UnknownColumn { name: name.clone() });
+            }
+            SyntaxKind::Call(name, arguments) => {
                 let arguments = arguments.iter().map(|node| self.term(node)).collect::<Result<Vec<_>, _>>()?;
                 function::find(name).ok_or("this operator is not supported").and_then(|compile| compile(&arguments))
             }
@@ -85,13 +87,14 @@ impl Compiler<'_> {
         let slot = self.columns.iter().position(|known| *known == idx)?;
         let zone = self.zone.cloned();
         let term = Term::new(self.column_type(idx), move |row| match (row.values.get(slot)?.as_ref()?, &zone) {
-            (Value::Timestamp(0), _) => Some(Value::DateTime(DateTime::default())),
-            (Value::Timestamp(micros), Some(zone)) => {
-                DateTime::of_calendar(zone.to_datetime(Timestamp::from_microsecond(*micros).ok()?)).map(Value::DateTime)
+            (SqlValue::Timestamp(0), _) => Some(SqlValue::DateTime(DateTime::default())),
+            (SqlValue::Timestamp(micros), Some(zone)) => {
+                DateTime::of_calendar(zone.to_datetime(Timestamp::from_microsecond(*micros).ok()?))
+                    .map(SqlValue::DateTime)
             }
             (value, _) => Some(value.clone()),
         });
-        self.ignores_case |= term.of_type.is_string() && matches!(term.collation().rule, Rule::Folded(_));
+        self.ignores_case |= term.of_type.is_string() && matches!(term.collation().rule, CollationRule::Folded(_));
         Some(term)
     }
 
@@ -130,15 +133,15 @@ fn number(text: &str) -> Option<Term> {
     for (prefix, radix) in [("0x", 16), ("0b", 2), ("b'", 2)] {
         if let Some(digits) = text.strip_prefix(prefix) {
             let number = u64::from_str_radix(digits.trim_end_matches('\''), radix).ok()?;
-            return Some(Term::constant(Type::Bits, Value::Exact(i128::from(number).into())));
+            return Some(Term::constant(Type::Bits, SqlValue::Exact(i128::from(number).into())));
         }
     }
     Some(match Decimal::parse(text) {
         Some(number) => {
-            Term::constant(if text.contains('.') { Type::Decimal } else { Type::Integer }, Value::Exact(number))
+            Term::constant(if text.contains('.') { Type::Decimal } else { Type::Integer }, SqlValue::Exact(number))
         }
         None => {
-            Term::constant(Type::Double, Value::Double(text.parse().ok().filter(|number: &f64| number.is_finite())?))
+            Term::constant(Type::Double, SqlValue::Double(text.parse().ok().filter(|number: &f64| number.is_finite())?))
         }
     })
 }

@@ -40,33 +40,33 @@ const BARE_FUNCTIONS: [&str; 9] = [
 ];
 
 #[derive(Debug, Clone)]
-pub(crate) struct Node {
+pub(crate) struct SyntaxNode {
     /// Where it stands in the text, in bytes.
     pub(crate) at: usize,
-    pub(crate) form: Form,
+    pub(crate) form: SyntaxKind,
     depth: usize,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Form {
+pub(crate) enum SyntaxKind {
     Null,
     Number(String),
     Text(String),
     Column(String),
     /// The name is in upper case.
-    Call(String, Vec<Node>),
+    Call(String, Vec<SyntaxNode>),
 }
 
 /// `is_function` tells which names may be called.
-pub(crate) fn parse(text: &str, is_function: fn(&str) -> bool) -> Result<Node, Error> {
+pub(crate) fn parse(text: &str, is_function: fn(&str) -> bool) -> Result<SyntaxNode, Error> {
     let lexed = lex(text, &ParseContext::default());
     let tokens = lexed.map_err(|error| Error::at(text, error.position(), "a quote or a comment is not closed"))?.tokens;
-    let mut parser = Parser { text, tokens: &tokens, is_function, depth: 0 };
+    let mut parser = ExpressionParser { text, tokens: &tokens, is_function, depth: 0 };
     let node = parser.expression(0)?;
     if parser.tokens.is_empty() { Ok(node) } else { Err(parser.error("expected an operator or the end")) }
 }
 
-struct Parser<'a> {
+struct ExpressionParser<'a> {
     text: &'a str,
     /// Those that are left.
     tokens: &'a [Token],
@@ -74,9 +74,9 @@ struct Parser<'a> {
     depth: usize,
 }
 
-impl Parser<'_> {
+impl ExpressionParser<'_> {
     /// An expression whose operators are of level `weakest` or stronger.
-    fn expression(&mut self, weakest: usize) -> Result<Node, Error> {
+    fn expression(&mut self, weakest: usize) -> Result<SyntaxNode, Error> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(self.error("the expression is nested too deeply"));
@@ -94,7 +94,7 @@ impl Parser<'_> {
         all.find(|(_, name)| self.n_tokens_of(name).is_some())
     }
 
-    fn infix(&mut self, left: Node, level: usize, operator: &str) -> Result<Node, Error> {
+    fn infix(&mut self, left: SyntaxNode, level: usize, operator: &str) -> Result<SyntaxNode, Error> {
         let at = self.at();
         self.expect(operator)?;
         let mut operands = vec![left];
@@ -130,7 +130,7 @@ impl Parser<'_> {
         self.call(at, operator, operands)
     }
 
-    fn prefixed(&mut self, weakest: usize) -> Result<Node, Error> {
+    fn prefixed(&mut self, weakest: usize) -> Result<SyntaxNode, Error> {
         let at = self.at();
         if weakest <= COMPARISON && self.take("NOT") {
             let operand = self.expression(COMPARISON)?;
@@ -146,28 +146,28 @@ impl Parser<'_> {
         }
         if self.take("INTERVAL") {
             let amount = self.expression(0)?;
-            let Form::Column(unit) = self.operand()?.form else {
+            let SyntaxKind::Column(unit) = self.operand()?.form else {
                 return Err(self.error("expected a unit such as DAY"));
             };
-            let unit = Node { at, form: Form::Text(unit.to_uppercase()), depth: 0 };
+            let unit = SyntaxNode { at, form: SyntaxKind::Text(unit.to_uppercase()), depth: 0 };
             return self.call(at, "INTERVAL", vec![amount, unit]);
         }
         self.operand()
     }
 
-    fn operand(&mut self) -> Result<Node, Error> {
+    fn operand(&mut self) -> Result<SyntaxNode, Error> {
         let (at, expected) = (self.at(), self.error("expected a column, a value or a function"));
         let is_operator = self.operator().is_some();
         let Some((token, rest)) = self.tokens.split_first() else { return Err(expected) };
         self.tokens = rest;
         let raw = &self.text[token.span.start..token.span.end];
         let form = match (token.kind, raw.to_uppercase().as_str()) {
-            (TokenKind::Number, _) => Form::Number(raw.to_lowercase()),
-            (TokenKind::Text, _) => Form::Text(unquote(raw.trim_start_matches(['n', 'N']))),
-            (TokenKind::QuotedName, _) => Form::Column(raw[1..raw.len() - 1].replace("``", "`")),
-            (TokenKind::Word, "NULL") => Form::Null,
-            (TokenKind::Word, "TRUE") => Form::Number("1".to_owned()),
-            (TokenKind::Word, "FALSE") => Form::Number("0".to_owned()),
+            (TokenKind::Number, _) => SyntaxKind::Number(raw.to_lowercase()),
+            (TokenKind::Text, _) => SyntaxKind::Text(unquote(raw.trim_start_matches(['n', 'N']))),
+            (TokenKind::QuotedName, _) => SyntaxKind::Column(raw[1..raw.len() - 1].replace("``", "`")),
+            (TokenKind::Word, "NULL") => SyntaxKind::Null,
+            (TokenKind::Word, "TRUE") => SyntaxKind::Number("1".to_owned()),
+            (TokenKind::Word, "FALSE") => SyntaxKind::Number("0".to_owned()),
             (TokenKind::Word, name)
                 if self.n_tokens_of("(").is_some() || BARE_FUNCTIONS.contains(&name) || name == "CASE" =>
             {
@@ -177,13 +177,13 @@ impl Parser<'_> {
                 let arguments = self.arguments()?;
                 return self.call(at, name, arguments);
             }
-            (TokenKind::Word, _) if !is_operator => Form::Column(raw.to_owned()),
+            (TokenKind::Word, _) if !is_operator => SyntaxKind::Column(raw.to_owned()),
             (TokenKind::Word | TokenKind::Symbol(_), _) => return Err(expected),
         };
-        Ok(Node { at, form, depth: 0 })
+        Ok(SyntaxNode { at, form, depth: 0 })
     }
 
-    fn arguments(&mut self) -> Result<Vec<Node>, Error> {
+    fn arguments(&mut self) -> Result<Vec<SyntaxNode>, Error> {
         self.expect("(")?;
         let mut arguments = vec![self.expression(0)?];
         while self.take(",") {
@@ -192,12 +192,12 @@ impl Parser<'_> {
         self.expect(")").map(|()| arguments)
     }
 
-    fn call(&self, at: usize, name: &str, arguments: Vec<Node>) -> Result<Node, Error> {
+    fn call(&self, at: usize, name: &str, arguments: Vec<SyntaxNode>) -> Result<SyntaxNode, Error> {
         let depth = 1 + arguments.iter().map(|node| node.depth).max().unwrap_or(0);
         if depth > MAX_DEPTH {
             return Err(self.error("the expression is nested too deeply"));
         }
-        Ok(Node { at, form: Form::Call(name.to_owned(), arguments), depth })
+        Ok(SyntaxNode { at, form: SyntaxKind::Call(name.to_owned(), arguments), depth })
     }
 
     /// If this word or these signs come next. Each sign is a token of its own.

@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone)]
-pub enum Value {
+pub enum SqlValue {
     /// Integers, DECIMAL, BIT and YEAR.
     Exact(Decimal),
     Double(f64),
@@ -49,7 +49,7 @@ pub(crate) enum Type {
 
 pub(crate) struct Row<'a> {
     /// `None` is NULL, here and in every result.
-    pub(crate) values: &'a [Option<Value>],
+    pub(crate) values: &'a [Option<SqlValue>],
     pub(crate) fold: Folding<'a>,
 }
 
@@ -59,9 +59,9 @@ pub(crate) type Getter<T> = Arc<dyn Fn(&Row<'_>) -> Option<T> + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Term {
     pub(crate) of_type: Type,
-    pub(crate) get: Getter<Value>,
+    pub(crate) get: Getter<SqlValue>,
     /// The value, if it is written in the expression.
-    pub(crate) constant: Option<Value>,
+    pub(crate) constant: Option<SqlValue>,
 }
 
 impl fmt::Debug for Term {
@@ -85,40 +85,40 @@ impl Type {
 }
 
 impl Term {
-    pub(crate) fn new(of_type: Type, get: impl Fn(&Row<'_>) -> Option<Value> + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(of_type: Type, get: impl Fn(&Row<'_>) -> Option<SqlValue> + Send + Sync + 'static) -> Self {
         Self { of_type, get: Arc::new(get), constant: None }
     }
 
-    pub(crate) fn constant(of_type: Type, value: Value) -> Self {
+    pub(crate) fn constant(of_type: Type, value: SqlValue) -> Self {
         Self { constant: Some(value.clone()), ..Self::new(of_type, move |_| Some(value.clone())) }
     }
 
     /// Also for conditions: they are 1, 0 or NULL.
     pub(crate) fn integer<T: Into<i128>>(get: impl Fn(&Row<'_>) -> Option<T> + Send + Sync + 'static) -> Self {
-        Self::new(Type::Integer, move |row| Some(Value::Exact(get(row)?.into().into())))
+        Self::new(Type::Integer, move |row| Some(SqlValue::Exact(get(row)?.into().into())))
     }
 
     pub(crate) fn string(
         collation: Collation,
         get: impl Fn(&Row<'_>) -> Option<Vec<u8>> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(Type::String(collation), move |row| get(row).map(Value::String))
+        Self::new(Type::String(collation), move |row| get(row).map(SqlValue::String))
     }
 
     pub(crate) fn constant_text(&self) -> Option<&str> {
-        if let Some(Value::String(text)) = &self.constant { str::from_utf8(text).ok() } else { None }
+        if let Some(SqlValue::String(text)) = &self.constant { str::from_utf8(text).ok() } else { None }
     }
 
     pub(crate) fn to_exact(&self) -> Checked<Getter<Decimal>> {
         self.convert(self.of_type.is_exact(), "expected an integer or a DECIMAL", |value| match value {
-            Value::Exact(number) => Some(number),
+            SqlValue::Exact(number) => Some(number),
             _ => None,
         })
     }
 
     pub(crate) fn to_integer(&self) -> Checked<Getter<i128>> {
         self.convert(self.of_type.is_integer(), "expected an integer", |value| match value {
-            Value::Exact(number) => number.whole().try_into().ok(),
+            SqlValue::Exact(number) => number.whole().try_into().ok(),
             _ => None,
         })
     }
@@ -126,9 +126,9 @@ impl Term {
     pub(crate) fn to_double(&self) -> Checked<Getter<f64>> {
         let is_possible = self.of_type.is_exact() || matches!(self.of_type, Type::Double | Type::String(_));
         self.convert(is_possible, "a date, a time, an ENUM or a SET cannot be used as a number", |value| match value {
-            Value::Exact(number) => Some(number.to_f64()),
-            Value::Double(number) => Some(number),
-            Value::String(text) => Some(leading_number(&text)),
+            SqlValue::Exact(number) => Some(number.to_f64()),
+            SqlValue::Double(number) => Some(number),
+            SqlValue::String(text) => Some(leading_number(&text)),
             _ => None,
         })
     }
@@ -144,8 +144,8 @@ impl Term {
     pub(crate) fn to_text(&self) -> Checked<Getter<Vec<u8>>> {
         let is_possible = self.of_type.is_string() || matches!(self.of_type, Type::Integer | Type::Null);
         self.convert(is_possible, "expected a string or an integer", |value| match value {
-            Value::String(text) => Some(text),
-            Value::Exact(number) => Some(number.whole().to_string().into_bytes()),
+            SqlValue::String(text) => Some(text),
+            SqlValue::Exact(number) => Some(number.whole().to_string().into_bytes()),
             _ => None,
         })
     }
@@ -164,7 +164,7 @@ impl Term {
         }
         let reason = "expected a date column, or a date such as '2024-01-31' or '2024-01-31 23:59:59'";
         self.convert(matches!(self.of_type, Type::DateTime | Type::Null), reason, |value| match value {
-            Value::DateTime(time) => Some(time),
+            SqlValue::DateTime(time) => Some(time),
             _ => None,
         })
     }
@@ -178,7 +178,7 @@ impl Term {
         }
         let reason = "expected a TIME column, or a time such as '23:59:59'";
         self.convert(matches!(self.of_type, Type::Time | Type::Null), reason, |value| match value {
-            Value::Time(micros) => Some(micros),
+            SqlValue::Time(micros) => Some(micros),
             _ => None,
         })
     }
@@ -187,7 +187,7 @@ impl Term {
         &self,
         is_possible: bool,
         reason: &'static str,
-        convert: fn(Value) -> Option<T>,
+        convert: fn(SqlValue) -> Option<T>,
     ) -> Checked<Getter<T>> {
         let get = Arc::clone(&self.get);
         match self.of_type {

@@ -12,8 +12,8 @@ use crate::{progress_row::ProgressRow, stream::StreamId};
 /// The newest acknowledged `row_version` of each progress row, and who compares it with the target.
 ///
 /// An answer may be processed after the target has lost that commit, and after another applier has compared, which then
-/// did not include it. So an applier takes a [`Mark`] before it sends COMMIT. If anybody has compared since, it checks
-/// its own row again before others rely on the commit.
+/// did not include it. So an applier takes a [`ComparisonMark`] before it sends COMMIT. If anybody has compared since,
+/// it checks its own row again before others rely on the commit.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Acknowledged {
     row_versions: BTreeMap<(StreamId, u16), u64>,
@@ -23,7 +23,7 @@ pub struct Acknowledged {
 
 /// Which comparisons were begun when a COMMIT was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Mark {
+pub struct ComparisonMark {
     n_begun: u64,
     is_quiet: bool,
 }
@@ -49,12 +49,12 @@ impl Acknowledged {
     }
 
     /// Before COMMIT is sent.
-    pub fn mark(&self) -> Mark {
-        Mark { n_begun: self.n_begun, is_quiet: self.n_running == 0 }
+    pub fn mark(&self) -> ComparisonMark {
+        ComparisonMark { n_begun: self.n_begun, is_quiet: self.n_running == 0 }
     }
 
     /// Whether a comparison may have missed the commit that was just noted.
-    pub fn is_doubtful(&self, mark: Mark) -> bool {
+    pub fn is_doubtful(&self, mark: ComparisonMark) -> bool {
         !mark.is_quiet || self.n_begun != mark.n_begun
     }
 

@@ -13,7 +13,7 @@
 //! owner works on the piece; a new owner begins with the intent that it found. An answer that does not match the step
 //! leaves the piece undecided: an operator has to decide, and nothing is repeated on a guess.
 
-use crate::intent::{Intent, IntentState, Look, Observed, judge_sent};
+use crate::intent::{Intent, IntentState, Observed, TableEvidence, judge_sent};
 
 /// What to execute next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub enum DdlAnswer {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Phase {
+enum DdlPhase {
     Announcing,
     Executing(Intent),
     Looking(Intent),
@@ -65,7 +65,7 @@ enum Phase {
 /// How far a piece is.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DdlRun {
-    phase: Phase,
+    phase: DdlPhase,
     /// The connection that executes the steps.
     connection: Option<u64>,
 }
@@ -76,9 +76,9 @@ impl DdlRun {
     /// An `open` one never ran and never will: its packet would have to pass the fence of an older owner.
     pub fn new(found: Option<Intent>) -> Self {
         let phase = match found.as_ref().map(|intent| intent.state) {
-            None | Some(IntentState::Open) => Phase::Announcing,
-            Some(IntentState::Sent) => found.map_or(Phase::Announcing, Phase::Looking),
-            Some(IntentState::Done | IntentState::Skipped) => Phase::Completing { seen: None },
+            None | Some(IntentState::Open) => DdlPhase::Announcing,
+            Some(IntentState::Sent) => found.map_or(DdlPhase::Announcing, DdlPhase::Looking),
+            Some(IntentState::Done | IntentState::Skipped) => DdlPhase::Completing { seen: None },
         };
         Self { phase, connection: None }
     }
@@ -87,45 +87,47 @@ impl DdlRun {
     /// each [`Self::step`].
     pub fn connected(&mut self, connection: u64) {
         let is_new = self.connection.replace(connection) != Some(connection);
-        if let Phase::Completing { seen: Some(intent) } = &self.phase
+        if let DdlPhase::Completing { seen: Some(intent) } = &self.phase
             && is_new
         {
-            self.phase = Phase::Looking(intent.clone());
+            self.phase = DdlPhase::Looking(intent.clone());
         }
     }
 
     /// What to execute now. The same until an answer is given.
     pub fn step(&self) -> DdlStep<'_> {
         match &self.phase {
-            Phase::Announcing => DdlStep::Announce,
-            Phase::Executing(announced) => DdlStep::Execute { announced },
-            Phase::Looking(sent) => DdlStep::Look { sent },
-            Phase::Completing { .. } => DdlStep::Complete,
-            Phase::Undecided => DdlStep::Undecided,
+            DdlPhase::Announcing => DdlStep::Announce,
+            DdlPhase::Executing(announced) => DdlStep::Execute { announced },
+            DdlPhase::Looking(sent) => DdlStep::Look { sent },
+            DdlPhase::Completing { .. } => DdlStep::Complete,
+            DdlPhase::Undecided => DdlStep::Undecided,
         }
     }
 
     /// Takes what came back for [`Self::step`].
     pub fn answer(&mut self, answer: DdlAnswer) {
-        let phase = std::mem::replace(&mut self.phase, Phase::Undecided);
+        let phase = std::mem::replace(&mut self.phase, DdlPhase::Undecided);
         self.phase = match (phase, answer) {
-            (Phase::Announcing, DdlAnswer::Announced(intent)) => Phase::Executing(intent),
-            (Phase::Executing(intent) | Phase::Looking(intent), DdlAnswer::Executed) => {
-                Phase::Completing { seen: Some(Intent { state: IntentState::Sent, ..intent }) }
+            (DdlPhase::Announcing, DdlAnswer::Announced(intent)) => DdlPhase::Executing(intent),
+            (DdlPhase::Executing(intent) | DdlPhase::Looking(intent), DdlAnswer::Executed) => {
+                DdlPhase::Completing { seen: Some(Intent { state: IntentState::Sent, ..intent }) }
             }
             // The table may have changed by the next try, so it is looked at and announced again.
-            (Phase::Executing(_) | Phase::Looking(_), DdlAnswer::NotExecuted) => Phase::Announcing,
-            (Phase::Executing(intent), DdlAnswer::Unanswered) => {
-                Phase::Looking(Intent { state: IntentState::Sent, ..intent })
+            (DdlPhase::Executing(_) | DdlPhase::Looking(_), DdlAnswer::NotExecuted) => DdlPhase::Announcing,
+            (DdlPhase::Executing(intent), DdlAnswer::Unanswered) => {
+                DdlPhase::Looking(Intent { state: IntentState::Sent, ..intent })
             }
-            (Phase::Looking(intent), DdlAnswer::Running) => Phase::Looking(intent),
-            (Phase::Looking(intent), DdlAnswer::Over(now)) => match judge_sent(&intent, &now) {
-                Look::Done => Phase::Completing { seen: Some(intent) },
-                Look::Again => Phase::Announcing,
-                Look::Unclear => Phase::Undecided,
+            (DdlPhase::Looking(intent), DdlAnswer::Running) => DdlPhase::Looking(intent),
+            (DdlPhase::Looking(intent), DdlAnswer::Over(now)) => match judge_sent(&intent, &now) {
+                TableEvidence::Done => DdlPhase::Completing { seen: Some(intent) },
+                TableEvidence::Again => DdlPhase::Announcing,
+                TableEvidence::Unclear => DdlPhase::Undecided,
             },
-            (completing @ Phase::Completing { .. }, _) => completing,
-            (Phase::Announcing | Phase::Executing(_) | Phase::Looking(_) | Phase::Undecided, _) => Phase::Undecided,
+            (completing @ DdlPhase::Completing { .. }, _) => completing,
+            (DdlPhase::Announcing | DdlPhase::Executing(_) | DdlPhase::Looking(_) | DdlPhase::Undecided, _) => {
+                DdlPhase::Undecided
+            }
         };
     }
 }

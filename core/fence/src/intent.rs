@@ -116,7 +116,7 @@ pub struct Observed {
 
 /// What a table says about a statement that began and is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Look {
+pub enum TableEvidence {
     /// It took effect: only the done transaction is missing.
     Done,
     /// It had no effect, or may run twice: execute it again.
@@ -126,15 +126,15 @@ pub enum Look {
 }
 
 /// Judges a statement that was sent, by the table as it is now. Only valid once no connection holds its user lock.
-pub fn judge_sent(intent: &Intent, now: &Observed) -> Look {
+pub fn judge_sent(intent: &Intent, now: &Observed) -> TableEvidence {
     let is_changed = intent.before.hash != now.hash;
     match intent.effect {
-        DdlEffect::Structure if is_changed => Look::Done,
-        DdlEffect::Structure | DdlEffect::Repeatable => Look::Again,
+        DdlEffect::Structure if is_changed => TableEvidence::Done,
+        DdlEffect::Structure | DdlEffect::Repeatable => TableEvidence::Again,
         DdlEffect::Identity => match (&intent.before.table_ids, &now.table_ids) {
-            (Some(before), Some(now)) if before == now => Look::Again,
-            (Some(_), Some(_)) => Look::Done,
-            (None, _) | (_, None) => Look::Unclear,
+            (Some(before), Some(now)) if before == now => TableEvidence::Again,
+            (Some(_), Some(_)) => TableEvidence::Done,
+            (None, _) | (_, None) => TableEvidence::Unclear,
         },
     }
 }
@@ -143,7 +143,11 @@ pub fn judge_sent(intent: &Intent, now: &Observed) -> Look {
 mod tests {
     use super::*;
 
-    fn judge(effect: DdlEffect, before: (Option<&str>, Option<&str>), now: (Option<&str>, Option<&str>)) -> Look {
+    fn judge(
+        effect: DdlEffect,
+        before: (Option<&str>, Option<&str>),
+        now: (Option<&str>, Option<&str>),
+    ) -> TableEvidence {
         let observed = |(hash, table_ids): (Option<&str>, Option<&str>)| Observed {
             hash: hash.map(str::to_owned),
             table_ids: table_ids.map(str::to_owned),
@@ -167,24 +171,24 @@ mod tests {
 
     #[test]
     fn another_structure_means_done_the_same_means_again() {
-        assert_eq!(judge(DdlEffect::Structure, (Some("a"), None), (Some("b"), None)), Look::Done);
-        assert_eq!(judge(DdlEffect::Structure, (Some("a"), None), (None, None)), Look::Done);
-        assert_eq!(judge(DdlEffect::Structure, (None, None), (Some("a"), None)), Look::Done);
-        assert_eq!(judge(DdlEffect::Structure, (Some("a"), Some("1")), (Some("a"), Some("2"))), Look::Again);
+        assert_eq!(judge(DdlEffect::Structure, (Some("a"), None), (Some("b"), None)), TableEvidence::Done);
+        assert_eq!(judge(DdlEffect::Structure, (Some("a"), None), (None, None)), TableEvidence::Done);
+        assert_eq!(judge(DdlEffect::Structure, (None, None), (Some("a"), None)), TableEvidence::Done);
+        assert_eq!(judge(DdlEffect::Structure, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
     }
 
     #[test]
     fn what_may_run_twice_runs_again_whatever_the_table_shows() {
-        assert_eq!(judge(DdlEffect::Repeatable, (Some("a"), Some("1")), (Some("a"), Some("2"))), Look::Again);
+        assert_eq!(judge(DdlEffect::Repeatable, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
     }
 
     #[test]
     fn a_swap_is_told_by_ids_or_by_a_person() {
         let by_ids = |before, now| judge(DdlEffect::Identity, (Some("a"), before), (Some("a"), now));
-        assert_eq!(by_ids(Some("1"), Some("1")), Look::Again);
-        assert_eq!(by_ids(Some("1"), Some("2")), Look::Done);
-        assert_eq!(by_ids(None, Some("2")), Look::Unclear);
-        assert_eq!(by_ids(Some("1"), None), Look::Unclear);
+        assert_eq!(by_ids(Some("1"), Some("1")), TableEvidence::Again);
+        assert_eq!(by_ids(Some("1"), Some("2")), TableEvidence::Done);
+        assert_eq!(by_ids(None, Some("2")), TableEvidence::Unclear);
+        assert_eq!(by_ids(Some("1"), None), TableEvidence::Unclear);
     }
 
     #[test]

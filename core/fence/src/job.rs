@@ -33,7 +33,7 @@ impl JobState {
 
 /// A row of `mysql.tidb_ddl_job` or `mysql.tidb_ddl_history`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job {
+pub struct DdlJob {
     pub id: u64,
     pub state: JobState,
     /// Rows that it has processed.
@@ -50,7 +50,7 @@ pub enum JobVerdict {
     /// There is no job. One may still appear while the connection that sent the statement lives.
     Absent,
     /// Wait for this job.
-    Active(Job),
+    Active(DdlJob),
     Done,
     /// It had no effect, and neither the data nor a user stopped it: execute it again.
     Again,
@@ -62,16 +62,16 @@ pub enum JobVerdict {
 }
 
 /// Judges a statement by all jobs that carry its uuid.
-pub fn judge_jobs(jobs: &[Job]) -> JobVerdict {
+pub fn judge_jobs(jobs: &[DdlJob]) -> JobVerdict {
     const CANCELLED: u16 = 8214;
     if let Some(active) = jobs.iter().find(|job| !matches!(job.state, JobState::Synced | JobState::RolledBack)) {
         return JobVerdict::Active(active.clone());
     }
     match jobs.iter().find(|job| job.state == JobState::RolledBack) {
-        Some(Job { error: None, .. } | Job { error: Some((CANCELLED, _)), is_stopped_by_system: true, .. }) => {
+        Some(DdlJob { error: None, .. } | DdlJob { error: Some((CANCELLED, _)), is_stopped_by_system: true, .. }) => {
             JobVerdict::Again
         }
-        Some(Job { error: Some((number, message)), .. }) => {
+        Some(DdlJob { error: Some((number, message)), .. }) => {
             JobVerdict::Failed { number: *number, message: message.clone() }
         }
         None if jobs.is_empty() => JobVerdict::Absent,
@@ -83,9 +83,9 @@ pub fn judge_jobs(jobs: &[Job]) -> JobVerdict {
 mod tests {
     use super::*;
 
-    fn job(state: u32, error: Option<u16>) -> Job {
+    fn job(state: u32, error: Option<u16>) -> DdlJob {
         let error = error.map(|number| (number, String::new()));
-        Job { id: 1, state: JobState::of_number(state), n_rows: 0, is_stopped_by_system: false, error }
+        DdlJob { id: 1, state: JobState::of_number(state), n_rows: 0, is_stopped_by_system: false, error }
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_job_is_repeated_only_if_neither_data_nor_a_user_stopped_it() {
-        let by_system = |number| judge_jobs(&[Job { is_stopped_by_system: true, ..job(3, Some(number)) }]);
+        let by_system = |number| judge_jobs(&[DdlJob { is_stopped_by_system: true, ..job(3, Some(number)) }]);
         assert_eq!(by_system(8214), JobVerdict::Again);
         assert!(matches!(by_system(1062), JobVerdict::Failed { number: 1062, .. }));
         assert!(matches!(judge_jobs(&[job(5, Some(8214))]), JobVerdict::Failed { number: 8214, .. }));

@@ -18,17 +18,17 @@ pub mod table_progress;
 pub mod takeover;
 pub mod verdict;
 
-pub use acknowledged::{Acknowledged, LostCommit, Mark};
+pub use acknowledged::{Acknowledged, ComparisonMark, LostCommit};
 pub use chunk::{ChunkRow, ChunkState};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
-pub use intent::{DdlEffect, Intent, IntentState, Look, Observed, judge_sent};
-pub use job::{Job, JobState, JobVerdict, judge_jobs};
+pub use intent::{DdlEffect, Intent, IntentState, Observed, TableEvidence, judge_sent};
+pub use job::{DdlJob, JobState, JobVerdict, judge_jobs};
 pub use progress_row::{
     AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume, Slicing, resume,
 };
-pub use session::{Ending, ServerRun, Session, without_ddls};
+pub use session::{KillMethod, RegisteredSession, ServerRun, without_ddls};
 pub use stream::StreamId;
 pub use table_progress::{ReadPoint, TableProgress};
-pub use takeover::{Answer, Claim, Step, TakenOver, Takeover, TakeoverError};
+pub use takeover::{Claim, TakenOver, Takeover, TakeoverAnswer, TakeoverError, TakeoverStep};
 pub use verdict::{Attempt, Breach, CommitVerdict, FenceVerdict, judge_unknown_commit, judge_update};

@@ -31,7 +31,7 @@ impl ServerRun {
 
 /// A row of `dm_fence_session`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Session {
+pub struct RegisteredSession {
     pub server: ServerRun,
     pub connection: u64,
     /// TiDB: a random name that the connection gave itself. A cluster has no start time, and its ids are used again.
@@ -41,15 +41,15 @@ pub struct Session {
     pub applier: Option<(StreamId, u16)>,
 }
 
-impl Session {
-    fn is(&self, other: &Session) -> bool {
+impl RegisteredSession {
+    fn is(&self, other: &RegisteredSession) -> bool {
         self.server.uuid == other.server.uuid && self.connection == other.connection
     }
 }
 
 /// How to make sure that a session has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Ending {
+pub enum KillMethod {
     /// KILL it and wait until the processlist no longer has it.
     Kill,
     /// It died with an earlier run of this server.
@@ -60,28 +60,28 @@ pub enum Ending {
 
 /// Sessions without those that execute a DDL, which nobody ends. A DDL that began has passed the fence, and a KILL may
 /// come too late to stop it; the next owner waits for it and looks at its effect. `executors` hold a DDL's user lock.
-pub fn without_ddls(mut sessions: Vec<Session>, me: &ServerRun, executors: &[u64]) -> Vec<Session> {
+pub fn without_ddls(mut sessions: Vec<RegisteredSession>, me: &ServerRun, executors: &[u64]) -> Vec<RegisteredSession> {
     sessions.retain(|session| !(session.server.is_same_run(me) && executors.contains(&session.connection)));
     sessions
 }
 
 /// Sessions killed at once, before any lock is waited for: those of older owners only (C1), on this server.
-pub fn to_kill_first<'a>(sessions: &'a [Session], me: &Session) -> Vec<&'a Session> {
+pub fn to_kill_first<'a>(sessions: &'a [RegisteredSession], me: &RegisteredSession) -> Vec<&'a RegisteredSession> {
     sessions.iter().filter(|s| s.epoch < me.epoch && s.server.is_same_run(&me.server)).collect()
 }
 
 /// Sessions to end with epochs up to our own, without this connection, and how (C2k, C5; rule 6).
-pub fn to_end(sessions: &[Session], me: &Session) -> Vec<(Session, Ending)> {
+pub fn to_end(sessions: &[RegisteredSession], me: &RegisteredSession) -> Vec<(RegisteredSession, KillMethod)> {
     sessions.iter().filter(|s| s.epoch <= me.epoch && !s.is(me)).map(|s| (s.clone(), ending(s, me))).collect()
 }
 
-fn ending(session: &Session, me: &Session) -> Ending {
+fn ending(session: &RegisteredSession, me: &RegisteredSession) -> KillMethod {
     if session.server.uuid != me.server.uuid {
-        Ending::WaitOut
+        KillMethod::WaitOut
     } else if session.server.is_same_run(&me.server) {
-        Ending::Kill
+        KillMethod::Kill
     } else {
-        Ending::DeadAlready
+        KillMethod::DeadAlready
     }
 }
 
@@ -89,9 +89,9 @@ fn ending(session: &Session, me: &Session) -> Ending {
 mod tests {
     use super::*;
 
-    fn session(uuid: &str, start: i64, connection: u64, epoch: u64) -> Session {
+    fn session(uuid: &str, start: i64, connection: u64, epoch: u64) -> RegisteredSession {
         let server = ServerRun { uuid: uuid.to_owned(), start };
-        Session { server, connection, alias: None, epoch: Epoch(epoch), applier: Some((StreamId::MAIN, 0)) }
+        RegisteredSession { server, connection, alias: None, epoch: Epoch(epoch), applier: Some((StreamId::MAIN, 0)) }
     }
 
     #[test]
@@ -108,8 +108,8 @@ mod tests {
         let me = session("a", 1000, 9, 5);
         let all = [session("a", 100, 3, 4), session("b", 1000, 3, 4)];
         assert!(to_kill_first(&all, &me).is_empty());
-        let how: Vec<Ending> = to_end(&all, &me).into_iter().map(|(_, how)| how).collect();
-        assert_eq!(how, [Ending::DeadAlready, Ending::WaitOut]);
+        let how: Vec<KillMethod> = to_end(&all, &me).into_iter().map(|(_, how)| how).collect();
+        assert_eq!(how, [KillMethod::DeadAlready, KillMethod::WaitOut]);
     }
 
     #[test]

@@ -15,20 +15,20 @@ use crate::{
     committed_above::SequenceNumber,
     intent::{Intent, IntentState},
     progress_row::{FIRST_ROW_VERSION, ProgressRow, Resume, Slicing, resume},
-    session::{Ending, Session, to_end, to_kill_first},
+    session::{KillMethod, RegisteredSession, to_end, to_kill_first},
     stream::StreamId,
 };
 
 /// What to execute next.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Step {
+pub enum TakeoverStep {
     /// Roll back and drop the connection if there is one, connect, set the session's timeouts. → `Connected`.
     Connect,
     /// Read the subtask's sessions outside any older snapshot, [without](crate::without_ddls) those that execute a DDL of a
     /// transaction above the watermark. → `Sessions`.
     ReadSessions,
     /// KILL if the processlist has it under our user; do not wait. → `Killed`.
-    Kill(Session),
+    Kill(RegisteredSession),
     /// BEGIN; read all progress rows, of every stream, FOR UPDATE in ascending order. → `Rows`, `LockTimeout`, `Conflict`.
     LockRows,
     /// In the transaction that holds the locks: set our epoch and `row_version + 1`, no checksum, in *all* rows; insert these
@@ -38,9 +38,9 @@ pub enum Step {
     /// ROLLBACK. → `RolledBack`.
     RollBack,
     /// Make sure that the session is gone, as told. → `Gone`, `StillThere`.
-    End(Session, Ending),
+    End(RegisteredSession, KillMethod),
     /// Delete the registration of a session that is gone. → `Deleted`.
-    Forget(Session),
+    Forget(RegisteredSession),
     /// Read the intents of transactions above the watermark, in every state, and all that are `sent`. → `Intents`.
     ReadIntents,
     /// End a DDL that nobody will continue, because the copy starts again: KILL the connection that holds its user
@@ -56,9 +56,9 @@ pub enum Step {
 
 /// What came back.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Answer {
-    Connected(Session),
-    Sessions(Vec<Session>),
+pub enum TakeoverAnswer {
+    Connected(RegisteredSession),
+    Sessions(Vec<RegisteredSession>),
     Killed,
     Rows(Vec<ProgressRow>),
     /// A lock was not granted in time (1205).
@@ -121,18 +121,18 @@ pub struct Claim {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Phase {
+enum TakeoverPhase {
     Connecting,
     ReadingOld,
-    KillingOld(Vec<Session>),
+    KillingOld(Vec<RegisteredSession>),
     Locking,
     RollingBack(After),
     ReadingBlockers,
-    KillingBlockers(Vec<Session>),
+    KillingBlockers(Vec<RegisteredSession>),
     Claiming(Vec<ProgressRow>),
     ReadingEnded,
-    Ending(Vec<(Session, Ending)>),
-    Forgetting(Vec<(Session, Ending)>),
+    Ending(Vec<(RegisteredSession, KillMethod)>),
+    Forgetting(Vec<(RegisteredSession, KillMethod)>),
     ReadingIntents,
     EndingDdls(Vec<Intent>),
     ReadingRows,
@@ -151,10 +151,10 @@ enum After {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Takeover {
     claim: Claim,
-    phase: Phase,
-    me: Option<Session>,
+    phase: TakeoverPhase,
+    me: Option<RegisteredSession>,
     /// Our own earlier connections: they may hold locks without being registered.
-    dead: Vec<Session>,
+    dead: Vec<RegisteredSession>,
     /// Each row's row_version as our claim leaves it; `None` before the claim is acknowledged.
     claimed: Option<BTreeMap<(StreamId, u16), u64>>,
     /// The main stream's watermark under our claim.
@@ -177,7 +177,7 @@ impl Takeover {
     pub fn new(claim: Claim) -> Self {
         Self {
             claim,
-            phase: Phase::Connecting,
+            phase: TakeoverPhase::Connecting,
             me: None,
             dead: Vec::new(),
             claimed: None,
@@ -195,184 +195,201 @@ impl Takeover {
     }
 
     /// What to execute now. The same until an answer is given.
-    pub fn step(&self) -> Step {
+    pub fn step(&self) -> TakeoverStep {
         match &self.phase {
-            Phase::Connecting => Step::Connect,
-            Phase::ReadingOld | Phase::ReadingBlockers | Phase::ReadingEnded => Step::ReadSessions,
-            Phase::KillingOld(left) | Phase::KillingBlockers(left) => match left.last() {
-                Some(session) => Step::Kill(session.clone()),
-                None => Step::LockRows,
+            TakeoverPhase::Connecting => TakeoverStep::Connect,
+            TakeoverPhase::ReadingOld | TakeoverPhase::ReadingBlockers | TakeoverPhase::ReadingEnded => {
+                TakeoverStep::ReadSessions
+            }
+            TakeoverPhase::KillingOld(left) | TakeoverPhase::KillingBlockers(left) => match left.last() {
+                Some(session) => TakeoverStep::Kill(session.clone()),
+                None => TakeoverStep::LockRows,
             },
-            Phase::Locking => Step::LockRows,
-            Phase::RollingBack(_) => Step::RollBack,
-            Phase::Claiming(rows) => Step::Claim { n_rows: rows.len(), insert: self.missing(rows) },
-            Phase::Ending(left) => match left.last() {
-                Some((session, how)) => Step::End(session.clone(), *how),
-                None => Step::ReadIntents,
+            TakeoverPhase::Locking => TakeoverStep::LockRows,
+            TakeoverPhase::RollingBack(_) => TakeoverStep::RollBack,
+            TakeoverPhase::Claiming(rows) => TakeoverStep::Claim { n_rows: rows.len(), insert: self.missing(rows) },
+            TakeoverPhase::Ending(left) => match left.last() {
+                Some((session, how)) => TakeoverStep::End(session.clone(), *how),
+                None => TakeoverStep::ReadIntents,
             },
-            Phase::Forgetting(left) => match left.last() {
-                Some((session, _)) => Step::Forget(session.clone()),
-                None => Step::ReadIntents,
+            TakeoverPhase::Forgetting(left) => match left.last() {
+                Some((session, _)) => TakeoverStep::Forget(session.clone()),
+                None => TakeoverStep::ReadIntents,
             },
-            Phase::ReadingIntents => Step::ReadIntents,
-            Phase::EndingDdls(left) => match left.last() {
-                Some(intent) => Step::EndDdl(Box::new(intent.clone())),
-                None => Step::ReadRows,
+            TakeoverPhase::ReadingIntents => TakeoverStep::ReadIntents,
+            TakeoverPhase::EndingDdls(left) => match left.last() {
+                Some(intent) => TakeoverStep::EndDdl(Box::new(intent.clone())),
+                None => TakeoverStep::ReadRows,
             },
-            Phase::ReadingRows => Step::ReadRows,
-            Phase::Finished(taken) => Step::Finished(taken.clone()),
-            Phase::Stopped(stop) => Step::Stopped(stop.clone()),
+            TakeoverPhase::ReadingRows => TakeoverStep::ReadRows,
+            TakeoverPhase::Finished(taken) => TakeoverStep::Finished(taken.clone()),
+            TakeoverPhase::Stopped(stop) => TakeoverStep::Stopped(stop.clone()),
         }
     }
 
     /// Takes what came back for [`Self::step`].
-    pub fn answer(&mut self, answer: Answer) {
-        let phase = std::mem::replace(&mut self.phase, Phase::Connecting);
+    pub fn answer(&mut self, answer: TakeoverAnswer) {
+        let phase = std::mem::replace(&mut self.phase, TakeoverPhase::Connecting);
         self.phase = self.next(phase, answer);
     }
 
-    fn next(&mut self, phase: Phase, answer: Answer) -> Phase {
+    fn next(&mut self, phase: TakeoverPhase, answer: TakeoverAnswer) -> TakeoverPhase {
         match (phase, answer) {
-            (end @ (Phase::Finished(_) | Phase::Stopped(_)), _) => end,
-            (_, Answer::Lost) => self.lost(),
-            (Phase::Connecting, Answer::Connected(me)) => {
+            (end @ (TakeoverPhase::Finished(_) | TakeoverPhase::Stopped(_)), _) => end,
+            (_, TakeoverAnswer::Lost) => self.lost(),
+            (TakeoverPhase::Connecting, TakeoverAnswer::Connected(me)) => {
                 self.me = Some(me);
-                if self.claimed.is_some() { Phase::ReadingEnded } else { Phase::ReadingOld }
+                if self.claimed.is_some() { TakeoverPhase::ReadingEnded } else { TakeoverPhase::ReadingOld }
             }
             // C1: only older owners, before any lock is waited for.
-            (Phase::ReadingOld, Answer::Sessions(sessions)) => {
-                self.kill_then_lock(|me| to_kill_first(&sessions, me).into_iter().cloned().collect(), Phase::KillingOld)
+            (TakeoverPhase::ReadingOld, TakeoverAnswer::Sessions(sessions)) => self.kill_then_lock(
+                |me| to_kill_first(&sessions, me).into_iter().cloned().collect(),
+                TakeoverPhase::KillingOld,
+            ),
+            (TakeoverPhase::KillingOld(left), TakeoverAnswer::Killed) => self.killed(left, TakeoverPhase::KillingOld),
+            (TakeoverPhase::KillingBlockers(left), TakeoverAnswer::Killed) => {
+                self.killed(left, TakeoverPhase::KillingBlockers)
             }
-            (Phase::KillingOld(left), Answer::Killed) => self.killed(left, Phase::KillingOld),
-            (Phase::KillingBlockers(left), Answer::Killed) => self.killed(left, Phase::KillingBlockers),
             // C2, C3.
-            (Phase::Locking, Answer::Rows(rows)) => match self.refusal(&rows) {
-                Some(stop) => Phase::RollingBack(After::Stop(stop)),
-                None => Phase::Claiming(rows),
+            (TakeoverPhase::Locking, TakeoverAnswer::Rows(rows)) => match self.refusal(&rows) {
+                Some(stop) => TakeoverPhase::RollingBack(After::Stop(stop)),
+                None => TakeoverPhase::Claiming(rows),
             },
-            (Phase::Locking | Phase::Claiming(_), Answer::LockTimeout) => self.try_again(After::Blockers),
-            (Phase::Locking | Phase::Claiming(_), Answer::Conflict) => self.try_again(After::Lock),
-            (Phase::RollingBack(after), Answer::RolledBack) => match after {
-                After::Blockers => Phase::ReadingBlockers,
-                After::Lock => Phase::Locking,
-                After::Stop(stop) => Phase::Stopped(stop),
+            (TakeoverPhase::Locking | TakeoverPhase::Claiming(_), TakeoverAnswer::LockTimeout) => {
+                self.try_again(After::Blockers)
+            }
+            (TakeoverPhase::Locking | TakeoverPhase::Claiming(_), TakeoverAnswer::Conflict) => {
+                self.try_again(After::Lock)
+            }
+            (TakeoverPhase::RollingBack(after), TakeoverAnswer::RolledBack) => match after {
+                After::Blockers => TakeoverPhase::ReadingBlockers,
+                After::Lock => TakeoverPhase::Locking,
+                After::Stop(stop) => TakeoverPhase::Stopped(stop),
             },
             // C2k: the connection that holds the locks is at most as new as we are, or C3 stops us once it releases
             // them.
-            (Phase::ReadingBlockers, Answer::Sessions(sessions)) => {
+            (TakeoverPhase::ReadingBlockers, TakeoverAnswer::Sessions(sessions)) => {
                 let dead = self.dead.clone();
                 self.kill_then_lock(
                     |me| {
                         let ended = to_end(&[sessions, dead].concat(), me);
-                        ended.into_iter().filter(|(_, how)| *how == Ending::Kill).map(|(session, _)| session).collect()
+                        ended
+                            .into_iter()
+                            .filter(|(_, how)| *how == KillMethod::Kill)
+                            .map(|(session, _)| session)
+                            .collect()
                     },
-                    Phase::KillingBlockers,
+                    TakeoverPhase::KillingBlockers,
                 )
             }
             // C4.
-            (Phase::Claiming(rows), Answer::Claimed) => {
+            (TakeoverPhase::Claiming(rows), TakeoverAnswer::Claimed) => {
                 let inserted =
                     self.missing(&rows).into_iter().map(|applier| ((StreamId::MAIN, applier), FIRST_ROW_VERSION));
                 let raised = rows.iter().map(|row| ((row.stream, row.applier), row.row_version + 1));
                 self.claimed = Some(raised.chain(inserted).collect());
                 self.low_watermark =
                     resume(&rows, StreamId::MAIN).map(|resume| resume.low_watermark).unwrap_or_default();
-                Phase::ReadingEnded
+                TakeoverPhase::ReadingEnded
             }
             // C5.
-            (Phase::ReadingEnded, Answer::Sessions(sessions)) => {
+            (TakeoverPhase::ReadingEnded, TakeoverAnswer::Sessions(sessions)) => {
                 match sessions.iter().map(|s| s.epoch).max().filter(|seen| *seen > self.claim.epoch) {
-                    Some(seen) => Phase::Stopped(TakeoverError::Superseded { seen }),
+                    Some(seen) => TakeoverPhase::Stopped(TakeoverError::Superseded { seen }),
                     None => {
                         let left = self.me.as_ref().map(|me| to_end(&sessions, me)).unwrap_or_default();
-                        if left.is_empty() { Phase::ReadingIntents } else { Phase::Ending(left) }
+                        if left.is_empty() { TakeoverPhase::ReadingIntents } else { TakeoverPhase::Ending(left) }
                     }
                 }
             }
-            (Phase::Ending(left), Answer::Gone) => {
+            (TakeoverPhase::Ending(left), TakeoverAnswer::Gone) => {
                 self.n_stays = 0;
-                self.n_killed += usize::from(left.last().is_some_and(|(_, how)| *how == Ending::Kill));
-                Phase::Forgetting(left)
+                self.n_killed += usize::from(left.last().is_some_and(|(_, how)| *how == KillMethod::Kill));
+                TakeoverPhase::Forgetting(left)
             }
-            (Phase::Ending(left), Answer::StillThere) => {
+            (TakeoverPhase::Ending(left), TakeoverAnswer::StillThere) => {
                 self.n_stays += 1;
                 match left.last() {
                     Some((session, _)) if self.n_stays >= Self::MAX_STAYS => {
-                        Phase::Stopped(TakeoverError::SessionStays { connection: session.connection })
+                        TakeoverPhase::Stopped(TakeoverError::SessionStays { connection: session.connection })
                     }
-                    Some(_) | None => Phase::Ending(left),
+                    Some(_) | None => TakeoverPhase::Ending(left),
                 }
             }
-            (Phase::Forgetting(mut left), Answer::Deleted) => {
+            (TakeoverPhase::Forgetting(mut left), TakeoverAnswer::Deleted) => {
                 left.pop();
-                if left.is_empty() { Phase::ReadingIntents } else { Phase::Ending(left) }
+                if left.is_empty() { TakeoverPhase::ReadingIntents } else { TakeoverPhase::Ending(left) }
             }
             // C6.
-            (Phase::ReadingIntents, Answer::Intents(mut intents)) => {
+            (TakeoverPhase::ReadingIntents, TakeoverAnswer::Intents(mut intents)) => {
                 intents.retain(|intent| intent.epoch <= self.claim.epoch);
                 let (above, below): (Vec<_>, Vec<_>) =
                     intents.into_iter().partition(|intent| intent.is_continued(self.low_watermark));
                 self.intents = above;
                 let left: Vec<Intent> = below.into_iter().filter(|intent| intent.state == IntentState::Sent).collect();
-                if left.is_empty() { Phase::ReadingRows } else { Phase::EndingDdls(left) }
+                if left.is_empty() { TakeoverPhase::ReadingRows } else { TakeoverPhase::EndingDdls(left) }
             }
-            (Phase::EndingDdls(mut left), Answer::Gone) => {
+            (TakeoverPhase::EndingDdls(mut left), TakeoverAnswer::Gone) => {
                 self.n_stays = 0;
                 left.pop();
-                if left.is_empty() { Phase::ReadingRows } else { Phase::EndingDdls(left) }
+                if left.is_empty() { TakeoverPhase::ReadingRows } else { TakeoverPhase::EndingDdls(left) }
             }
-            (Phase::EndingDdls(left), Answer::StillThere) => {
+            (TakeoverPhase::EndingDdls(left), TakeoverAnswer::StillThere) => {
                 self.n_stays += 1;
                 match left.last() {
                     Some(intent) if self.n_stays >= Self::MAX_STAYS => {
-                        Phase::Stopped(TakeoverError::DdlStays { statement: intent.statement.clone() })
+                        TakeoverPhase::Stopped(TakeoverError::DdlStays { statement: intent.statement.clone() })
                     }
-                    Some(_) | None => Phase::EndingDdls(left),
+                    Some(_) | None => TakeoverPhase::EndingDdls(left),
                 }
             }
             // C7, after C6 (rule 6).
-            (Phase::ReadingRows, Answer::Rows(rows)) => self.finish(rows),
+            (TakeoverPhase::ReadingRows, TakeoverAnswer::Rows(rows)) => self.finish(rows),
             (phase, _) => {
                 self.phase = phase;
                 let step = name(&self.step());
-                Phase::Stopped(TakeoverError::Unexpected { step })
+                TakeoverPhase::Stopped(TakeoverError::Unexpected { step })
             }
         }
     }
 
     fn kill_then_lock(
         &self,
-        choose: impl FnOnce(&Session) -> Vec<Session>,
-        phase: impl FnOnce(Vec<Session>) -> Phase,
-    ) -> Phase {
+        choose: impl FnOnce(&RegisteredSession) -> Vec<RegisteredSession>,
+        phase: impl FnOnce(Vec<RegisteredSession>) -> TakeoverPhase,
+    ) -> TakeoverPhase {
         let left = self.me.as_ref().map(choose).unwrap_or_default();
-        if left.is_empty() { Phase::Locking } else { phase(left) }
+        if left.is_empty() { TakeoverPhase::Locking } else { phase(left) }
     }
 
-    fn killed(&mut self, mut left: Vec<Session>, phase: impl FnOnce(Vec<Session>) -> Phase) -> Phase {
+    fn killed(
+        &mut self,
+        mut left: Vec<RegisteredSession>,
+        phase: impl FnOnce(Vec<RegisteredSession>) -> TakeoverPhase,
+    ) -> TakeoverPhase {
         left.pop();
         self.n_killed += 1;
-        if left.is_empty() { Phase::Locking } else { phase(left) }
+        if left.is_empty() { TakeoverPhase::Locking } else { phase(left) }
     }
 
-    fn try_again(&mut self, after: After) -> Phase {
+    fn try_again(&mut self, after: After) -> TakeoverPhase {
         self.n_lock_tries += 1;
         if self.n_lock_tries >= Self::MAX_LOCK_TRIES {
-            return Phase::RollingBack(After::Stop(TakeoverError::Locked { n_tries: self.n_lock_tries }));
+            return TakeoverPhase::RollingBack(After::Stop(TakeoverError::Locked { n_tries: self.n_lock_tries }));
         }
-        Phase::RollingBack(after)
+        TakeoverPhase::RollingBack(after)
     }
 
     /// Everything up to here may be repeated: claiming twice only raises `row_version` once more.
-    fn lost(&mut self) -> Phase {
+    fn lost(&mut self) -> TakeoverPhase {
         self.dead.extend(self.me.take());
         self.n_lost += 1;
         // Another connection has to be registered before it executes DDL, or a successor could not find it.
         self.claimed = None;
         if self.n_lost >= Self::MAX_LOST {
-            return Phase::Stopped(TakeoverError::Lost { n_tries: self.n_lost });
+            return TakeoverPhase::Stopped(TakeoverError::Lost { n_tries: self.n_lost });
         }
-        Phase::Connecting
+        TakeoverPhase::Connecting
     }
 
     fn refusal(&self, rows: &[ProgressRow]) -> Option<TakeoverError> {
@@ -393,16 +410,16 @@ impl Takeover {
         (0..self.claim.n_appliers.max(1)).filter(is_missing).collect()
     }
 
-    fn finish(&mut self, rows: Vec<ProgressRow>) -> Phase {
+    fn finish(&mut self, rows: Vec<ProgressRow>) -> TakeoverPhase {
         if let Some(stop) = self.refusal(&rows) {
-            return Phase::Stopped(stop);
+            return TakeoverPhase::Stopped(stop);
         }
         // Not only our epoch but our claim: another process with the same epoch claims all rows, too, and then only one
         // of the two may write. Otherwise each could use an applier that the other does not use.
         let found = rows.iter().map(|row| ((row.stream, row.applier), row.row_version)).collect();
         let is_ours = rows.iter().all(|row| row.epoch == self.claim.epoch) && self.claimed.as_ref() == Some(&found);
         match resume(&rows, StreamId::MAIN) {
-            Some(resume) if is_ours => Phase::Finished(Box::new(TakenOver {
+            Some(resume) if is_ours => TakeoverPhase::Finished(Box::new(TakenOver {
                 epoch: self.claim.epoch,
                 resume,
                 rows,
@@ -415,21 +432,21 @@ impl Takeover {
     }
 }
 
-fn name(step: &Step) -> &'static str {
+fn name(step: &TakeoverStep) -> &'static str {
     match step {
-        Step::Connect => "connect",
-        Step::ReadSessions => "read sessions",
-        Step::Kill(_) => "kill",
-        Step::LockRows => "lock rows",
-        Step::Claim { .. } => "claim",
-        Step::RollBack => "roll back",
-        Step::End(..) => "end session",
-        Step::Forget(_) => "forget session",
-        Step::ReadIntents => "read intents",
-        Step::EndDdl(_) => "end a DDL",
-        Step::ReadRows => "read rows",
-        Step::Finished(_) => "finished",
-        Step::Stopped(_) => "stopped",
+        TakeoverStep::Connect => "connect",
+        TakeoverStep::ReadSessions => "read sessions",
+        TakeoverStep::Kill(_) => "kill",
+        TakeoverStep::LockRows => "lock rows",
+        TakeoverStep::Claim { .. } => "claim",
+        TakeoverStep::RollBack => "roll back",
+        TakeoverStep::End(..) => "end session",
+        TakeoverStep::Forget(_) => "forget session",
+        TakeoverStep::ReadIntents => "read intents",
+        TakeoverStep::EndDdl(_) => "end a DDL",
+        TakeoverStep::ReadRows => "read rows",
+        TakeoverStep::Finished(_) => "finished",
+        TakeoverStep::Stopped(_) => "stopped",
     }
 }
 

@@ -4,6 +4,7 @@
 //! No I/O, no clock, no randomness. There is no list of errors here: each crate has its own enum and describes its
 //! variants through [`error::Coded`].
 
+pub mod backoff;
 pub mod error;
 pub mod flavor;
 pub mod gtid;
@@ -11,19 +12,18 @@ pub mod id;
 mod known_fault;
 pub mod location;
 pub mod name;
-pub mod backoff;
 pub mod position;
 mod progress_table;
 pub mod stage;
 pub mod time;
 
+pub use backoff::Pauses;
 pub use flavor::Flavor;
 pub use gtid::GtidSet;
 pub use id::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId};
 pub use known_fault::KnownFault;
 pub use location::Location;
 pub use name::{MasterName, SourceId, SubtaskId, TableName, TaskName, WorkerName};
-pub use backoff::Pauses;
 pub use position::BinlogPosition;
 pub use stage::{Stage, UnitKind};
 pub use time::UnixMillis;

@@ -17,7 +17,7 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts,
 
 use crate::{
     Error, Product, Result, error_number,
-    session_setup::{self, ForeignKeys, Purpose},
+    session_setup::{self, ForeignKeyChecks, Purpose},
     tls, wire,
 };
 
@@ -32,7 +32,7 @@ struct Inner {
     opts: Opts,
     config: DbConfig,
     purpose: Purpose,
-    foreign_keys: ForeignKeys,
+    foreign_keys: ForeignKeyChecks,
     connect_timeout: Duration,
     /// The server has asked for `sha256_password` before.
     needs_proxy: Arc<AtomicBool>,
@@ -51,7 +51,7 @@ impl Connector {
                 opts: opts(config),
                 config: config.clone(),
                 purpose,
-                foreign_keys: ForeignKeys::Unchecked,
+                foreign_keys: ForeignKeyChecks::Unchecked,
                 connect_timeout: Self::CONNECT_TIMEOUT,
                 needs_proxy: Arc::default(),
             }),
@@ -65,7 +65,7 @@ impl Connector {
 
     /// Sessions that write check foreign keys if the user's configuration says so; by default none does.
     pub fn with_foreign_keys_as_configured(&self) -> Self {
-        self.changed(|inner| inner.foreign_keys = ForeignKeys::AsConfigured)
+        self.changed(|inner| inner.foreign_keys = ForeignKeyChecks::AsConfigured)
     }
 
     pub fn with_connect_timeout(&self, timeout: Duration) -> Self {

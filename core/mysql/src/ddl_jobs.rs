@@ -3,7 +3,7 @@
 //! It reads the tables in the schema `mysql`, which fail when the user lacks the privilege. It never reads
 //! `information_schema.ddl_jobs`, which is empty then.
 
-use dm_fence::{Job, JobState};
+use dm_fence::{DdlJob, JobState};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{Error, Result, error_number, text::literal};
@@ -60,18 +60,18 @@ pub fn find_sql(mark: &str, floor: u64) -> String {
 }
 
 /// Executes [`find_sql`].
-pub async fn find(conn: &mut Conn, mark: &str, floor: u64) -> Result<Vec<Job>> {
+pub async fn find(conn: &mut Conn, mark: &str, floor: u64) -> Result<Vec<DdlJob>> {
     let rows: Vec<Row> = conn.query(find_sql(mark, floor)).await.map_err(Error::query(DOING))?;
     Ok(rows.iter().map(job).collect())
 }
 
-fn job(row: &Row) -> Job {
+fn job(row: &Row) -> DdlJob {
     const BY_SYSTEM: &str = "2";
     const UNKNOWN_ERROR: u16 = 1105;
     let text = |at: usize| row.get_opt::<String, _>(at).and_then(std::result::Result::ok);
     // An ALTER with several clauses has a list of counts.
     let counts = [5, 6].map(|at| text(at).unwrap_or_default()).join(",");
-    Job {
+    DdlJob {
         id: text(0).and_then(|id| id.parse().ok()).unwrap_or_default(),
         state: text(1).and_then(|state| state.parse().ok()).map_or(JobState::Running, JobState::of_number),
         is_stopped_by_system: text(2).as_deref() == Some(BY_SYSTEM),

@@ -4,7 +4,7 @@ use dm_model::error::{Class, Code, Coded, Level, Retry, Scope};
 
 use crate::{
     redact::{self, Sent},
-    tls::{self, TlsError},
+    tls::{self, DatabaseTlsError},
     workaround,
 };
 
@@ -96,7 +96,7 @@ pub enum Error {
     Tls {
         host: String,
         #[source]
-        source: TlsError,
+        source: DatabaseTlsError,
     },
     #[error("{host}:{port} did not answer within {seconds} s")]
     ConnectTimeout { host: String, port: u16, seconds: u64 },

@@ -4,7 +4,7 @@ use dm_model::error::Retry;
 
 /// What kind of failure a number stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FailureKind {
     /// The transaction was, or can be, rolled back; the same statements may succeed.
     Conflict,
     /// The server is stopping, or not ready yet.
@@ -26,25 +26,27 @@ pub fn number(error: &mysql_async::Error) -> Option<u16> {
     }
 }
 
-pub fn kind(number: u16) -> Kind {
+pub fn kind(number: u16) -> FailureKind {
     match number {
         // Lock wait timeout, deadlock, record changed since last read (MariaDB), commit conflict (Galera).
-        1205 | 1213 | 1020 | 1180 | 1637 | 3572 | 1614 => Kind::Conflict,
+        1205 | 1213 | 1020 | 1180 | 1637 | 3572 | 1614 => FailureKind::Conflict,
         // TiDB: write conflicts, a structure that is old, changed or changing, locks that expired.
-        8002 | 8005 | 8022 | 8027 | 8028 | 8229 | 8245 | 9007 => Kind::Conflict,
+        8002 | 8005 | 8022 | 8027 | 8028 | 8229 | 8245 | 9007 => FailureKind::Conflict,
         // `max_execution_time`. TiDB: the server is out of memory, a resource group is not ready or throttled.
-        3024 | 8176 | 8251 | 8252 => Kind::Unavailable,
+        3024 | 8176 | 8251 | 8252 => FailureKind::Unavailable,
         // Too many connections, host blocked, shutting down, aborted, gone, connection killed, out of resources.
         1037 | 1040 | 1041 | 1042 | 1043 | 1053 | 1077 | 1078 | 1079 | 1152 | 1158 | 1159 | 1160 | 1161 | 1184
-        | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168 | 3169 | 4031 => Kind::Unavailable,
+        | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168 | 3169 | 4031 => FailureKind::Unavailable,
         // Read-only for the time of a failover, Galera node not ready.
-        1047 | 1290 | 1792 | 3100 | 3101 => Kind::Unavailable,
+        1047 | 1290 | 1792 | 3100 | 3101 => FailureKind::Unavailable,
         // Disk full, and "the table is full", which InnoDB reports for a full disk. MEMORY tables report it for their
         // own limit.
-        1021 | 1114 => Kind::Full,
+        1021 | 1114 => FailureKind::Full,
         // TiDB: placement driver and storage timeouts and overload, undetermined results.
-        8501 | 9001 | 9002 | 9003 | 9004 | 9005 | 9006 | 9008 | 9009 | 9010 | 9011 | 9012 | 9013 => Kind::Unavailable,
-        _ => Kind::Statement,
+        8501 | 9001 | 9002 | 9003 | 9004 | 9005 | 9006 | 9008 | 9009 | 9010 | 9011 | 9012 | 9013 => {
+            FailureKind::Unavailable
+        }
+        _ => FailureKind::Statement,
     }
 }
 
@@ -52,8 +54,8 @@ pub fn kind(number: u16) -> Kind {
 pub fn retry(error: &mysql_async::Error) -> Retry {
     match error {
         mysql_async::Error::Server(server) => match kind(server.code) {
-            Kind::Conflict | Kind::Unavailable | Kind::Full => Retry::Backoff,
-            Kind::Statement => Retry::Never,
+            FailureKind::Conflict | FailureKind::Unavailable | FailureKind::Full => Retry::Backoff,
+            FailureKind::Statement => Retry::Never,
         },
         mysql_async::Error::Io(mysql_async::IoError::Tls(_)) | mysql_async::Error::Url(_) => Retry::Never,
         mysql_async::Error::Io(mysql_async::IoError::Io(_))
@@ -94,10 +96,10 @@ mod tests {
 
     #[test]
     fn data_errors_are_for_a_person_and_deadlocks_are_not() {
-        assert_eq!(kind(1213), Kind::Conflict);
-        assert_eq!(kind(2013), Kind::Unavailable);
+        assert_eq!(kind(1213), FailureKind::Conflict);
+        assert_eq!(kind(2013), FailureKind::Unavailable);
         for number in [1062, 1146, 1054, 1406, 1064, 1045] {
-            assert_eq!(kind(number), Kind::Statement);
+            assert_eq!(kind(number), FailureKind::Statement);
         }
     }
 

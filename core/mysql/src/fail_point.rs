@@ -47,7 +47,7 @@ pub const POINTS: [&str; 30] = [
 
 /// A rule of the fence that a test switches off to show that its checks detect the consequences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mutant {
+pub enum FenceMutant {
     /// Transactions are committed whatever the fence's answer is.
     NoFenceCheck,
     /// A new owner starts after the smallest watermark and skips nothing.
@@ -56,7 +56,7 @@ pub enum Mutant {
     UnknownCommitIsFailure,
 }
 
-impl Mutant {
+impl FenceMutant {
     pub const ALL: [Self; 3] = [Self::NoFenceCheck, Self::ResumeWithoutCommittedAbove, Self::UnknownCommitIsFailure];
 
     /// As `DM_MUTANT` names it.
@@ -71,7 +71,7 @@ impl Mutant {
 
 #[cfg(not(feature = "fail-points"))]
 mod inert {
-    use super::Mutant;
+    use super::FenceMutant;
 
     /// A fail point.
     #[inline(always)]
@@ -85,7 +85,7 @@ mod inert {
 
     /// Whether the rule is switched off.
     #[inline(always)]
-    pub fn is_mutant(_mutant: Mutant) -> bool {
+    pub fn is_mutant(_mutant: FenceMutant) -> bool {
         false
     }
 }

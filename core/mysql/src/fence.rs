@@ -10,11 +10,9 @@ pub mod applier;
 pub mod chunk;
 pub mod current_structure;
 pub mod ddl;
-pub mod task_fact;
 pub mod intent;
 mod lost_commit;
 pub mod merged_table;
-mod sql_mode_hint;
 pub mod open;
 pub mod outcome;
 pub mod prepared_xa;
@@ -23,14 +21,16 @@ pub mod remove_meta;
 pub mod resolve_commit;
 pub mod row;
 mod running_ddl;
-pub mod tidb_server;
 pub mod session;
+mod sql_mode_hint;
 pub mod stream;
 pub mod structure;
 pub mod table_copy;
 pub mod table_stream;
 pub mod tables;
 pub mod takeover;
+pub mod task_fact;
+pub mod tidb_server;
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
@@ -42,11 +42,11 @@ use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 
 use crate::{Connector, Purpose, text};
 
-pub use applier::{Applier, Part, SqlWrite};
+pub use applier::{Applier, SqlWrite, TimedPart};
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl};
 pub use outcome::ApplierOutcome;
 pub use remove_meta::remove_meta;
-pub use row::{Contents, appliers_present, newest_epoch};
+pub use row::{RowColumns, appliers_present, newest_epoch};
 pub use tables::ensure_meta_tables;
 pub use takeover::{TakeoverOptions, TakeoverReport, take_over};
 

@@ -17,7 +17,7 @@ pub struct Grants {
 
 /// What a connection's user needs its privileges for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
+pub enum PrivilegeNeed {
     /// Streaming the binlog.
     Replication,
     /// Reading tables for the snapshot; with a global read lock or without.
@@ -39,7 +39,7 @@ pub enum Need {
     TableIds,
 }
 
-impl Need {
+impl PrivilegeNeed {
     /// The privileges; for each of them, any of the alternatives is sufficient.
     pub fn privileges(self) -> &'static [&'static [&'static str]] {
         match self {
@@ -111,7 +111,7 @@ impl Grants {
 
     /// The missing privileges, as users grant them. `schemas` are those that are used; if there are none, the
     /// privileges must be global. Privileges that exist only globally are always checked globally.
-    pub fn missing(&self, need: Need, schemas: &[&str]) -> Vec<String> {
+    pub fn missing(&self, need: PrivilegeNeed, schemas: &[&str]) -> Vec<String> {
         let holds = |privilege: &str| {
             self.has_globally(privilege)
                 || (!is_global_only(privilege)
@@ -237,20 +237,23 @@ mod tests {
     #[test]
     fn what_a_replication_user_lacks_is_named() {
         let grants = Grants::parse(&["GRANT SELECT, REPLICATION SLAVE ON *.* TO `dm`@`%`"]);
-        assert_eq!(grants.missing(Need::Replication, &[]), ["REPLICATION CLIENT"]);
-        assert_eq!(grants.missing(Need::Dump { with_lock: false }, &["a"]), Vec::<String>::new());
-        assert_eq!(grants.missing(Need::Dump { with_lock: true }, &["a"]), ["RELOAD", "LOCK TABLES"]);
+        assert_eq!(grants.missing(PrivilegeNeed::Replication, &[]), ["REPLICATION CLIENT"]);
+        assert_eq!(grants.missing(PrivilegeNeed::Dump { with_lock: false }, &["a"]), Vec::<String>::new());
+        assert_eq!(grants.missing(PrivilegeNeed::Dump { with_lock: true }, &["a"]), ["RELOAD", "LOCK TABLES"]);
     }
 
     #[test]
     fn all_privileges_grant_all_and_on_a_schema_only_there() {
         let root = Grants::parse(&["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost` WITH GRANT OPTION"]);
-        assert!(root.missing(Need::Target, &[]).is_empty() && root.missing(Need::Replication, &[]).is_empty());
+        assert!(
+            root.missing(PrivilegeNeed::Target, &[]).is_empty()
+                && root.missing(PrivilegeNeed::Replication, &[]).is_empty()
+        );
         let one = Grants::parse(&["GRANT USAGE ON *.* TO 'u'@'%'", r"GRANT ALL PRIVILEGES ON `my\_db%`.* TO 'u'@'%'"]);
-        assert!(one.missing(Need::Target, &["my_db", "my_db2"]).is_empty());
-        assert_eq!(one.missing(Need::Target, &["myxdb"]).len(), 8);
+        assert!(one.missing(PrivilegeNeed::Target, &["my_db", "my_db2"]).is_empty());
+        assert_eq!(one.missing(PrivilegeNeed::Target, &["myxdb"]).len(), 8);
         assert!(!one.has_on_schema("REPLICATION SLAVE", "other"));
-        assert_eq!(one.missing(Need::Replication, &["my_db"]).len(), 2);
+        assert_eq!(one.missing(PrivilegeNeed::Replication, &["my_db"]).len(), 2);
     }
 
     #[test]
@@ -263,14 +266,14 @@ mod tests {
     fn mariadb_names_of_privileges_will_do() {
         let grants =
             Grants::parse(&["GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO `dm`@`%` IDENTIFIED BY PASSWORD 'x'"]);
-        assert!(grants.missing(Need::Replication, &[]).is_empty());
+        assert!(grants.missing(PrivilegeNeed::Replication, &[]).is_empty());
     }
 
     #[test]
     fn process_is_only_held_on_everything() {
         let all_of_one = Grants::parse(&["GRANT ALL PRIVILEGES ON `s`.* TO `dm`@`%`"]);
-        assert_eq!(all_of_one.missing(Need::Resume, &["s"]), ["PROCESS"]);
-        assert!(Grants::parse(&["GRANT PROCESS ON *.* TO `dm`@`%`"]).missing(Need::Resume, &["s"]).is_empty());
+        assert_eq!(all_of_one.missing(PrivilegeNeed::Resume, &["s"]), ["PROCESS"]);
+        assert!(Grants::parse(&["GRANT PROCESS ON *.* TO `dm`@`%`"]).missing(PrivilegeNeed::Resume, &["s"]).is_empty());
     }
 
     #[test]

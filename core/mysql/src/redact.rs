@@ -19,7 +19,7 @@ pub enum Sent {
 
 /// How much of a message may be shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Shown {
+enum Disclosure {
     Whole,
     /// Up to the mark, where the value begins.
     UpTo(&'static str),
@@ -65,12 +65,12 @@ pub fn server_error(error: Error, sent: Sent) -> Error {
 /// A message of a server by its number, without values.
 pub fn message_without_values(number: u16, message: &str, sent: Sent) -> String {
     match shown(number) {
-        Shown::Whole => message.to_owned(),
-        Shown::UpTo(mark) => message.find(mark).map_or(WITHHELD, |at| &message[..at]).to_owned(),
-        Shown::Around(before, behind) => around(message, before, behind, false),
-        Shown::AroundWithRow(before, behind) => around(message, before, behind, true),
-        Shown::As(words) => words.to_owned(),
-        Shown::Unknown => match sent {
+        Disclosure::Whole => message.to_owned(),
+        Disclosure::UpTo(mark) => message.find(mark).map_or(WITHHELD, |at| &message[..at]).to_owned(),
+        Disclosure::Around(before, behind) => around(message, before, behind, false),
+        Disclosure::AroundWithRow(before, behind) => around(message, before, behind, true),
+        Disclosure::As(words) => words.to_owned(),
+        Disclosure::Unknown => match sent {
             Sent::Rows => WITHHELD.to_owned(),
             Sent::Names => message.to_owned(),
         },
@@ -95,25 +95,25 @@ fn ends_with_row(tail: &str) -> bool {
     !row.is_empty() && row.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn shown(number: u16) -> Shown {
+fn shown(number: u16) -> Disclosure {
     match number {
         // Duplicate entry '…' for key 'k'.
-        1062 | 1586 => Shown::Around("Duplicate entry ", " for key "),
+        1062 | 1586 => Disclosure::Around("Duplicate entry ", " for key "),
         // Incorrect … value: '…' for column 'c' at row 1; Truncated incorrect … value: '…'.
-        1366 | 1292 | 1525 | 1411 => Shown::AroundWithRow("value: ", " for column "),
+        1366 | 1292 | 1525 | 1411 => Disclosure::AroundWithRow("value: ", " for column "),
         // Invalid JSON text: … at position 9 in value for column 't.j'.
-        3140 => Shown::Around("Invalid JSON text", " in value for column "),
+        3140 => Disclosure::Around("Invalid JSON text", " in value for column "),
         // Table has no partition for value ….
-        1526 => Shown::UpTo(" value "),
+        1526 => Disclosure::UpTo(" value "),
         // … near '…' at line 1.
-        1064 | 1149 => Shown::UpTo(" near "),
+        1064 | 1149 => Disclosure::UpTo(" near "),
         // … value is out of range in '…'; constant … overflows …; Illegal … '…' value found during parsing.
-        1690 | 1367 => Shown::As("a value is out of range or not understood"),
+        1690 | 1367 => Disclosure::As("a value is out of range or not understood"),
         // TiDB: Write conflict, …, key={…}; the key has values of indexes.
-        8005 | 9007 | 8024 | 8141 => Shown::UpTo("key="),
-        8147 => Shown::As("the transaction has a duplicate key"),
-        _ if WITHOUT_VALUES.binary_search(&number).is_ok() => Shown::Whole,
-        _ => Shown::Unknown,
+        8005 | 9007 | 8024 | 8141 => Disclosure::UpTo("key="),
+        8147 => Disclosure::As("the transaction has a duplicate key"),
+        _ if WITHOUT_VALUES.binary_search(&number).is_ok() => Disclosure::Whole,
+        _ => Disclosure::Unknown,
     }
 }
 

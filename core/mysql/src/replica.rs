@@ -17,12 +17,12 @@ use mysql_common::{
 use self::skip::{FIRST_OFFSET, Skip};
 use crate::{
     Connector, Error, Result,
-    wire::{END, OK, handshake, packets::Packets},
+    wire::{END, OK, handshake, packets::PacketStream},
 };
 
 /// Where the stream shall begin.
 #[derive(Debug, Clone)]
-pub enum Begin {
+pub enum DumpStart {
     /// After all transactions of this set (MySQL).
     Gtids(Vec<Sid<'static>>),
     /// At an offset of a file; an empty name leaves it to the session's `@slave_connect_state` (MariaDB).
@@ -32,7 +32,7 @@ pub enum Begin {
 /// A connection that may become a stream of events.
 #[derive(Debug)]
 pub struct Replica {
-    packets: Packets,
+    packets: PacketStream,
 }
 
 impl Connector {
@@ -94,7 +94,7 @@ impl Replica {
     }
 
     /// Registers as a replica and asks for events.
-    pub async fn dump(mut self, server_id: u32, begin: &Begin) -> mysql_async::Result<Events> {
+    pub async fn dump(mut self, server_id: u32, begin: &DumpStart) -> mysql_async::Result<Events> {
         // the server shall send checksums as they are in its files
         self.execute("SET @master_binlog_checksum = 'ALL', @source_binlog_checksum = 'ALL'").await?;
         let mut register = Vec::new();
@@ -104,12 +104,12 @@ impl Replica {
         self.packets.read().await?;
         // The request has 32 bits for the offset, but a large transaction can make a file longer than that.
         let skip = match begin {
-            Begin::Position { offset, .. } if *offset > u64::from(u32::MAX) => Some(Skip::to(*offset)),
-            Begin::Position { .. } | Begin::Gtids(_) => None,
+            DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) => Some(Skip::to(*offset)),
+            DumpStart::Position { .. } | DumpStart::Gtids(_) => None,
         };
         let request = match begin {
-            Begin::Gtids(sids) => BinlogRequest::new(server_id).with_use_gtid(true).with_sids(sids.iter().cloned()),
-            Begin::Position { file, offset } => {
+            DumpStart::Gtids(sids) => BinlogRequest::new(server_id).with_use_gtid(true).with_sids(sids.iter().cloned()),
+            DumpStart::Position { file, offset } => {
                 let offset = if skip.is_some() { FIRST_OFFSET } else { *offset };
                 BinlogRequest::new(server_id).with_filename(file.as_bytes()).with_pos(offset)
             }
@@ -133,7 +133,7 @@ impl Replica {
 /// Events in the order of the source's log.
 #[derive(Debug)]
 pub struct Events {
-    packets: Packets,
+    packets: PacketStream,
     skip: Option<Skip>,
 }
 

@@ -19,7 +19,7 @@ const KEY_TOO_LONG: u16 = 1071;
 
 /// What the target has answered to a CREATE TABLE.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum CreateAnswer {
     /// `ignored`: its warnings about clauses without effect.
     Created {
         ignored: Vec<String>,
@@ -58,7 +58,7 @@ impl Scratch {
     }
 
     /// Creates [`table`](Self::table) with the statement, and drops it again.
-    pub async fn try_create(&mut self, sql: &str) -> Result<Answer> {
+    pub async fn try_create(&mut self, sql: &str) -> Result<CreateAnswer> {
         if let Some(refused) = refusal(&mut self.conn, sql).await? {
             return Ok(refused);
         }
@@ -67,10 +67,10 @@ impl Scratch {
         self.conn.query_drop(format!("DROP TABLE {}", self.table())).await.map_err(Error::query(DOING))?;
         if let Some((_, number, message)) = warnings.iter().find(|(level, n, _)| *n == KEY_TOO_LONG && level != "Note")
         {
-            return Ok(Answer::Refused { number: *number, message: message.clone() });
+            return Ok(CreateAnswer::Refused { number: *number, message: message.clone() });
         }
         let ignored = warnings.into_iter().filter(|(_, number, _)| *number == IGNORED_CLAUSE);
-        Ok(Answer::Created { ignored: ignored.map(|(_, _, message)| message).collect() })
+        Ok(CreateAnswer::Created { ignored: ignored.map(|(_, _, message)| message).collect() })
     }
 
     /// Drops the schema.
@@ -81,11 +81,11 @@ impl Scratch {
 }
 
 /// Executes a statement that the server may refuse. The client library would log that as an error.
-async fn refusal(conn: &mut Conn, sql: &str) -> Result<Option<Answer>> {
+async fn refusal(conn: &mut Conn, sql: &str) -> Result<Option<CreateAnswer>> {
     match conn.query_drop(sql).with_subscriber(NoSubscriber::default()).await {
         Ok(()) => Ok(None),
         Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
-            Ok(Some(Answer::Refused { number: error.code, message: error.message }))
+            Ok(Some(CreateAnswer::Refused { number: error.code, message: error.message }))
         }
         Err(error) => Err(Error::query(DOING)(error)),
     }

@@ -43,7 +43,7 @@ pub enum Purpose {
 
 /// Whether writing sessions check foreign keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ForeignKeys {
+pub enum ForeignKeyChecks {
     /// Never, whatever the user sets: a full copy writes children before their parents.
     Unchecked,
     /// As the user sets it; by default they are not checked.
@@ -56,7 +56,7 @@ const OURS: [&str; 3] = ["time_zone", "sql_mode", "autocommit"];
 pub(crate) fn statements(
     purpose: Purpose,
     product: Product,
-    foreign_keys: ForeignKeys,
+    foreign_keys: ForeignKeyChecks,
     user: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let is_mariadb = product == Product::MariaDb;
@@ -83,7 +83,7 @@ pub(crate) fn statements(
         if OURS.contains(&name.as_str()) {
             continue;
         }
-        if writes && name == "foreign_key_checks" && foreign_keys == ForeignKeys::Unchecked {
+        if writes && name == "foreign_key_checks" && foreign_keys == ForeignKeyChecks::Unchecked {
             continue;
         }
         if is_identifier(name) {
@@ -173,10 +173,10 @@ mod tests {
     use super::*;
 
     fn all(purpose: Purpose, version: &str, user: &[(&str, &str)]) -> String {
-        with(ForeignKeys::AsConfigured, purpose, version, user)
+        with(ForeignKeyChecks::AsConfigured, purpose, version, user)
     }
 
-    fn with(foreign_keys: ForeignKeys, purpose: Purpose, version: &str, user: &[(&str, &str)]) -> String {
+    fn with(foreign_keys: ForeignKeyChecks, purpose: Purpose, version: &str, user: &[(&str, &str)]) -> String {
         let user = user.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         statements(purpose, Product::of(version, ""), foreign_keys, &user).join(";\n")
     }
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_copy_checks_no_foreign_keys_whatever_the_user_sets() {
         for purpose in [Purpose::Applier, Purpose::TargetWrite] {
-            let sql = with(ForeignKeys::Unchecked, purpose, "9.7.4", &[("foreign_key_checks", "1")]);
+            let sql = with(ForeignKeyChecks::Unchecked, purpose, "9.7.4", &[("foreign_key_checks", "1")]);
             assert!(sql.contains("foreign_key_checks = 0") && !sql.contains("foreign_key_checks = 1"), "{sql}");
         }
     }

@@ -19,7 +19,7 @@ use rustls::{
 
 /// Why a description cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
+pub enum DatabaseTlsError {
     #[error("{part} is not readable as PEM")]
     Pem { part: &'static str },
     #[error("the certificates cannot be used")]
@@ -36,37 +36,37 @@ pub(crate) fn install_provider() {
     });
 }
 
-pub(crate) fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, TlsError> {
+pub(crate) fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, DatabaseTlsError> {
     install_provider();
     let mut roots = RootCertStore::empty();
     match &tls.ca_pem {
         Some(pem) => {
             for certificate in certificates(pem, "`ssl-ca`")? {
-                roots.add(certificate).map_err(TlsError::Certificates)?;
+                roots.add(certificate).map_err(DatabaseTlsError::Certificates)?;
             }
         }
         None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
     }
     let names = tls.cert_allowed_cn.clone();
     let host = tls.verify_identity || tls.ca_pem.is_none() && names.is_empty();
-    let authority = WebPkiServerVerifier::builder(Arc::new(roots)).build().map_err(TlsError::Authority)?;
+    let authority = WebPkiServerVerifier::builder(Arc::new(roots)).build().map_err(DatabaseTlsError::Authority)?;
     let verifier = Arc::new(Verifier { authority, names, host });
     let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&tls.cert_pem, &tls.key_pem) {
         (Some(certificate), Some(key)) => {
-            let key = PrivateKeyDer::from_pem_slice(&key.0).map_err(|_| TlsError::Pem { part: "`ssl-key`" })?;
+            let key = PrivateKeyDer::from_pem_slice(&key.0).map_err(|_| DatabaseTlsError::Pem { part: "`ssl-key`" })?;
             let chain = certificates(certificate, "`ssl-cert`")?;
-            builder.with_client_auth_cert(chain, key).map_err(TlsError::Certificates)?
+            builder.with_client_auth_cert(chain, key).map_err(DatabaseTlsError::Certificates)?
         }
         _ => builder.with_no_client_auth(),
     };
     Ok(Arc::new(config))
 }
 
-fn certificates(pem: &[u8], part: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn certificates(pem: &[u8], part: &'static str) -> Result<Vec<CertificateDer<'static>>, DatabaseTlsError> {
     let all: Vec<_> =
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| TlsError::Pem { part })?;
-    if all.is_empty() { Err(TlsError::Pem { part }) } else { Ok(all) }
+        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| DatabaseTlsError::Pem { part })?;
+    if all.is_empty() { Err(DatabaseTlsError::Pem { part }) } else { Ok(all) }
 }
 
 /// Checks the authority first, then the names.

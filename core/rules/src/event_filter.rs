@@ -46,22 +46,22 @@ pub enum FilterDecision<'a> {
 /// Compiled filters. The default keeps everything.
 #[derive(Debug, Clone, Default)]
 pub struct EventFilter {
-    rules: Vec<Compiled>,
+    rules: Vec<CompiledFilter>,
     collisions: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
-struct Compiled {
+struct CompiledFilter {
     label: String,
     schema: Wildcard,
     table: Option<Wildcard>,
-    events: Vec<Listed>,
+    events: Vec<ListedEvent>,
     sql: Option<Regex>,
-    action: Action,
+    action: FilterAction,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
+enum FilterAction {
     Do,
     Ignore,
     Error,
@@ -69,7 +69,7 @@ enum Action {
 
 /// One word of a rule's `events`.
 #[derive(Debug, Clone, Copy)]
-enum Listed {
+enum ListedEvent {
     All,
     AllDml,
     AllDdl,
@@ -86,7 +86,7 @@ impl EventFilter {
         let mut filter = Self::default();
         let mut seen = std::collections::BTreeSet::new();
         for rule in rules {
-            let compiled = Compiled::new(rule, case)?;
+            let compiled = CompiledFilter::new(rule, case)?;
             if seen.insert((case.fold(&rule.schema_pattern), case.fold(&rule.table_pattern))) {
                 filter.rules.push(compiled);
             } else {
@@ -109,7 +109,7 @@ impl EventFilter {
     /// Judges one event. `table` is empty for a statement about a schema; both names are empty and `event` is `None` for
     /// a statement that cannot be parsed. `sql` is the statement where there is one.
     pub fn judge(&self, schema: &str, table: &str, event: Option<EventName>, sql: Option<&str>) -> FilterDecision<'_> {
-        let applies = |rule: &&Compiled| {
+        let applies = |rule: &&CompiledFilter| {
             rule.schema.matches(schema) && rule.table.as_ref().is_none_or(|pattern| pattern.matches(table))
         };
         self.rules.iter().filter(applies).find_map(|rule| rule.judge(event, sql)).unwrap_or(FilterDecision::Keep)
@@ -135,7 +135,7 @@ impl EventFilter {
     }
 }
 
-impl Compiled {
+impl CompiledFilter {
     fn new(rule: &Rule, case: CaseSensitivity) -> Result<Self, Error> {
         let in_field = |field| {
             move |source: PatternError| Error::EventFilterPattern {
@@ -151,9 +151,9 @@ impl Compiled {
             reason,
         };
         let action = match rule.action.as_str() {
-            "Do" => Action::Do,
-            "Ignore" => Action::Ignore,
-            "Error" => Action::Error,
+            "Do" => FilterAction::Do,
+            "Ignore" => FilterAction::Ignore,
+            "Error" => FilterAction::Error,
             other => return Err(refuse(format!("action `{other}` is not one of `Do`, `Ignore`, `Error`"))),
         };
         let table = match rule.table_pattern.as_str() {
@@ -166,7 +166,7 @@ impl Compiled {
                 compile_regex(&patterns.join("|"), CaseSensitivity::Insensitive).map_err(in_field("sql-pattern"))?,
             ),
         };
-        let events = rule.events.iter().map(|text| Listed::parse(text)).collect::<Result<_, _>>();
+        let events = rule.events.iter().map(|text| ListedEvent::parse(text)).collect::<Result<_, _>>();
         Ok(Self {
             label: format!("`{}`.`{}` {}", rule.schema_pattern, rule.table_pattern, rule.action),
             schema: Wildcard::compile(&rule.schema_pattern, case).map_err(in_field("schema-pattern"))?,
@@ -188,9 +188,9 @@ impl Compiled {
 
     fn decide(&self, matched: bool, event: Option<EventName>) -> Option<FilterDecision<'_>> {
         match (self.action, matched) {
-            (Action::Ignore, true) | (Action::Do, false) => Some(FilterDecision::Drop),
-            (Action::Error, true) => Some(FilterDecision::Error(&self.label, event)),
-            (Action::Do, true) | (Action::Ignore | Action::Error, false) => None,
+            (FilterAction::Ignore, true) | (FilterAction::Do, false) => Some(FilterDecision::Drop),
+            (FilterAction::Error, true) => Some(FilterDecision::Error(&self.label, event)),
+            (FilterAction::Do, true) | (FilterAction::Ignore | FilterAction::Error, false) => None,
         }
     }
 
@@ -199,27 +199,27 @@ impl Compiled {
         let is_dml = event.class() == EventClass::Dml;
         for listed in &self.events {
             match listed {
-                Listed::All => return true,
-                Listed::None => return false,
-                Listed::AllDml if is_dml => return true,
-                Listed::NoneDml if is_dml => return false,
-                Listed::AllDdl if !is_dml => return true,
-                Listed::NoneDdl if !is_dml => return false,
-                Listed::IncompatibleDdl if event.class() == EventClass::IncompatibleDdl => return true,
-                Listed::One(name) if *name == event => return true,
-                Listed::AllDml
-                | Listed::NoneDml
-                | Listed::AllDdl
-                | Listed::NoneDdl
-                | Listed::IncompatibleDdl
-                | Listed::One(_) => {}
+                ListedEvent::All => return true,
+                ListedEvent::None => return false,
+                ListedEvent::AllDml if is_dml => return true,
+                ListedEvent::NoneDml if is_dml => return false,
+                ListedEvent::AllDdl if !is_dml => return true,
+                ListedEvent::NoneDdl if !is_dml => return false,
+                ListedEvent::IncompatibleDdl if event.class() == EventClass::IncompatibleDdl => return true,
+                ListedEvent::One(name) if *name == event => return true,
+                ListedEvent::AllDml
+                | ListedEvent::NoneDml
+                | ListedEvent::AllDdl
+                | ListedEvent::NoneDdl
+                | ListedEvent::IncompatibleDdl
+                | ListedEvent::One(_) => {}
             }
         }
         false
     }
 }
 
-impl Listed {
+impl ListedEvent {
     fn parse(text: &str) -> Result<Self, UnknownEvent> {
         Ok(match text.to_lowercase().as_str() {
             "all" => Self::All,

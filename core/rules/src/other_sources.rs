@@ -7,7 +7,7 @@ use dm_model::TableName;
 use crate::{
     CaseSensitivity, Error,
     block_allow::{self, BlockAllowList},
-    route::{self, Router, Way},
+    route::{self, Reachability, Router},
 };
 
 /// Compiled rules of sources that are not ours. The default has none.
@@ -37,13 +37,13 @@ impl OtherSources {
     }
 
     /// How one of them can come to a table of the target.
-    pub fn way_to(&self, target: &TableName) -> Way {
-        self.0.iter().map(|(allowed, router)| router.way_to(target, allowed)).max().unwrap_or(Way::None)
+    pub fn way_to(&self, target: &TableName) -> Reachability {
+        self.0.iter().map(|(allowed, router)| router.way_to(target, allowed)).max().unwrap_or(Reachability::None)
     }
 
     /// The same for a schema of the target.
-    pub fn way_to_schema(&self, target: &str) -> Way {
-        self.0.iter().map(|(allowed, router)| router.way_to_schema(target, allowed)).max().unwrap_or(Way::None)
+    pub fn way_to_schema(&self, target: &str) -> Reachability {
+        self.0.iter().map(|(allowed, router)| router.way_to_schema(target, allowed)).max().unwrap_or(Reachability::None)
     }
 }
 
@@ -62,11 +62,11 @@ mod tests {
         };
         let sources = [(&shop, &[][..]), (&other, std::slice::from_ref(&route))];
         let others = OtherSources::compile(sources, None).unwrap();
-        assert_eq!(others.way_to(&TableName::new("shop", "t")), Way::SameName);
-        assert_eq!(others.way_to(&TableName::new("crm", "t")), Way::Route);
-        assert_eq!(others.way_to(&TableName::new("other", "t")), Way::None);
-        assert_eq!(others.way_to_schema("crm"), Way::Route);
-        assert_eq!(others.way_to_schema("elsewhere"), Way::None);
-        assert_eq!(OtherSources::default().way_to(&TableName::new("shop", "t")), Way::None);
+        assert_eq!(others.way_to(&TableName::new("shop", "t")), Reachability::SameName);
+        assert_eq!(others.way_to(&TableName::new("crm", "t")), Reachability::Route);
+        assert_eq!(others.way_to(&TableName::new("other", "t")), Reachability::None);
+        assert_eq!(others.way_to_schema("crm"), Reachability::Route);
+        assert_eq!(others.way_to_schema("elsewhere"), Reachability::None);
+        assert_eq!(OtherSources::default().way_to(&TableName::new("shop", "t")), Reachability::None);
     }
 }

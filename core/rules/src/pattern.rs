@@ -75,9 +75,9 @@ impl Pattern {
     pub(crate) fn only_name(&self) -> Option<String> {
         match self {
             Self::Wildcard(Wildcard { characters, open_end: false, .. }) => {
-                let literal = |piece: &Piece| match piece {
-                    Piece::Literal(literal) => Some(*literal),
-                    Piece::Any | Piece::Set { .. } => None,
+                let literal = |piece: &WildcardToken| match piece {
+                    WildcardToken::Literal(literal) => Some(*literal),
+                    WildcardToken::Any | WildcardToken::Set { .. } => None,
                 };
                 characters.iter().map(literal).collect()
             }
@@ -97,13 +97,13 @@ pub(crate) fn compile_regex(text: &str, case: CaseSensitivity) -> Result<Regex, 
 /// A compiled wildcard pattern. The whole name must match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wildcard {
-    characters: Vec<Piece>,
+    characters: Vec<WildcardToken>,
     open_end: bool,
     case: CaseSensitivity,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Piece {
+enum WildcardToken {
     Literal(char),
     Any,
     Set { negated: bool, ranges: Vec<(char, char)> },
@@ -125,16 +125,16 @@ impl Wildcard {
                     break;
                 }
                 '*' => return Err(PatternError::StarNotLast { pattern: whole() }),
-                '?' => Piece::Any,
+                '?' => WildcardToken::Any,
                 '[' => match text[at..].iter().position(|c| *c == ']') {
-                    None => Piece::Literal('['),
+                    None => WildcardToken::Literal('['),
                     Some(length) => {
                         let inner = &text[at + 1..at + length];
                         at += length;
                         parse_set(inner).ok_or_else(|| PatternError::EmptySet { pattern: whole() })?
                     }
                 },
-                literal => Piece::Literal(literal),
+                literal => WildcardToken::Literal(literal),
             };
             wildcard.characters.push(piece);
             at += 1;
@@ -156,7 +156,7 @@ impl Wildcard {
     }
 }
 
-impl Piece {
+impl WildcardToken {
     fn matches(&self, c: char) -> bool {
         match self {
             Self::Literal(literal) => *literal == c,
@@ -167,7 +167,7 @@ impl Piece {
 }
 
 /// `inner` is the text between the brackets. `[!]` means the character `!` itself.
-fn parse_set(inner: &[char]) -> Option<Piece> {
+fn parse_set(inner: &[char]) -> Option<WildcardToken> {
     let (negated, members) = match inner {
         [] => return None,
         ['!'] => (false, inner),
@@ -178,7 +178,7 @@ fn parse_set(inner: &[char]) -> Option<Piece> {
     let mut rest = members;
     loop {
         rest = match rest {
-            [] => return Some(Piece::Set { negated, ranges }),
+            [] => return Some(WildcardToken::Set { negated, ranges }),
             [low, '-', high, tail @ ..] => {
                 ranges.push((*low, *high));
                 tail

@@ -9,7 +9,7 @@ use dm_model::TableName;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
-pub use self::inverse::Way;
+pub use self::inverse::Reachability;
 use crate::{
     CaseSensitivity, Error,
     pattern::{Pattern, PatternError, compile_regex},
@@ -62,7 +62,7 @@ pub struct ExtractSource {
 
 /// Where a table goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct RouteTarget {
     pub table: TableName,
     /// Columns to append to every row with their constant values, in the order table, schema, source.
     pub extracted: Vec<(String, String)>,
@@ -71,12 +71,12 @@ pub struct Target {
 /// Compiled routes. The default routes everything to itself.
 #[derive(Debug, Clone, Default)]
 pub struct Router {
-    table_rules: Vec<(Pattern, Compiled)>,
-    schema_rules: Vec<Compiled>,
+    table_rules: Vec<(Pattern, CompiledRoute)>,
+    schema_rules: Vec<CompiledRoute>,
 }
 
 #[derive(Debug, Clone)]
-struct Compiled {
+struct CompiledRoute {
     label: String,
     schema: Pattern,
     target_schema: String,
@@ -86,13 +86,13 @@ struct Compiled {
 
 #[derive(Debug, Clone)]
 struct Extractor {
-    from: From,
+    from: ExtractFrom,
     regex: Regex,
     column: String,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum From {
+enum ExtractFrom {
     Table,
     Schema,
     Source,
@@ -102,7 +102,7 @@ impl Router {
     pub fn compile(rules: &[Rule], case: CaseSensitivity) -> Result<Self, Error> {
         let mut router = Self::default();
         for rule in rules {
-            let compiled = Compiled::new(rule, case)?;
+            let compiled = CompiledRoute::new(rule, case)?;
             if rule.table_pattern.is_empty() {
                 router.schema_rules.push(compiled);
             } else {
@@ -114,9 +114,9 @@ impl Router {
     }
 
     /// The one target of a table. `source` is the source id, for `extract-source`.
-    pub fn route_table(&self, table: &TableName, source: &str) -> Result<Target, Error> {
+    pub fn route_table(&self, table: &TableName, source: &str) -> Result<RouteTarget, Error> {
         match self.table_matches(table).as_slice() {
-            [] => Ok(Target { table: table.clone(), extracted: Vec::new() }),
+            [] => Ok(RouteTarget { table: table.clone(), extracted: Vec::new() }),
             [rule] => Ok(rule.target(table, source)),
             several => Err(Error::AmbiguousRoute { table: table.clone(), rules: labels(several) }),
         }
@@ -134,11 +134,11 @@ impl Router {
     /// Whether the table's rows get a column that names their source.
     pub fn extracts_source(&self, table: &TableName) -> bool {
         let mut extractors = self.table_matches(table).into_iter().flat_map(|rule| &rule.extractors);
-        extractors.any(|extractor| matches!(extractor.from, From::Source))
+        extractors.any(|extractor| matches!(extractor.from, ExtractFrom::Source))
     }
 
-    fn table_matches(&self, table: &TableName) -> Vec<&Compiled> {
-        let by_table: Vec<&Compiled> = self
+    fn table_matches(&self, table: &TableName) -> Vec<&CompiledRoute> {
+        let by_table: Vec<&CompiledRoute> = self
             .table_rules
             .iter()
             .filter(|(pattern, rule)| rule.schema.matches(&table.schema) && pattern.matches(&table.table))
@@ -147,12 +147,12 @@ impl Router {
         if by_table.is_empty() { self.schema_matches(&table.schema) } else { by_table }
     }
 
-    fn schema_matches(&self, schema: &str) -> Vec<&Compiled> {
+    fn schema_matches(&self, schema: &str) -> Vec<&CompiledRoute> {
         self.schema_rules.iter().filter(|rule| rule.schema.matches(schema)).collect()
     }
 }
 
-impl Compiled {
+impl CompiledRoute {
     fn new(rule: &Rule, case: CaseSensitivity) -> Result<Self, Error> {
         if rule.target_schema.is_empty() {
             return Err(in_field(rule, "target-schema")(PatternError::Empty));
@@ -167,13 +167,28 @@ impl Compiled {
         };
         let mut extractors = Vec::new();
         if let Some(extract) = &rule.extract_table {
-            extractors.push(extractor(From::Table, "table-regexp", &extract.table_regexp, &extract.target_column)?);
+            extractors.push(extractor(
+                ExtractFrom::Table,
+                "table-regexp",
+                &extract.table_regexp,
+                &extract.target_column,
+            )?);
         }
         if let Some(extract) = &rule.extract_schema {
-            extractors.push(extractor(From::Schema, "schema-regexp", &extract.schema_regexp, &extract.target_column)?);
+            extractors.push(extractor(
+                ExtractFrom::Schema,
+                "schema-regexp",
+                &extract.schema_regexp,
+                &extract.target_column,
+            )?);
         }
         if let Some(extract) = &rule.extract_source {
-            extractors.push(extractor(From::Source, "source-regexp", &extract.source_regexp, &extract.target_column)?);
+            extractors.push(extractor(
+                ExtractFrom::Source,
+                "source-regexp",
+                &extract.source_regexp,
+                &extract.target_column,
+            )?);
         }
         Ok(Self {
             label: format!("`{}`.`{}`", rule.schema_pattern, rule.table_pattern),
@@ -184,17 +199,17 @@ impl Compiled {
         })
     }
 
-    fn target(&self, table: &TableName, source: &str) -> Target {
+    fn target(&self, table: &TableName, source: &str) -> RouteTarget {
         let name = self.target_table.as_ref().unwrap_or(&table.table);
         let extracted = self.extractors.iter().map(|extractor| {
             let text = match extractor.from {
-                From::Table => &table.table,
-                From::Schema => &table.schema,
-                From::Source => source,
+                ExtractFrom::Table => &table.table,
+                ExtractFrom::Schema => &table.schema,
+                ExtractFrom::Source => source,
             };
             (extractor.column.clone(), captured(&extractor.regex, text))
         });
-        Target { table: TableName::new(&self.target_schema, name), extracted: extracted.collect() }
+        RouteTarget { table: TableName::new(&self.target_schema, name), extracted: extracted.collect() }
     }
 }
 
@@ -204,7 +219,7 @@ fn captured(regex: &Regex, text: &str) -> String {
     captures.iter().skip(1).flatten().map(|group| group.as_str()).collect()
 }
 
-fn labels(rules: &[&Compiled]) -> String {
+fn labels(rules: &[&CompiledRoute]) -> String {
     rules.iter().map(|rule| rule.label.as_str()).collect::<Vec<_>>().join(", ")
 }
 

@@ -10,11 +10,11 @@ use dm_model::TableName;
 use crate::route::Router;
 
 /// The extracted columns of a route, with their values.
-type Mark = Vec<(String, String)>;
+type ShardMark = Vec<(String, String)>;
 
 /// The tables of one source, by target table and mark.
 #[derive(Debug, Default)]
-pub struct ShardMarks(BTreeMap<TableName, BTreeMap<Mark, BTreeSet<TableName>>>);
+pub struct ShardMarks(BTreeMap<TableName, BTreeMap<ShardMark, BTreeSet<TableName>>>);
 
 /// Who else writes to a target table, beside the tables that were added.
 #[derive(Debug, Clone, Copy)]

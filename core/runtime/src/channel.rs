@@ -13,13 +13,13 @@ use crate::tls::Tls;
 
 /// Limits of a connection attempt and of silence on an open one.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct ChannelLimits {
     pub connect: Duration,
     /// HTTP/2 ping period; a peer that does not answer within the same time again is dropped.
     pub keepalive: Duration,
 }
 
-impl Default for Limits {
+impl Default for ChannelLimits {
     fn default() -> Self {
         Self { connect: Duration::from_secs(1), keepalive: Duration::from_secs(1) }
     }
@@ -38,7 +38,7 @@ pub struct BadAddress {
 ///
 /// # Errors
 /// [`BadAddress`] when the text is not an authority.
-pub fn endpoint(addr: &str, limits: Limits) -> Result<Endpoint, BadAddress> {
+pub fn endpoint(addr: &str, limits: ChannelLimits) -> Result<Endpoint, BadAddress> {
     let authority = addr.strip_prefix("http://").or_else(|| addr.strip_prefix("https://")).unwrap_or(addr);
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|source| BadAddress { addr: addr.to_owned(), source })?;
@@ -54,20 +54,20 @@ pub fn endpoint(addr: &str, limits: Limits) -> Result<Endpoint, BadAddress> {
 ///
 /// # Errors
 /// The address is wrong, or nobody answers there within the limit.
-pub async fn connect(addr: &str, limits: Limits) -> Result<Channel, ConnectError> {
+pub async fn connect(addr: &str, limits: ChannelLimits) -> Result<Channel, ConnectError> {
     Dialer::new(limits, None).connect(addr).await
 }
 
 /// How this process dials others: limits, and its TLS identity when the cluster uses TLS.
 #[derive(Debug, Clone)]
 pub struct Dialer {
-    limits: Limits,
+    limits: ChannelLimits,
     tls: Option<Tls>,
     request_limit: Option<Duration>,
 }
 
 impl Dialer {
-    pub fn new(limits: Limits, tls: Option<Tls>) -> Self {
+    pub fn new(limits: ChannelLimits, tls: Option<Tls>) -> Self {
         Self { limits, tls, request_limit: None }
     }
 
@@ -172,7 +172,7 @@ mod tests {
     use crate::{Shutdown, serve};
 
     async fn failure(addr: &str) -> Status {
-        let channel = Dialer::new(Limits::default(), None).lazy(addr).unwrap();
+        let channel = Dialer::new(ChannelLimits::default(), None).lazy(addr).unwrap();
         let request = Request::get(format!("http://{addr}/")).body(Body::empty()).unwrap();
         Status::from_error(channel.oneshot(request).await.unwrap_err().into())
     }

@@ -88,11 +88,11 @@ impl Metrics {
 /// How busy this process is, in percent of one CPU: DM's `cpu_usage` of masters and workers.
 #[derive(Debug)]
 pub struct CpuUsage {
-    span: Mutex<Span>,
+    span: Mutex<SampleSpan>,
 }
 
 #[derive(Debug)]
-struct Span {
+struct SampleSpan {
     since: Instant,
     used: Duration,
     percent: f64,
@@ -100,7 +100,7 @@ struct Span {
 
 impl Default for CpuUsage {
     fn default() -> Self {
-        Self { span: Mutex::new(Span { since: Instant::now(), used: cpu_time(), percent: 0.0 }) }
+        Self { span: Mutex::new(SampleSpan { since: Instant::now(), used: cpu_time(), percent: 0.0 }) }
     }
 }
 
@@ -111,7 +111,7 @@ impl CpuUsage {
         let (took, used) = (span.since.elapsed(), cpu_time());
         let percent = used.saturating_sub(span.used).as_secs_f64() / took.as_secs_f64().max(0.001) * 100.0;
         if took >= CPU_SPAN {
-            *span = Span { since: Instant::now(), used, percent };
+            *span = SampleSpan { since: Instant::now(), used, percent };
         } else if span.percent == 0.0 {
             return percent;
         }

@@ -22,7 +22,7 @@ use tracing::{debug, warn};
 
 mod connection_limit;
 
-use self::connection_limit::{Bounds, Connections, Place};
+use self::connection_limit::{Bounds, ConnectionSlot, Connections};
 use crate::{
     Shutdown,
     metrics::Metrics,
@@ -186,7 +186,7 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
 pub struct PeerName(pub String);
 
 /// Resolves when a connection has not sent a request in time; never resolves otherwise.
-async fn silence(place: &Place) {
+async fn silence(place: &ConnectionSlot) {
     tokio::time::sleep(SPEAK_LIMIT).await;
     if place.has_spoken() {
         std::future::pending().await

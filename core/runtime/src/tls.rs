@@ -20,8 +20,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tracing::{info, warn};
 
 pub use client_name::common_name;
-pub use files::{Files, TlsError};
-use files::{Loaded, Stamp};
+use files::{FileVersions, Loaded};
+pub use files::{PemFiles, TlsError};
 
 /// The files are checked at most once in this time.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -36,16 +36,16 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Inner {
-    files: Files,
-    state: Mutex<State>,
+    files: PemFiles,
+    state: Mutex<TlsState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct TlsState {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     /// The state of the files when they were last read, whether they could be used or not.
-    stamp: Stamp,
+    stamp: FileVersions,
     looked: Instant,
 }
 
@@ -54,10 +54,10 @@ impl Tls {
     ///
     /// # Errors
     /// A file is missing, is not PEM, or certificate and key do not belong together; the text names the file.
-    pub fn load(files: Files) -> Result<Self, TlsError> {
+    pub fn load(files: PemFiles) -> Result<Self, TlsError> {
         let stamp = files.stamp();
         let Loaded { server, client } = files.load()?;
-        let state = State { server, client, stamp, looked: Instant::now() };
+        let state = TlsState { server, client, stamp, looked: Instant::now() };
         Ok(Self { inner: Arc::new(Inner { files, state: Mutex::new(state) }) })
     }
 
@@ -91,7 +91,7 @@ impl Tls {
         (Arc::clone(&state.server), Arc::clone(&state.client))
     }
 
-    fn look(&self, state: &mut State) {
+    fn look(&self, state: &mut TlsState) {
         let stamp = self.inner.files.stamp();
         if stamp == state.stamp {
             return;

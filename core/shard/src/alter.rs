@@ -6,7 +6,7 @@ use dm_ddl::{ParseContext, Piece, SqlMode, pieces};
 use dm_model::name::quote_identifier;
 use dm_model::{Flavor, TableName};
 
-use crate::element::{Definition, Element, renamed};
+use crate::element::{Definition, ElementKey, renamed};
 use crate::history::History;
 
 /// A change of the merged table.
@@ -31,7 +31,7 @@ impl Alter<'_> {
 
     /// The order of columns is not compared, and a new column may get the target's collation.
     pub(crate) fn ends_at(&self, reached: &Table) -> bool {
-        Element::all(self.to, reached).iter().all(|element| {
+        ElementKey::all(self.to, reached).iter().all(|element| {
             let (wanted, got) = (element.of(self.to), element.of(reached));
             wanted.is_same(&got) && (!wanted.differs_in_collation(&got) || element.of(self.from).is_absent())
         })
@@ -40,9 +40,9 @@ impl Alter<'_> {
     fn print(&self, history: &History) -> Vec<String> {
         let from = renamed(self.from, self.renames);
         let (mut dropped, mut clauses) = (Vec::new(), Vec::new());
-        for element in Element::all(self.to, &from) {
+        for element in ElementKey::all(self.to, &from) {
             let (old, new) = (element.of(&from), element.of(self.to));
-            let rename = self.renames.iter().find(|(_, new)| Element::column(new) == element);
+            let rename = self.renames.iter().find(|(_, new)| ElementKey::column(new) == element);
             if old.is_same(&new) && !old.differs_in_collation(&new) && rename.is_none() {
                 continue;
             }

@@ -8,7 +8,7 @@ use dm_ddl::table::{Table, print};
 use dm_model::{TableName, UnixMillis};
 
 use crate::column;
-use crate::ddl::{Change, Ddl, Text};
+use crate::ddl::{AnalyzedDdl, ElementChange, Text};
 use crate::history::Ticket;
 use crate::operator::{Shard, shortened};
 
@@ -28,15 +28,15 @@ pub(crate) struct Waiter<'a> {
 
 /// Shards whose statements and structures are identical. Never empty.
 #[derive(Debug)]
-pub(crate) struct Class<'a> {
-    pub(crate) ddl: Ddl,
+pub(crate) struct ShardClass<'a> {
+    pub(crate) ddl: AnalyzedDdl,
     pub(crate) waiters: Vec<Waiter<'a>>,
 }
 
 /// Never empty. The shard that has waited longest comes first.
 #[derive(Debug)]
 pub(crate) struct Cohort<'a> {
-    pub(crate) classes: Vec<Class<'a>>,
+    pub(crate) classes: Vec<ShardClass<'a>>,
 }
 
 impl<'a> Cohort<'a> {
@@ -48,17 +48,17 @@ impl<'a> Cohort<'a> {
         let classes = classes.into_iter().map(|waiters| {
             let Waiter { statements, sql_mode, before, after, .. } = waiters[0];
             let text = texts.entry((statements, sql_mode)).or_insert_with(|| Text::read(target, statements, sql_mode));
-            let ddl = before.map(|(_, before)| Ddl::new(text, sql_mode, before, after.1, merged));
-            Class { ddl: ddl.unwrap_or_default(), waiters }
+            let ddl = before.map(|(_, before)| AnalyzedDdl::new(text, sql_mode, before, after.1, merged));
+            ShardClass { ddl: ddl.unwrap_or_default(), waiters }
         });
-        grouped(classes, Class::key).into_iter().map(|classes| Self { classes }).collect()
+        grouped(classes, ShardClass::key).into_iter().map(|classes| Self { classes }).collect()
     }
 
     pub(crate) fn first(&self) -> &Waiter<'a> {
         &self.classes[0].waiters[0]
     }
 
-    pub(crate) fn ddl(&self) -> &Ddl {
+    pub(crate) fn ddl(&self) -> &AnalyzedDdl {
         &self.classes[0].ddl
     }
 
@@ -82,7 +82,7 @@ impl<'a> Cohort<'a> {
 
     /// The same for every spelling of the change.
     pub(crate) fn summary(&self) -> String {
-        let describe = |it: &Change| {
+        let describe = |it: &ElementChange| {
             let type_name = it.after.as_column().map(column::type_name).unwrap_or_default();
             format!("{} {} {type_name}", if it.after.is_absent() { "drop" } else { "set" }, it.element)
         };
@@ -92,7 +92,7 @@ impl<'a> Cohort<'a> {
     }
 }
 
-impl Class<'_> {
+impl ShardClass<'_> {
     fn key(&self) -> (&'static str, Vec<String>) {
         let (ddl, (_, after)) = (&self.ddl, self.waiters[0].after);
         let Some((_, before)) = self.waiters[0].before else {

@@ -9,22 +9,22 @@ use dm_ddl::table::{Column, DataType, DefaultValue, Table, plain_words};
 
 pub(crate) use self::text::Text;
 use crate::column;
-use crate::element::{Definition, Element, is_same_key, renamed};
-use crate::operator::Kind;
+use crate::element::{Definition, ElementKey, is_same_key, renamed};
+use crate::operator::DdlKind;
 
 /// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
 pub(crate) const STRICT: u64 = 0b11 << 21;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Ddl {
-    pub(crate) changes: Vec<Change>,
+pub(crate) struct AnalyzedDdl {
+    pub(crate) changes: Vec<ElementChange>,
     pub(crate) renames: Vec<(String, String)>,
     /// What makes it a switch, in the same words for all shards.
     pub(crate) switch: BTreeSet<String>,
     /// Only the statements themselves can make the change.
     pub(crate) is_opaque: bool,
     /// Columns whose values the source may have cut. The target has to do so before the shard goes on.
-    pub(crate) cut: BTreeSet<Element>,
+    pub(crate) cut: BTreeSet<ElementKey>,
     /// Why an operator has to decide.
     pub(crate) danger: Option<String>,
     /// In the target it may remove rows of other shards.
@@ -32,15 +32,15 @@ pub(crate) struct Ddl {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Change {
-    pub(crate) element: Element,
+pub(crate) struct ElementChange {
+    pub(crate) element: ElementKey,
     pub(crate) before: Definition,
     pub(crate) after: Definition,
     /// `after` as the statement has written it.
     pub(crate) text: Option<String>,
 }
 
-impl Ddl {
+impl AnalyzedDdl {
     /// What an operator has already done to the `merged` table is no switch any more.
     pub(crate) fn new(text: &Text, sql_mode: u64, before: &Table, after: &Table, merged: &Table) -> Self {
         let has = |table: &Table, name: &str| table.column(name).is_some();
@@ -51,10 +51,11 @@ impl Ddl {
         ddl.removes_rows = text.empties_partitions || text.danger.is_some();
         ddl.read_table(text, before, after, merged);
         for (old, new) in &ddl.renames {
-            ddl.switch.insert(format!("{} becomes {}", Element::column(old), Element::column(new)));
+            ddl.switch.insert(format!("{} becomes {}", ElementKey::column(old), ElementKey::column(new)));
         }
-        for element in Element::all(after, before) {
-            if matches!(element, Element::Column(_)) && !text.named.contains_key(&element) && text.opaque.is_empty() {
+        for element in ElementKey::all(after, before) {
+            if matches!(element, ElementKey::Column(_)) && !text.named.contains_key(&element) && text.opaque.is_empty()
+            {
                 continue;
             }
             let (old, new) = (element.of(before), element.of(after));
@@ -62,7 +63,7 @@ impl Ddl {
                 Definition::Index(new) => text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql),
                 Definition::Column(_) | Definition::Absent => text.columns.get(&element),
             };
-            let change = Change { element, before: old, after: new, text: written.cloned() };
+            let change = ElementChange { element, before: old, after: new, text: written.cloned() };
             let origin = ddl.origin(&change.element);
             ddl.read_change(text, sql_mode, &change, &origin.of(before), &origin.of(merged));
             let is_same = change.before.is_same(&change.after) && !change.before.differs_in_collation(&change.after);
@@ -77,22 +78,22 @@ impl Ddl {
         !self.switch.is_empty()
     }
 
-    pub(crate) fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> DdlKind {
         if self.is_switch() || !self.cut.is_empty() {
-            Kind::Switch
-        } else if self.changes.iter().any(Change::contracts) {
-            Kind::Contract
+            DdlKind::Switch
+        } else if self.changes.iter().any(ElementChange::contracts) {
+            DdlKind::Contract
         } else if self.changes.is_empty() {
-            Kind::None
+            DdlKind::None
         } else {
-            Kind::Expand
+            DdlKind::Expand
         }
     }
 
     /// The name that the element had before.
-    pub(crate) fn origin(&self, element: &Element) -> Element {
-        let rename = self.renames.iter().find(|(_, new)| Element::column(new) == *element);
-        rename.map_or_else(|| element.clone(), |(old, _)| Element::column(old))
+    pub(crate) fn origin(&self, element: &ElementKey) -> ElementKey {
+        let rename = self.renames.iter().find(|(_, new)| ElementKey::column(new) == *element);
+        rename.map_or_else(|| element.clone(), |(old, _)| ElementKey::column(old))
     }
 
     fn read_table(&mut self, text: &Text, before: &Table, after: &Table, merged: &Table) {
@@ -114,10 +115,17 @@ impl Ddl {
     }
 
     /// `old` and `merged` are what the shard and the target have under the element's old name.
-    fn read_change(&mut self, text: &Text, sql_mode: u64, change: &Change, old: &Definition, merged: &Definition) {
-        let Change { element, after, .. } = change;
+    fn read_change(
+        &mut self,
+        text: &Text,
+        sql_mode: u64,
+        change: &ElementChange,
+        old: &Definition,
+        merged: &Definition,
+    ) {
+        let ElementChange { element, after, .. } = change;
         let is_vacated =
-            text.dropped.contains(element) || self.renames.iter().any(|it| Element::column(&it.0) == *element);
+            text.dropped.contains(element) || self.renames.iter().any(|it| ElementKey::column(&it.0) == *element);
         if let Some(new) = after.as_column().filter(|_| text.added.contains(element) && (old.is_absent() || is_vacated))
         {
             return self.read_added(element, new, old);
@@ -148,7 +156,7 @@ impl Ddl {
         }
     }
 
-    fn read_added(&mut self, element: &Element, new: &Column, old: &Definition) {
+    fn read_added(&mut self, element: &ElementKey, new: &Column, old: &Definition) {
         let filler = column::filler(new);
         let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());
         if !old.is_absent() {
@@ -170,7 +178,7 @@ impl Ddl {
     }
 }
 
-impl Change {
+impl ElementChange {
     /// Whether some of it can only be done when no shard has the old definition.
     pub(crate) fn contracts(&self) -> bool {
         self.element.join(&self.before, &self.after).is_none_or(|joined| !joined.is_same(&self.after))

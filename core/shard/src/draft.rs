@@ -1,6 +1,6 @@
 //! The next execution on a merged table, while it is being decided.
 //!
-//! A cohort either passes, which gives a new draft, or meets an [`Obstacle`], which changes nothing.
+//! A cohort either passes, which gives a new draft, or meets an [`CohortObstacle`], which changes nothing.
 
 mod joining;
 mod pass;
@@ -15,8 +15,8 @@ use dm_model::TableName;
 use crate::alter::Alter;
 use crate::cohort::Cohort;
 use crate::ddl::STRICT;
-use crate::element::{Definition, Element};
-use crate::operator::{Kind, Shard};
+use crate::element::{Definition, ElementKey};
+use crate::operator::{DdlKind, Shard};
 use crate::protocol::Record;
 use crate::rollout::{Rollout, Writers};
 
@@ -26,13 +26,13 @@ pub(crate) struct Draft<'a> {
     /// Shards that have passed are here with their new structures.
     pub(crate) writers: Writers<'a>,
     pub(crate) record: Record,
-    pub(crate) run: Option<Run<'a>>,
+    pub(crate) run: Option<TargetStatements<'a>>,
 }
 
 /// Statements for the target.
 #[derive(Debug, Clone)]
-pub(crate) struct Run<'a> {
-    pub(crate) kind: Kind,
+pub(crate) struct TargetStatements<'a> {
+    pub(crate) kind: DdlKind,
     pub(crate) owner: Option<&'a Shard>,
     pub(crate) from: Table,
     pub(crate) statements: Vec<String>,
@@ -41,7 +41,7 @@ pub(crate) struct Run<'a> {
 
 /// Who answers for a DDL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Authority {
+pub(crate) enum DdlAuthority {
     Lock,
     /// The table has no other shard, so the DDL can harm none.
     OnlyShard,
@@ -53,13 +53,13 @@ pub(crate) enum Authority {
 
 /// Why a cohort waits.
 #[derive(Debug, Clone)]
-pub(crate) struct Obstacle {
+pub(crate) struct CohortObstacle {
     pub(crate) reason: String,
-    pub(crate) cause: Cause,
+    pub(crate) cause: WaitCause,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum WaitCause {
     /// All other shards have to come to the same switch.
     Switch,
     /// Pessimistic mode: other shards have to come to any DDL.
@@ -80,7 +80,7 @@ impl<'a> Draft<'a> {
 
     /// Takes from the target what no shard needs any more. For the elements in `forced`, only what the shards have
     /// counts, whatever they have announced.
-    pub(crate) fn contract(&mut self, forced: &BTreeSet<Element>) {
+    pub(crate) fn contract(&mut self, forced: &BTreeSet<ElementKey>) {
         let from = self.record.structure.clone();
         for rollout in &mut self.record.history.rollouts {
             if forced.contains(&rollout.element) {
@@ -98,7 +98,7 @@ impl<'a> Draft<'a> {
                 element.set(&mut self.record.structure, needed, &from);
             }
         }
-        self.generate(from, Kind::Contract, None);
+        self.generate(from, DdlKind::Contract, None);
     }
 
     /// Ends the rollouts that all shards and the target have completed.
@@ -113,23 +113,23 @@ impl<'a> Draft<'a> {
     }
 
     /// The shards that a cohort waits for.
-    pub(crate) fn missing(&self, cohort: &Cohort<'_>, cause: &Cause, waiting: &BTreeSet<&Shard>) -> Vec<Shard> {
+    pub(crate) fn missing(&self, cohort: &Cohort<'_>, cause: &WaitCause, waiting: &BTreeSet<&Shard>) -> Vec<Shard> {
         match cause {
-            Cause::Switch => {
+            WaitCause::Switch => {
                 let arrived = cohort.shards();
                 self.writers.keys().copied().filter(|it| arrived.binary_search(it).is_err()).cloned().collect()
             }
-            Cause::Turn => self.on_their_way(cohort, waiting).cloned().collect(),
-            Cause::Shards(shards) => shards.clone(),
-            Cause::Operator | Cause::TooNew | Cause::TooOld => Vec::new(),
+            WaitCause::Turn => self.on_their_way(cohort, waiting).cloned().collect(),
+            WaitCause::Shards(shards) => shards.clone(),
+            WaitCause::Operator | WaitCause::TooNew | WaitCause::TooOld => Vec::new(),
         }
     }
 
-    fn current(&self, element: &Element) -> Definition {
+    fn current(&self, element: &ElementKey) -> Definition {
         element.of(&self.record.structure)
     }
 
-    fn open(&mut self, element: &Element) -> &mut Rollout {
+    fn open(&mut self, element: &ElementKey) -> &mut Rollout {
         let rollouts = &mut self.record.history.rollouts;
         let at = rollouts.binary_search_by(|it| it.element.cmp(element)).unwrap_or_else(|at| {
             rollouts.insert(at, Rollout::new(element.clone(), element.of(&self.record.structure)));
@@ -138,7 +138,7 @@ impl<'a> Draft<'a> {
         &mut rollouts[at]
     }
 
-    fn close(&mut self, element: &Element) {
+    fn close(&mut self, element: &ElementKey) {
         self.record.history.rollouts.retain(|it| it.element != *element);
     }
 
@@ -150,18 +150,18 @@ impl<'a> Draft<'a> {
     }
 
     /// For a change that is no shard's DDL.
-    fn generate(&mut self, from: Table, kind: Kind, owner: Option<&'a Shard>) {
+    fn generate(&mut self, from: Table, kind: DdlKind, owner: Option<&'a Shard>) {
         let Record { structure, history, .. } = &self.record;
         if from != *structure {
             let alter = Alter { target: self.target, from: &from, to: structure, renames: &[] };
             let (statements, sql_mode) = alter.statements(history, history.sql_mode.unwrap_or_default() | STRICT);
-            self.run = (!statements.is_empty()).then_some(Run { kind, owner, from, statements, sql_mode });
+            self.run = (!statements.is_empty()).then_some(TargetStatements { kind, owner, from, statements, sql_mode });
         }
     }
 }
 
-impl Obstacle {
+impl CohortObstacle {
     pub(crate) fn for_operator(why: &str) -> Self {
-        Self { reason: format!("The DDL waits for an operator: {why}."), cause: Cause::Operator }
+        Self { reason: format!("The DDL waits for an operator: {why}."), cause: WaitCause::Operator }
     }
 }

@@ -13,12 +13,12 @@ use crate::operator::shortened;
 
 /// The name of a column or an index, in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Element {
+pub(crate) enum ElementKey {
     Column(String),
     Index(String),
 }
 
-/// What one table has for an [`Element`].
+/// What one table has for an [`ElementKey`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Definition {
     Absent,
@@ -26,7 +26,7 @@ pub(crate) enum Definition {
     Index(Index),
 }
 
-impl Element {
+impl ElementKey {
     pub(crate) fn column(name: &str) -> Self {
         Self::Column(name.to_ascii_lowercase())
     }
@@ -157,7 +157,7 @@ pub(crate) fn renamed(table: &Table, renames: &[(String, String)]) -> Table {
     table
 }
 
-impl fmt::Display for Element {
+impl fmt::Display for ElementKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Column(name) => write!(f, "column {}", quote_identifier(name)),

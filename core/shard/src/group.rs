@@ -16,15 +16,15 @@ use dm_model::{SourceId, TableName};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::members::Members;
-use self::members::{Entry, State};
-use crate::element::Element;
+use self::members::{MemberActivity, MemberEntry};
+use crate::element::ElementKey;
 use crate::history::Ticket;
 use crate::operator::{LockView, Mode, Shard};
-use crate::protocol::{Answer, Execution, MergedTable, Record, StructureId, Verdict};
+use crate::protocol::{Execution, LockAnswer, MergedTable, Record, StructureId, Verdict};
 
 /// What all groups of a task share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Task {
+pub(crate) struct TaskSettings {
     pub(crate) mode: Mode,
     /// Has every structure that a member names.
     pub(crate) structures: BTreeMap<StructureId, Arc<Table>>,
@@ -40,7 +40,7 @@ pub(crate) struct Group {
     members: BTreeMap<SourceId, Members>,
     /// Version 0 is stored nowhere else.
     record: Option<Record>,
-    running: Option<Running>,
+    running: Option<RunningExecution>,
     orders: Orders,
     /// For the shards that wait and have not passed.
     verdicts: Vec<(Vec<Shard>, Verdict)>,
@@ -48,7 +48,7 @@ pub(crate) struct Group {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Running {
+struct RunningExecution {
     source: SourceId,
     execution: Execution,
     refusal: Option<String>,
@@ -60,7 +60,7 @@ struct Orders {
     set_aside: BTreeSet<Shard>,
     execute: BTreeSet<Ticket>,
     /// Runs when all of `set_aside` have stopped.
-    contract: BTreeSet<Element>,
+    contract: BTreeSet<ElementKey>,
 }
 
 impl Group {
@@ -75,21 +75,21 @@ impl Group {
         members.remember(&old);
         let is_changed = members != old;
         // A table may be set aside and copied again between two reports.
-        let still_writes = |new: &Entry| {
-            new.state != State::SetAside
+        let still_writes = |new: &MemberEntry| {
+            new.state != MemberActivity::SetAside
                 && (new.structure.is_some() || old.get(&new.shard).is_some_and(|it| it.structure.is_none()))
         };
         self.orders.set_aside.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
-        self.orders
-            .execute
-            .retain(|it| it.shard.source != *source || members.get(&it.shard).and_then(Entry::ticket) == Some(it));
+        self.orders.execute.retain(|it| {
+            it.shard.source != *source || members.get(&it.shard).and_then(MemberEntry::ticket) == Some(it)
+        });
         if !members.entries.is_empty() {
             self.members.insert(source.clone(), members);
         }
         stored.is_some_and(|stored| self.learn(source, stored)) || is_changed
     }
 
-    pub(crate) fn answer(&self, task: &Task, source: &SourceId, answer: &mut Answer) {
+    pub(crate) fn answer(&self, task: &TaskSettings, source: &SourceId, answer: &mut LockAnswer) {
         let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
         answer.executions.extend(running.map(|it| it.execution.clone()));
         let Some(members) = self.members.get(source) else { return };
@@ -133,7 +133,7 @@ impl Group {
         if let Some(execution) = stored.executing.filter(|it| it.record.version > self.version())
             && self.running.as_ref().is_none_or(|it| rank(&it.execution) <= rank(&execution))
         {
-            let running = Some(Running { source: source.clone(), execution, refusal: stored.refusal });
+            let running = Some(RunningExecution { source: source.clone(), execution, refusal: stored.refusal });
             is_changed |= self.running != running;
             self.running = running;
         }
@@ -145,15 +145,15 @@ impl Group {
     }
 
     /// A silent source may have a newer record.
-    fn has_passed(&self, task: &Task, ticket: &Ticket) -> bool {
+    fn has_passed(&self, task: &TaskSettings, ticket: &Ticket) -> bool {
         task.silent.is_empty() && self.record.as_ref().is_some_and(|it| it.history.passed.contains(ticket))
     }
 
     /// Why a member has to be set aside, until it reports that it is.
-    fn dismissal(&self, entry: &Entry) -> Option<&'static str> {
+    fn dismissal(&self, entry: &MemberEntry) -> Option<&'static str> {
         let is_left_behind =
             self.record.as_ref().is_some_and(|it| it.history.left_behind.contains(&entry.shard.source));
-        if entry.state == State::SetAside {
+        if entry.state == MemberActivity::SetAside {
             None
         } else if self.orders.set_aside.contains(&entry.shard) {
             Some("An operator has ended a shard-DDL lock without this table.")

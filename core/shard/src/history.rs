@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use dm_model::SourceId;
 use serde::{Deserialize, Serialize};
 
-use crate::element::{Definition, Element};
-use crate::operator::{Kind, Shard};
+use crate::element::{Definition, ElementKey};
+use crate::operator::{DdlKind, Shard};
 use crate::rollout::Rollout;
 
 /// The part of a [`Record`](crate::Record) that only the lock reads.
@@ -20,13 +20,13 @@ pub struct History {
     /// Pessimistic mode: changes that need not wait again, with the shards that have made them.
     pub(crate) released: Vec<(String, BTreeSet<Shard>)>,
     /// What switches have replaced. A new shard that has one of these is too old.
-    pub(crate) retired: Vec<(Element, Definition)>,
+    pub(crate) retired: Vec<(ElementKey, Definition)>,
     /// Sources that were declared gone when something was decided.
     pub(crate) left_behind: BTreeSet<SourceId>,
     /// Of the last DDL, for statements that run without one.
     pub(crate) sql_mode: Option<u64>,
     /// Of the statements that have led to this record.
-    pub(crate) kind: Option<Kind>,
+    pub(crate) kind: Option<DdlKind>,
 }
 
 /// Identifies an announcement.
@@ -39,7 +39,7 @@ pub(crate) struct Ticket {
 }
 
 impl History {
-    pub(crate) fn rollout(&self, element: &Element) -> Option<&Rollout> {
+    pub(crate) fn rollout(&self, element: &ElementKey) -> Option<&Rollout> {
         self.rollouts.iter().find(|it| it.element == *element)
     }
 

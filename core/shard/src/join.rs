@@ -2,7 +2,7 @@
 
 use dm_ddl::table::{IndexOn, Table};
 
-use crate::element::{Definition, Element, is_same_key};
+use crate::element::{Definition, ElementKey, is_same_key};
 
 /// No table takes the rows of two structures.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,12 +22,12 @@ pub fn join(tables: &[&Table]) -> Result<Table, Conflict> {
     let Some(&first) = tables.first() else { return Ok(Table::default()) };
     let mut joined = first.clone();
     joined.indexes.retain(|index| tables.iter().all(|it| it.indexes.iter().any(|other| is_same_key(index, other))));
-    join_element(&Element::index("PRIMARY"), tables, &joined)?;
+    join_element(&ElementKey::index("PRIMARY"), tables, &joined)?;
     joined.columns.clear();
     for table in tables {
         for column in &table.columns {
             if joined.column(&column.name).is_none() {
-                let element = Element::column(&column.name);
+                let element = ElementKey::column(&column.name);
                 let definition = join_element(&element, tables, &joined)?;
                 element.set(&mut joined, definition, table);
             }
@@ -37,7 +37,7 @@ pub fn join(tables: &[&Table]) -> Result<Table, Conflict> {
 }
 
 /// The attributes are those of the first definition. The error has the positions of two that do not go together.
-pub(crate) fn join_definitions(element: &Element, all: &[&Definition]) -> Result<Definition, (usize, usize)> {
+pub(crate) fn join_definitions(element: &ElementKey, all: &[&Definition]) -> Result<Definition, (usize, usize)> {
     let mut joined = all.first().map_or(Definition::Absent, |first| (*first).clone());
     let mut rest: Vec<usize> = (1..all.len()).collect();
     // INT and INT UNSIGNED go together once a BIGINT has been seen.
@@ -48,7 +48,7 @@ pub(crate) fn join_definitions(element: &Element, all: &[&Definition]) -> Result
     Err((all.iter().position(|other| element.join(other, all[at]).is_none()).unwrap_or(0), at))
 }
 
-fn join_element(element: &Element, tables: &[&Table], joined: &Table) -> Result<Definition, Conflict> {
+fn join_element(element: &ElementKey, tables: &[&Table], joined: &Table) -> Result<Definition, Conflict> {
     let all: Vec<Definition> = tables.iter().map(|table| element.of(table)).collect();
     let conflict = |(one, other): (usize, usize)| Conflict {
         tables: (one, other),
@@ -57,7 +57,7 @@ fn join_element(element: &Element, tables: &[&Table], joined: &Table) -> Result<
     let definition = join_definitions(element, &all.iter().collect::<Vec<_>>()).map_err(conflict)?;
     let mut key_parts = joined.unique_keys().flat_map(|key| &key.parts);
     let is_in_key =
-        key_parts.any(|part| matches!(&part.on, IndexOn::Column(name) if Element::column(name) == *element));
+        key_parts.any(|part| matches!(&part.on, IndexOn::Column(name) if ElementKey::column(name) == *element));
     let is_counter = definition.as_column().is_some_and(|column| column.auto_increment);
     let differs = |it: &Definition| {
         (is_in_key && it.differs_in_collation(&all[0])) || (is_counter && it.is_absent() != all[0].is_absent())

@@ -1,7 +1,7 @@
 //! The shard-DDL lock: decides when a DDL of one shard changes the table into which all shards are merged
 //! (docs/internals/shard-lock.md).
 //!
-//! There is no I/O and no clock here. Workers send a [`Report`] to [`Locks`], and get an [`Answer`].
+//! There is no I/O and no clock here. Workers send a [`Report`] to [`Locks`], and get an [`LockAnswer`].
 
 mod alter;
 mod cohort;
@@ -24,7 +24,7 @@ pub use self::error::Error;
 pub use self::history::History;
 pub use self::join::{Conflict, join};
 pub use self::locks::Locks;
-pub use self::operator::{Kind, LockView, Mode, Shard, Unlock};
+pub use self::operator::{DdlKind, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
-    Announcement, Answer, Execution, Member, MemberState, MergedTable, Record, Report, StructureId, Verdict,
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, Report, StructureId, Verdict,
 };

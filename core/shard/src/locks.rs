@@ -9,13 +9,13 @@ use dm_model::{Epoch, SourceId, TableName};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::group::{Group, Members, Task};
+use crate::group::{Group, Members, TaskSettings};
 use crate::operator::{LockView, Mode, Unlock};
-use crate::protocol::{Answer, Member, MemberState, MergedTable, Report};
+use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, Report};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locks {
-    task: Task,
+    task: TaskSettings,
     /// The epoch and the version of each source's newest report.
     pub(crate) sources: BTreeMap<SourceId, Option<(Epoch, u64)>>,
     /// By the quoted name of the target.
@@ -24,7 +24,7 @@ pub struct Locks {
 
 impl Locks {
     pub fn new(mode: Mode) -> Self {
-        let task = Task { mode, structures: BTreeMap::new(), silent: BTreeSet::new(), gone: BTreeSet::new() };
+        let task = TaskSettings { mode, structures: BTreeMap::new(), silent: BTreeSet::new(), gone: BTreeSet::new() };
         Self { task, sources: BTreeMap::new(), groups: BTreeMap::new() }
     }
 
@@ -103,8 +103,8 @@ impl Locks {
     }
 
     /// The answer to the source's newest report.
-    pub fn answer(&self, source: &SourceId) -> Answer {
-        let mut answer = Answer::default();
+    pub fn answer(&self, source: &SourceId) -> LockAnswer {
+        let mut answer = LockAnswer::default();
         self.groups.values().for_each(|group| group.answer(&self.task, source, &mut answer));
         answer.verdicts.sort_by(|(one, _), (other, _)| one.cmp(other));
         answer

@@ -12,13 +12,13 @@ pub enum Mode {
     Pessimistic,
     /// Only if no table takes the rows from before and after it.
     Optimistic,
-    /// As `Optimistic`, but a [`Kind::Switch`] also waits for an operator.
+    /// As `Optimistic`, but a [`DdlKind::Switch`] also waits for an operator.
     StrictOptimistic,
 }
 
 /// What a DDL means for the merged table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
+pub enum DdlKind {
     /// The table takes more rows afterwards. It runs for the first shard.
     Expand,
     /// The table stays as it is.
@@ -40,7 +40,7 @@ pub struct Shard {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockView {
     pub target: TableName,
-    pub kind: Kind,
+    pub kind: DdlKind,
     /// Long statements are cut.
     pub statements: Vec<String>,
     /// The source that executes, or else the one that has waited longest.
@@ -88,7 +88,7 @@ pub(crate) fn some_of(shards: &[Shard]) -> String {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for DdlKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Expand => "expand",

@@ -113,7 +113,7 @@ pub enum Verdict {
 
 /// The leader's answer to a [`Report`]. A member without a verdict stays as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Answer {
+pub struct LockAnswer {
     pub verdicts: Vec<(TableName, Verdict)>,
     /// Repeated until the report has their records. The member gets its `Skip` after that.
     pub executions: Vec<Execution>,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::table::Table;
 use serde::{Deserialize, Serialize};
 
-use crate::element::{Definition, Element};
+use crate::element::{Definition, ElementKey};
 use crate::join::join_definitions;
 use crate::operator::Shard;
 
@@ -17,7 +17,7 @@ pub(crate) type Writers<'a> = BTreeMap<&'a Shard, (&'a str, &'a Table)>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rollout {
-    pub(crate) element: Element,
+    pub(crate) element: ElementKey,
     /// What the target had at the start. It counts for the shards that have announced nothing.
     base: Definition,
     variants: Vec<Variant>,
@@ -48,7 +48,7 @@ pub(crate) struct Party<'a> {
 }
 
 impl Rollout {
-    pub(crate) fn new(element: Element, base: Definition) -> Self {
+    pub(crate) fn new(element: ElementKey, base: Definition) -> Self {
         Self { element, base, variants: Vec::new(), stale: BTreeSet::new(), may_contract: false, shown: None }
     }
 
@@ -88,7 +88,9 @@ impl Rollout {
 
     /// See [`Party::is_filled`].
     pub(crate) fn is_filled(&self, shard: &Shard) -> bool {
-        matches!(self.element, Element::Column(_)) && self.announced(shard).is_absent() && !self.stale.contains(shard)
+        matches!(self.element, ElementKey::Column(_))
+            && self.announced(shard).is_absent()
+            && !self.stale.contains(shard)
     }
 
     pub(crate) fn text_of(&self, definition: &Definition) -> Option<&str> {

@@ -1,8 +1,8 @@
 //! The rules for comparing source tables with their target table, and the rules of the cutover. No I/O.
 //!
-//! A [`Plan`] says how each table is read. Every value is brought into a normal form that is the same on all servers,
-//! and every row is added to [`Checksums`]. The [`Equality`] is "equal" only if all migrated columns of all rows were
-//! compared.
+//! A [`ComparisonPlan`] says how each table is read. Every value is brought into a normal form that is the same on all
+//! servers, and every row is added to [`Checksums`]. The [`Equality`] is "equal" only if all migrated columns of all
+//! rows were compared.
 
 mod checksum;
 pub mod cutover;
@@ -13,6 +13,6 @@ mod scan;
 mod verdict;
 
 pub use checksum::Checksums;
-pub use plan::{Plan, Side};
-pub use scan::{Bound, Scan};
+pub use plan::{ComparisonPlan, ComparisonSide};
+pub use scan::{Scan, ScanBound};
 pub use verdict::Equality;

@@ -10,7 +10,7 @@ use crate::json;
 
 /// How a server's text of a value is normalized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum NormalForm {
     /// Binary strings, and text in UTF-8.
     Bytes,
     Decimal,
@@ -22,7 +22,7 @@ pub(crate) enum Form {
     VectorText,
 }
 
-impl Form {
+impl NormalForm {
     pub(crate) fn of(data_type: &DataType) -> Self {
         match data_type {
             integer if is_integer(integer) => Self::Decimal,
@@ -81,12 +81,12 @@ fn vector(text: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Form::*, *};
+    use super::{NormalForm::*, *};
 
     /// Each line is one value in several spellings.
     #[test]
     fn spellings_of_a_value_are_equal_and_different_values_are_not() {
-        let values: &[&[(Form, &str)]] = &[
+        let values: &[&[(NormalForm, &str)]] = &[
             &[(Decimal, "0"), (Decimal, "000.00"), (Float, "-0"), (Bits, "\0"), (Json, "-0.0")],
             &[(Decimal, "1"), (Decimal, "001"), (Bits, "\0\x01")],
             &[(Decimal, "10"), (Decimal, "10.00"), (Float, "1e1")],

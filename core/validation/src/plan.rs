@@ -7,7 +7,7 @@ use dm_model::{TableName, name::quote_identifier};
 
 use crate::{
     checksum::Checksums,
-    normal_form::{Form, is_integer},
+    normal_form::{NormalForm, is_integer},
     scan::{Scan, text_literal},
     verdict::Equality,
 };
@@ -17,7 +17,7 @@ const SHOWN_RANGES: usize = 10;
 
 /// A table in a source or in the target.
 #[derive(Debug, Clone)]
-pub struct Side {
+pub struct ComparisonSide {
     pub name: TableName,
     pub structure: Table,
     /// The columns that the route of a source table fills in the target, with their values.
@@ -26,7 +26,7 @@ pub struct Side {
 }
 
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct ComparisonPlan {
     /// In the order of the source tables. All of them add to the same checksums.
     pub sources: Vec<Scan>,
     pub target: Scan,
@@ -37,12 +37,12 @@ pub struct Plan {
     range_column: Option<String>,
 }
 
-impl Plan {
+impl ComparisonPlan {
     /// `None`: the tables have no column in common.
-    pub fn new(sources: &[Side], target: &Side) -> Option<Self> {
+    pub fn new(sources: &[ComparisonSide], target: &ComparisonSide) -> Option<Self> {
         let sides = || sources.iter().chain([target]);
         let mut names: Vec<&str> = Vec::new();
-        for name in sides().flat_map(Side::column_names) {
+        for name in sides().flat_map(ComparisonSide::column_names) {
             if !names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
                 names.push(name);
             }
@@ -60,16 +60,16 @@ impl Plan {
         compared.first()?;
         let is_integer =
             |name: &&str| sides().all(|side| side.column(name).is_some_and(|it| is_integer(&it.data_type)));
-        let range_column = sides().flat_map(Side::key_names).find(is_integer);
+        let range_column = sides().flat_map(ComparisonSide::key_names).find(is_integer);
         let range_field = range_column.and_then(|key| compared.iter().position(|name| name.eq_ignore_ascii_case(key)));
         // MariaDB's JSON is text. It is compared by value as soon as one side has a real JSON column.
         let is_json =
             |name: &&str| sides().any(|side| side.column(name).is_some_and(|it| it.data_type == DataType::Json));
         let json_columns: Vec<&str> = compared.iter().copied().filter(is_json).collect();
-        let scan = |side: &Side| {
+        let scan = |side: &ComparisonSide| {
             let fields = compared.iter().map(|name| {
                 let (expression, form) = side.field(name, &target.column(name)?.data_type)?;
-                Some((expression, if json_columns.contains(name) { Form::Json } else { form }))
+                Some((expression, if json_columns.contains(name) { NormalForm::Json } else { form }))
             });
             Some(Scan::new(&side.name, &side.structure, fields.collect::<Option<_>>()?, range_field))
         };
@@ -104,7 +104,7 @@ impl Plan {
     }
 }
 
-impl Side {
+impl ComparisonSide {
     fn column(&self, name: &str) -> Option<&Column> {
         self.structure.column(name).map(|(_, column)| column)
     }
@@ -131,16 +131,16 @@ impl Side {
     }
 
     /// The expression that reads a column without loss, and the form of its result.
-    fn field(&self, name: &str, in_target: &DataType) -> Option<(String, Form)> {
+    fn field(&self, name: &str, in_target: &DataType) -> Option<(String, NormalForm)> {
         if let Some(value) = self.extracted_value(name) {
-            return Some((text_literal(value), Form::of(in_target)));
+            return Some((text_literal(value), NormalForm::of(in_target)));
         }
         let (at, column) = self.structure.column(name)?;
         let name = quote_identifier(&column.name);
         let expression = match (&column.data_type, self.structure.column_charset(at)) {
             // The text of a FLOAT has only six digits.
             (DataType::Float | DataType::Double, _) => format!("{name} + 0e0"),
-            (DataType::Vector { .. }, _) if self.is_tidb => return Some((name, Form::VectorText)),
+            (DataType::Vector { .. }, _) if self.is_tidb => return Some((name, NormalForm::VectorText)),
             (DataType::Uuid | DataType::Inet4 | DataType::Inet6, _)
                 if matches!(in_target, DataType::Binary { .. } | DataType::VarBinary { .. }) =>
             {
@@ -154,7 +154,7 @@ impl Side {
             }
             _ => name,
         };
-        Some((expression, Form::of(&column.data_type)))
+        Some((expression, NormalForm::of(&column.data_type)))
     }
 }
 

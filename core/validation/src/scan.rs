@@ -9,20 +9,20 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     checksum::Checksums,
-    normal_form::{Form, is_integer},
+    normal_form::{NormalForm, is_integer},
 };
 
 /// Small enough that no statement keeps a snapshot open for long.
 const CHUNK_ROWS: u32 = 10_000;
 
 /// The last key of a chunk, as an SQL literal. It is a row value and must not be shown.
-pub struct Bound(String);
+pub struct ScanBound(String);
 
 #[derive(Debug, Clone)]
 pub struct Scan {
     table: TableName,
     /// The expression that reads each compared column.
-    fields: Vec<(String, Form)>,
+    fields: Vec<(String, NormalForm)>,
     /// The field by whose ranges differences are located.
     range_field: Option<usize>,
     chunk_column: Option<Column>,
@@ -32,23 +32,23 @@ impl Scan {
     pub(crate) fn new(
         table: &TableName,
         structure: &Table,
-        fields: Vec<(String, Form)>,
+        fields: Vec<(String, NormalForm)>,
         range_field: Option<usize>,
     ) -> Self {
         Self { table: table.clone(), fields, range_field, chunk_column: chunk_column(structure).cloned() }
     }
 
     /// The query for the end of the chunk that begins after `lower`. It finds no row if that is the last chunk.
-    pub fn bound_query(&self, lower: Option<&Bound>) -> Option<String> {
+    pub fn bound_query(&self, lower: Option<&ScanBound>) -> Option<String> {
         let column = quote_identifier(&self.chunk_column.as_ref()?.name);
         let (table, condition) = (&self.table, self.condition(lower, None));
         Some(format!("SELECT {column} FROM {table}{condition} ORDER BY {column} LIMIT 1 OFFSET {}", CHUNK_ROWS - 1))
     }
 
     /// The answer to [`bound_query`](Self::bound_query). `None` if it cannot be a literal: the rest is one chunk then.
-    pub fn bound(&self, value: &[u8]) -> Option<Bound> {
+    pub fn bound(&self, value: &[u8]) -> Option<ScanBound> {
         let data_type = &self.chunk_column.as_ref()?.data_type;
-        Some(Bound(if is_integer(data_type) {
+        Some(ScanBound(if is_integer(data_type) {
             integer(value)?.to_string()
         } else if data_type.has_charset() {
             text_literal(std::str::from_utf8(value).ok()?)
@@ -57,7 +57,7 @@ impl Scan {
         }))
     }
 
-    pub fn chunk_query(&self, lower: Option<&Bound>, upper: Option<&Bound>) -> String {
+    pub fn chunk_query(&self, lower: Option<&ScanBound>, upper: Option<&ScanBound>) -> String {
         let fields: Vec<&str> = self.fields.iter().map(|(expression, _)| expression.as_str()).collect();
         format!("SELECT {} FROM {}{}", fields.join(", "), self.table, self.condition(lower, upper))
     }
@@ -76,14 +76,16 @@ impl Scan {
         checksums.add_row(key.unwrap_or_default(), hash);
     }
 
-    fn condition(&self, lower: Option<&Bound>, upper: Option<&Bound>) -> String {
+    fn condition(&self, lower: Option<&ScanBound>, upper: Option<&ScanBound>) -> String {
         let Some(column) = &self.chunk_column else { return String::new() };
         let column = quote_identifier(&column.name);
         match (lower, upper) {
             (None, None) => String::new(),
-            (Some(Bound(lower)), None) => format!(" WHERE {column} > {lower}"),
-            (None, Some(Bound(upper))) => format!(" WHERE {column} <= {upper}"),
-            (Some(Bound(lower)), Some(Bound(upper))) => format!(" WHERE {column} > {lower} AND {column} <= {upper}"),
+            (Some(ScanBound(lower)), None) => format!(" WHERE {column} > {lower}"),
+            (None, Some(ScanBound(upper))) => format!(" WHERE {column} <= {upper}"),
+            (Some(ScanBound(lower)), Some(ScanBound(upper))) => {
+                format!(" WHERE {column} > {lower} AND {column} <= {upper}")
+            }
         }
     }
 }

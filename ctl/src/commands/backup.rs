@@ -15,12 +15,12 @@ use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{BackupChunk, BackupInfo, BackupRequest, BackupResponse};
 use sha2::{Digest, Sha256};
 
-use super::{Answer, connect, rpc};
-use crate::{app::Globals, args::Backup};
+use super::{CommandOutput, connect, rpc};
+use crate::{app::Globals, args::BackupArgs};
 
-pub(super) async fn run(globals: &Globals, args: Backup) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOutput> {
     let mut chunks = rpc(connect(globals).await?.backup(BackupRequest {}).await)?;
-    let mut part = Part::create(&args.output)?;
+    let mut part = PartialFile::create(&args.output)?;
     let mut info = None;
     while let Some(BackupChunk { info: found, data }) = chunks.message().await.context("backup broke off")? {
         info = info.or(found);
@@ -30,11 +30,11 @@ pub(super) async fn run(globals: &Globals, args: Backup) -> Result<Answer> {
     part.finish(&info)?;
     let response =
         BackupResponse { result: true, msg: String::new(), file: args.output.display().to_string(), info: Some(info) };
-    Answer::json(&response, "pb.BackupResponse", true)
+    CommandOutput::json(&response, "pb.BackupResponse", true)
 }
 
 /// A file under its temporary name. Dropping it removes the file.
-struct Part {
+struct PartialFile {
     file: File,
     path: PathBuf,
     place: PathBuf,
@@ -42,7 +42,7 @@ struct Part {
     n_bytes: u64,
 }
 
-impl Part {
+impl PartialFile {
     fn create(place: &Path) -> Result<Self> {
         let name = place.file_name().with_context(|| format!("{} is not a file's name", place.display()))?;
         let mut part = name.to_owned();
@@ -77,7 +77,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         // after the rename it does not exist any more
         let _ = fs::remove_file(&self.path);
@@ -100,12 +100,12 @@ mod tests {
         let place = folder.path().join("b");
         fs::write(&place, "old").unwrap();
         for (written, announced) in [(&b"ne"[..], info(b"new")), (b"nex", info(b"new"))] {
-            let mut part = Part::create(&place).unwrap();
+            let mut part = PartialFile::create(&place).unwrap();
             part.write(written).unwrap();
             assert!(part.finish(&announced).is_err());
             assert_eq!(fs::read(&place).unwrap(), b"old");
         }
-        let mut part = Part::create(&place).unwrap();
+        let mut part = PartialFile::create(&place).unwrap();
         part.write(b"n").unwrap();
         part.write(b"ew").unwrap();
         part.finish(&info(b"new")).unwrap();

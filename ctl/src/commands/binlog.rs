@@ -7,31 +7,31 @@ use dm_model::{
 };
 use dm_proto::pb::{ErrorOp, HandleErrorRequest};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{
     app::Globals,
-    args::{Binlog, BinlogArgs, HandleError},
+    args::{BinlogArgs, BinlogSubcommand, HandleError},
     files,
     refusal::refusal,
 };
 
-pub(super) async fn run(globals: &Globals, command: Binlog) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<CommandOutput> {
     let (op, args) = match command {
-        Binlog::Skip(args) => (ErrorOp::Skip, args),
-        Binlog::Replace(args) => (ErrorOp::Replace, args),
-        Binlog::Revert(args) => (ErrorOp::Revert, args),
-        Binlog::Inject(args) => (ErrorOp::Inject, args),
-        Binlog::List(args) => (ErrorOp::List, args),
+        BinlogSubcommand::Skip(args) => (ErrorOp::Skip, args),
+        BinlogSubcommand::Replace(args) => (ErrorOp::Replace, args),
+        BinlogSubcommand::Revert(args) => (ErrorOp::Revert, args),
+        BinlogSubcommand::Inject(args) => (ErrorOp::Inject, args),
+        BinlogSubcommand::List(args) => (ErrorOp::List, args),
     };
     check(op, &args)?;
     let sqls = statements(args.sqls);
     for sql in sqls.iter().flat_map(|text| dm_ddl::statements(text)) {
         if let Err(error) = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()) {
-            return Err(refusal(&Refused::Sql { sql: sql.to_owned(), reason: error.to_string() }));
+            return Err(refusal(&InvalidArguments::Sql { sql: sql.to_owned(), reason: error.to_string() }));
         }
     }
     if !args.binlog_pos.is_empty() && BinlogPosition::parse_given(&args.binlog_pos).is_none() {
-        return Err(refusal(&Refused::Position { text: args.binlog_pos }));
+        return Err(refusal(&InvalidArguments::Position { text: args.binlog_pos }));
     }
     let request = HandleErrorRequest {
         op: op.into(),
@@ -41,15 +41,15 @@ pub(super) async fn run(globals: &Globals, command: Binlog) -> Result<Answer> {
         sqls,
     };
     let response = rpc(connect(globals).await?.handle_error(request).await)?;
-    Answer::json(&response, "pb.HandleErrorResponse", response.result)
+    CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)
 }
 
-pub(super) async fn handle_error(globals: &Globals, args: HandleError) -> Result<Answer> {
+pub(super) async fn handle_error(globals: &Globals, args: HandleError) -> Result<CommandOutput> {
     let HandleError { binlog_pos, task, operation, sqls } = args;
     let command = match operation.as_str() {
-        "skip" => Binlog::Skip,
-        "replace" => Binlog::Replace,
-        "revert" => Binlog::Revert,
+        "skip" => BinlogSubcommand::Skip,
+        "replace" => BinlogSubcommand::Replace,
+        "revert" => BinlogSubcommand::Revert,
         other => bail!("invalid operation '{other}', please use `skip`, `replace` or `revert`"),
     };
     run(globals, command(BinlogArgs { binlog_pos, task, sqls })).await
@@ -57,14 +57,14 @@ pub(super) async fn handle_error(globals: &Globals, args: HandleError) -> Result
 
 /// Refused before a master is asked, with DM's codes.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum InvalidArguments {
     #[error("`{sql}` is not SQL that can be executed in place of an event: {reason}")]
     Sql { sql: String, reason: String },
     #[error("invalid --binlog-pos {text} in handle-error operation, expected file:position")]
     Position { text: String },
 }
 
-impl Coded for Refused {
+impl Coded for InvalidArguments {
     fn code(&self) -> Code {
         match self {
             Self::Sql { .. } => {
@@ -119,8 +119,8 @@ mod tests {
 
     #[test]
     fn refusals_have_dms_codes() {
-        let text = |refused: Refused| refusal(&refused).to_string();
-        assert!(text(Refused::Sql { sql: "x".into(), reason: "y".into() }).starts_with("[code=11006:"));
-        assert!(text(Refused::Position { text: "x".into() }).starts_with("[code=11118:"));
+        let text = |refused: InvalidArguments| refusal(&refused).to_string();
+        assert!(text(InvalidArguments::Sql { sql: "x".into(), reason: "y".into() }).starts_with("[code=11006:"));
+        assert!(text(InvalidArguments::Position { text: "x".into() }).starts_with("[code=11118:"));
     }
 }

@@ -3,14 +3,14 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{
     app::Globals,
     args::{BinlogSchema, OperateSchema},
     files,
 };
 
-pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<CommandOutput> {
     let mut request = OperateSchemaRequest { sources: globals.sources.clone(), ..OperateSchemaRequest::default() };
     let (op, task, database, table) = match command {
         BinlogSchema::List { task, database, table } => {
@@ -29,10 +29,10 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Answ
     };
     let request = OperateSchemaRequest { op: op.into(), task: files::task_name(&task)?, database, table, ..request };
     let response = rpc(connect(globals).await?.operate_schema(request).await)?;
-    Answer::json(&response, "pb.OperateSchemaResponse", response.result)
+    CommandOutput::json(&response, "pb.OperateSchemaResponse", response.result)
 }
 
-pub(super) async fn operate_schema(globals: &Globals, args: OperateSchema) -> Result<Answer> {
+pub(super) async fn operate_schema(globals: &Globals, args: OperateSchema) -> Result<CommandOutput> {
     let OperateSchema { operation, task, database, table, structure } = args;
     let command = match operation.as_str() {
         "get" => BinlogSchema::List { task, database: Some(database), table: Some(table) },

@@ -7,13 +7,13 @@ use dm_proto::pb::{CheckProgressRequest, CheckTaskRequest, master_client::Master
 use indicatif::{ProgressBar, ProgressStyle};
 use tonic::transport::Channel;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::CheckTask, files, view};
 
 /// How often the progress is asked for.
 const PERIOD: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOutput> {
     let request = CheckTaskRequest {
         task: files::read_config(&args.config_file)?,
         err_cnt: args.errors,
@@ -24,9 +24,9 @@ pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<Answer> {
     let mut master = connect(globals).await?;
     let response = rpc(with_progress(master.clone(), &args.config_file, master.check_task(request)).await)?;
     if args.output.is_table() {
-        return Ok(Answer { ok: response.result, text: view::precheck::render(&response) });
+        return Ok(CommandOutput { ok: response.result, text: view::precheck::render(&response) });
     }
-    Ok(Answer::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(&response.msg))
+    Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(&response.msg))
 }
 
 /// Waits for a request that runs the precheck. On a terminal, a bar shows how far it has come.

@@ -3,16 +3,16 @@
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
 
-use super::{Answer, config_folder, connect, operate_source, rpc, update_task};
+use super::{CommandOutput, config_folder, connect, operate_source, rpc, update_task};
 use crate::{
     app::Globals,
-    args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTask},
+    args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTaskArgs},
 };
 
-pub(super) async fn run(globals: &Globals, command: Config) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOutput> {
     match command {
         Config::Task(ConfigArgs { name: Some(name), file: Some(config_file), dry_run, .. }) if name == "update" => {
-            update_task::run(globals, UpdateTask { dry_run, config_file }).await
+            update_task::run(globals, UpdateTaskArgs { dry_run, config_file }).await
         }
         Config::Source(ConfigArgs { name: Some(name), file: Some(file), dry_run: false, .. }) if name == "update" => {
             operate_source::run(globals, OperateSource::update(file)).await
@@ -32,7 +32,7 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<Answer> {
 }
 
 /// `get-config` and `get-task-config`.
-pub(super) async fn get(globals: &Globals, kind: &str, args: GetTaskConfig) -> Result<Answer> {
+pub(super) async fn get(globals: &Globals, kind: &str, args: GetTaskConfig) -> Result<CommandOutput> {
     let args = ConfigArgs { name: Some(args.name), file: None, dry_run: false, path: args.file };
     let command = match kind {
         "task" => Config::Task(args),
@@ -45,7 +45,7 @@ pub(super) async fn get(globals: &Globals, kind: &str, args: GetTaskConfig) -> R
     run(globals, command).await
 }
 
-async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Answer> {
+async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<CommandOutput> {
     if let Some(file) = args.file {
         bail!("`{file}` is one argument too many: only `config task update` and `config source update` take a file");
     }
@@ -56,7 +56,7 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Answ
         response.msg = format!("write config to file {path} succeed");
         response.cfg.clear();
     }
-    Answer::json(&response, "pb.GetCfgResponse", response.result)
+    CommandOutput::json(&response, "pb.GetCfgResponse", response.result)
 }
 
 fn noun(kind: CfgType) -> &'static str {

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, files, out};
 
 const SOURCES: &str = "sources";
@@ -20,7 +20,7 @@ const TASKS: &str = "tasks";
 const SOURCE_EXISTS: &str = "[code=46007:";
 const TASK_EXISTS: &str = "[code=46014:";
 
-pub(super) async fn export(globals: &Globals, root: &Path) -> Result<Answer> {
+pub(super) async fn export(globals: &Globals, root: &Path) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.list_configs(ListConfigsRequest {}).await)?;
     ensure!(response.result, "{}", response.msg);
     for (folder, configs) in [(SOURCES, response.sources), (TASKS, response.tasks)] {
@@ -35,10 +35,10 @@ pub(super) async fn export(globals: &Globals, root: &Path) -> Result<Answer> {
             written.with_context(|| format!("can't write file {}", path.display()))?;
         }
     }
-    Ok(Answer::text(format!("export configs to directory `{}` succeed", root.display())))
+    Ok(CommandOutput::text(format!("export configs to directory `{}` succeed", root.display())))
 }
 
-pub(super) async fn import(globals: &Globals, root: &Path) -> Result<Answer> {
+pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutput> {
     ensure!(root.is_dir(), "config directory `{}` not exists", root.display());
     let sources = read_all(&root.join(SOURCES), files::read_source)?;
     let tasks = read_all(&root.join(TASKS), files::read_task)?;
@@ -58,15 +58,15 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<Answer> {
             out::line(&format!("{path}: exists already"));
             continue;
         }
-        let answer =
-            Answer::json(&response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result);
+        let answer = CommandOutput::json(&response, "pb.StartTaskResponse", response.result)?
+            .with_report(&response.check_result);
         out::line(&format!("{path}: {}", answer.text));
         ensure!(answer.ok, "fail to create tasks: {path}");
     }
     if root.join("relay_workers.json").exists() {
         out::line("relay_workers.json is not imported: workers read the binlog from the source.");
     }
-    Ok(Answer::text(format!("import configs from directory `{}` succeed", root.display())))
+    Ok(CommandOutput::text(format!("import configs from directory `{}` succeed", root.display())))
 }
 
 /// Path and text of each file, by name. A missing folder has none.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::CutoverRequest;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::Cutover, files, out, view};
 
 const BROKE_OFF: &str = "the master did not finish the cutover; it is safe to repeat the command";
 
-pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "cutover takes no -s: all sources of a task move together");
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let request = CutoverRequest {
@@ -32,9 +32,9 @@ pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<Answer> {
         }
     };
     let answer = if args.output.is_table() {
-        Answer::text(view::cutover::render(&report))
+        CommandOutput::text(view::cutover::render(&report))
     } else {
-        Answer::json(&report, "pb.CutoverReport", report.result)?
+        CommandOutput::json(&report, "pb.CutoverReport", report.result)?
     };
     if !report.result {
         out::line(&answer.text);

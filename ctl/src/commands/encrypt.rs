@@ -3,13 +3,13 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::EncryptRequest;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::app::Globals;
 
-pub(super) async fn run(globals: &Globals, plaintext: String) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, plaintext: String) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.encrypt(EncryptRequest { plaintext }).await)?;
     if !response.result {
         bail!(response.msg);
     }
-    Ok(Answer::text(response.ciphertext))
+    Ok(CommandOutput::text(response.ciphertext))
 }

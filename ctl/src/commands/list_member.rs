@@ -3,10 +3,10 @@
 use anyhow::Result;
 use dm_proto::pb::ListMemberRequest;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::ListMember, view};
 
-pub(super) async fn run(globals: &Globals, args: ListMember) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: ListMember) -> Result<CommandOutput> {
     let all = !args.leader && !args.master && !args.worker && !args.why;
     let request = ListMemberRequest {
         leader: all || args.leader,
@@ -17,7 +17,7 @@ pub(super) async fn run(globals: &Globals, args: ListMember) -> Result<Answer> {
     };
     let response = rpc(connect(globals).await?.list_member(request).await)?;
     if args.output.is_table() {
-        return Ok(Answer { ok: response.result, text: view::members::render(&response) });
+        return Ok(CommandOutput { ok: response.result, text: view::members::render(&response) });
     }
-    Answer::json(&response, "pb.ListMemberResponse", response.result)
+    CommandOutput::json(&response, "pb.ListMemberResponse", response.result)
 }

@@ -5,19 +5,19 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use clap_complete::Shell;
 
-use super::Answer;
+use super::CommandOutput;
 use crate::app;
 
-pub(super) fn completion(shell: Shell) -> Answer {
+pub(super) fn completion(shell: Shell) -> CommandOutput {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut app::definition(), "dmctl", &mut script);
-    Answer::text(String::from_utf8_lossy(&script))
+    CommandOutput::text(String::from_utf8_lossy(&script))
 }
 
-pub(super) fn man_pages(folder: &Path) -> Result<Answer> {
+pub(super) fn man_pages(folder: &Path) -> Result<CommandOutput> {
     let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(app::definition(), folder));
     written.with_context(|| format!("can't write to {}", folder.display()))?;
-    Ok(Answer::text(format!("The man pages are in {}.", folder.display())))
+    Ok(CommandOutput::text(format!("The man pages are in {}.", folder.display())))
 }
 
 #[cfg(test)]

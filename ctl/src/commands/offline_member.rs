@@ -3,10 +3,10 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::OfflineMemberRequest;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::OfflineMember, out};
 
-pub(super) async fn run(globals: &Globals, args: OfflineMember) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: OfflineMember) -> Result<CommandOutput> {
     let kind = match (args.master, args.worker) {
         (true, false) => "master",
         (false, true) => "worker",
@@ -15,7 +15,7 @@ pub(super) async fn run(globals: &Globals, args: OfflineMember) -> Result<Answer
     };
     let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
     let response = rpc(connect(globals).await?.offline_member(request).await)?;
-    let answer = Answer::json(&response, "pb.OfflineMemberResponse", response.result)?;
+    let answer = CommandOutput::json(&response, "pb.OfflineMemberResponse", response.result)?;
     if !answer.ok {
         out::line(&answer.text);
         bail!("offline member failed: {}", response.msg);

@@ -5,15 +5,15 @@
 use anyhow::Result;
 use dm_proto::pb::{LeaderOp, OperateLeaderRequest};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::OperateLeader};
 
-pub(super) async fn run(globals: &Globals, command: OperateLeader) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, command: OperateLeader) -> Result<CommandOutput> {
     let (op, name) = match command {
         OperateLeader::Evict { name } => (LeaderOp::EvictLeaderOp, name),
         OperateLeader::CancelEvict { name } => (LeaderOp::CancelEvictLeaderOp, name),
     };
     let request = OperateLeaderRequest { op: op.into(), name: name.unwrap_or_default() };
     let response = rpc(connect(globals).await?.operate_leader(request).await)?;
-    Answer::json(&response, "pb.OperateLeaderResponse", response.result)
+    CommandOutput::json(&response, "pb.OperateLeaderResponse", response.result)
 }

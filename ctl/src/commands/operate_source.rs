@@ -3,12 +3,12 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSourceRequest, SourceOp};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::OperateSource, files};
 
-pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<CommandOutput> {
     if args.print_sample_config {
-        return Ok(Answer::text(dm_config::source::SAMPLE.trim_end()));
+        return Ok(CommandOutput::text(dm_config::source::SAMPLE.trim_end()));
     }
     let Some(operation) = args.operation else {
         bail!("operate-source needs an operation: create, update, stop or show");
@@ -60,5 +60,5 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Answer
         other => bail!("invalid operate '{other}' on worker"),
     }
     let response = rpc(connect(globals).await?.operate_source(request).await)?;
-    Answer::json(&response, "pb.OperateSourceResponse", response.result)
+    CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)
 }

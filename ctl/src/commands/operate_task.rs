@@ -10,16 +10,16 @@ use dm_proto::pb::{
 use serde::Serialize;
 use tonic::transport::Channel;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::TaskArgs, files};
 
-pub(super) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<CommandOutput> {
     let mut client = connect(globals).await?;
     match args.task {
         Some(task) => {
             let (name, sources) = (files::task_name(&task)?, globals.sources.clone());
             let response = operate(&mut client, OperateTaskRequest { op: op.into(), name, sources, force }).await?;
-            Answer::json(&response, "pb.OperateTaskResponse", response.result)
+            CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)
         }
         None => match globals.sources.as_slice() {
             [source] => of_source(&mut client, op, source, args.batch_size.max(1), force).await,
@@ -41,11 +41,11 @@ struct OfSource {
 }
 
 impl OfSource {
-    fn answer(&self) -> Result<Answer> {
+    fn answer(&self) -> Result<CommandOutput> {
         let mut out = Vec::new();
         let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
         self.serialize(&mut serde_json::Serializer::with_formatter(&mut out, formatter))?;
-        Ok(Answer { ok: self.result, text: String::from_utf8(out)? })
+        Ok(CommandOutput { ok: self.result, text: String::from_utf8(out)? })
     }
 }
 
@@ -78,7 +78,7 @@ async fn of_source(
     source: &str,
     batch_size: usize,
     force: bool,
-) -> Result<Answer> {
+) -> Result<CommandOutput> {
     let request = QueryStatusListRequest { name: String::new(), sources: vec![source.to_owned()] };
     let status = rpc(client.query_status(request).await)?;
     if !status.result {

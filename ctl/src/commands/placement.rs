@@ -3,20 +3,20 @@
 use anyhow::{Result, bail};
 use dm_proto::pb::{DrainWorkerRequest, RebalanceOp, RebalanceRequest, TransferSourceRequest};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::app::Globals;
 
-pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Result<Answer> {
+pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.drain_worker(DrainWorkerRequest { name, cancel }).await)?;
-    Answer::json(&response, "pb.DrainWorkerResponse", response.result)
+    CommandOutput::json(&response, "pb.DrainWorkerResponse", response.result)
 }
 
-pub(super) async fn transfer(globals: &Globals, source: String, worker: String) -> Result<Answer> {
+pub(super) async fn transfer(globals: &Globals, source: String, worker: String) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.transfer_source(TransferSourceRequest { source, worker }).await)?;
-    Answer::json(&response, "pb.TransferSourceResponse", response.result)
+    CommandOutput::json(&response, "pb.TransferSourceResponse", response.result)
 }
 
-pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<Answer> {
+pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<CommandOutput> {
     let op = match operation {
         "on" => RebalanceOp::RebalanceOn,
         "off" => RebalanceOp::RebalanceOff,
@@ -24,5 +24,5 @@ pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<Answ
         other => bail!("rebalance: `{other}` is none of on, off, now"),
     };
     let response = rpc(connect(globals).await?.rebalance(RebalanceRequest { op: op.into() }).await)?;
-    Answer::json(&response, "pb.RebalanceResponse", response.result)
+    CommandOutput::json(&response, "pb.RebalanceResponse", response.result)
 }

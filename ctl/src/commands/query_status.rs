@@ -6,12 +6,12 @@ use anyhow::Result;
 use console::Term;
 use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::QueryStatus, files, out, suggestion::did_you_mean, summary, view};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandOutput> {
     let name = match &args.task {
         Some(task) => files::task_name(task)?,
         None => String::new(),
@@ -30,13 +30,13 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<Answer> 
             String::new()
         });
         if Term::stdout().write_line(&text).is_err() {
-            return Ok(Answer::text(""));
+            return Ok(CommandOutput::text(""));
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
-async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Answer> {
+async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<CommandOutput> {
     let short = name.is_empty() && globals.sources.is_empty() && !args.more;
     let request = QueryStatusListRequest { name: name.to_owned(), sources: globals.sources.clone() };
     let mut master = connect(globals).await?;
@@ -50,15 +50,15 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Answe
                 &rpc(master.query_status(QueryStatusListRequest::default()).await)?,
             );
         }
-        return Ok(Answer { ok: response.result, text });
+        return Ok(CommandOutput { ok: response.result, text });
     }
     if short
         && response.result
         && let Some(summary) = summary::of(&response)
     {
-        return Ok(Answer { ok: true, text: summary::render(&summary)? });
+        return Ok(CommandOutput { ok: true, text: summary::render(&summary)? });
     }
-    Answer::json(&response, "pb.QueryStatusListResponse", response.result)
+    CommandOutput::json(&response, "pb.QueryStatusListResponse", response.result)
 }
 
 fn suggestions(task: &str, sources: &[String], all: &QueryStatusListResponse) -> String {

@@ -3,31 +3,31 @@
 use anyhow::Result;
 use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::{
     app::Globals,
-    args::{LockCommand, ShardDdlLock, ShowLocks, Unlock, UnlockAction},
+    args::{LockCommand, ShardDdlLock, ShowLocks, UnlockAction, UnlockArgs},
     files, view,
 };
 
-pub(super) async fn run(globals: &Globals, args: ShardDdlLock) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: ShardDdlLock) -> Result<CommandOutput> {
     match args.command {
         Some(LockCommand::Unlock(args)) => unlock(globals, args).await,
         None => show(globals, args.show).await,
     }
 }
 
-pub(super) async fn show(globals: &Globals, args: ShowLocks) -> Result<Answer> {
+pub(super) async fn show(globals: &Globals, args: ShowLocks) -> Result<CommandOutput> {
     let task = files::task_name(&args.task.unwrap_or_default())?;
     let request = ShowDdlLocksRequest { task, sources: globals.sources.clone() };
     let response = rpc(connect(globals).await?.show_ddl_locks(request).await)?;
     if args.output.is_table() {
-        return Ok(Answer { ok: response.result, text: view::locks::render(&response) });
+        return Ok(CommandOutput { ok: response.result, text: view::locks::render(&response) });
     }
-    Answer::json(&response, "pb.ShowDDLLocksResponse", response.result)
+    CommandOutput::json(&response, "pb.ShowDDLLocksResponse", response.result)
 }
 
-pub(super) async fn unlock(globals: &Globals, args: Unlock) -> Result<Answer> {
+pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<CommandOutput> {
     let op = match args.action {
         Some(UnlockAction::Exec) => UnlockDdlLockOp::ExecLock,
         Some(UnlockAction::Skip) => UnlockDdlLockOp::SkipLock,
@@ -45,5 +45,5 @@ pub(super) async fn unlock(globals: &Globals, args: Unlock) -> Result<Answer> {
         dry_run: args.dry_run,
     };
     let response = rpc(connect(globals).await?.unlock_ddl_lock(request).await)?;
-    Answer::json(&response, "pb.UnlockDDLLockResponse", response.result)
+    CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)
 }

@@ -3,10 +3,10 @@
 use anyhow::Result;
 use dm_proto::pb::StartTaskRequest;
 
-use super::{Answer, check_task::with_progress, connect, rpc};
+use super::{CommandOutput, check_task::with_progress, connect, rpc};
 use crate::{app::Globals, args::StartTask, files};
 
-pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOutput> {
     let request = StartTaskRequest {
         task: files::read_task(&args.config_file)?,
         sources: globals.sources.clone(),
@@ -17,5 +17,5 @@ pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<Answer> {
     };
     let mut master = connect(globals).await?;
     let response = rpc(with_progress(master.clone(), &args.config_file, master.start_task(request)).await)?;
-    Ok(Answer::json(&response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result))
+    Ok(CommandOutput::json(&response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result))
 }

@@ -3,14 +3,14 @@
 use anyhow::Result;
 use dm_proto::pb::{OperateTableRequest, TableOp};
 
-use super::{Answer, connect, rpc};
-use crate::{app::Globals, args::Table, files};
+use super::{CommandOutput, connect, rpc};
+use crate::{app::Globals, args::TableSubcommand, files};
 
-pub(super) async fn run(globals: &Globals, command: Table) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<CommandOutput> {
     let (op, args) = match command {
-        Table::Suspend(args) => (TableOp::SuspendTable, args),
-        Table::Resume(args) => (TableOp::ResumeTable, args),
-        Table::Copy(args) => (TableOp::CopyTable, args),
+        TableSubcommand::Suspend(args) => (TableOp::SuspendTable, args),
+        TableSubcommand::Resume(args) => (TableOp::ResumeTable, args),
+        TableSubcommand::Copy(args) => (TableOp::CopyTable, args),
     };
     let request = OperateTableRequest {
         op: op.into(),
@@ -20,5 +20,5 @@ pub(super) async fn run(globals: &Globals, command: Table) -> Result<Answer> {
         dry_run: args.dry_run,
     };
     let response = rpc(connect(globals).await?.operate_table(request).await)?;
-    Answer::json(&response, "pb.OperateTableResponse", response.result)
+    CommandOutput::json(&response, "pb.OperateTableResponse", response.result)
 }

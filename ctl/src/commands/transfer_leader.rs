@@ -3,10 +3,10 @@
 use anyhow::Result;
 use dm_proto::pb::TransferLeaderRequest;
 
-use super::{Answer, connect, rpc};
+use super::{CommandOutput, connect, rpc};
 use crate::app::Globals;
 
-pub(super) async fn run(globals: &Globals, name: String) -> Result<Answer> {
+pub(super) async fn run(globals: &Globals, name: String) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.transfer_leader(TransferLeaderRequest { name }).await)?;
-    Answer::json(&response, "pb.TransferLeaderResponse", response.result)
+    CommandOutput::json(&response, "pb.TransferLeaderResponse", response.result)
 }

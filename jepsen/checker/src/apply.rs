@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     columns::{self, Mapping},
-    overlap::Fate,
     log::Place,
+    overlap::Fate,
     rows::{Entry, KnownRow, Rows},
     source::ExpectedChange,
     subtask::Subtask,

@@ -10,9 +10,9 @@ use dm_fence::{SequenceNumber, StreamId};
 use dm_model::TableName;
 
 use crate::{
-    overlap::Bounds,
     log::Place,
     meta::{ChunkImage, ChunkState, ProgressImage},
+    overlap::Bounds,
     source::Source,
     streams::Streams,
     tables::TableId,

@@ -3,19 +3,19 @@
 //!
 //! These modules do no I/O: plans from seeds ([`plan`]), the record of operations ([`history`]), the checkers
 //! ([`check`]), numbers ([`figures`]) and the report ([`report`]). The others do: namespaces ([`net`]), processes
-//! ([`nodes`], [`environment`]), clients ([`workload`]), samples ([`samples`]), faults ([`nemesis`]), and the execution of a
-//! run ([`play`], [`run`]). jepsen/README.md explains how to use it.
+//! ([`nodes`], [`environment`]), clients ([`workload`]), samples ([`samples`]), faults ([`nemesis`]), and the execution
+//! of a run ([`play`], [`run`]). jepsen/README.md explains how to use it.
 
 pub mod campaign;
 pub mod check;
 pub mod clock;
 pub mod data;
+pub mod environment;
 pub mod figures;
 pub mod history;
 pub mod nemesis;
 pub mod net;
 pub mod nodes;
-pub mod environment;
 pub mod plan;
 pub mod play;
 pub mod random;

@@ -6,8 +6,8 @@
 //! everything; if a run was killed, the next one does it ([`cleanup`]). It never changes an interface, a namespace or a
 //! rule that no run has created.
 
-pub mod filter;
 pub mod cleanup;
+pub mod filter;
 
 use std::{
     collections::BTreeMap,

@@ -16,8 +16,8 @@ use dm_tests::wait;
 use super::{
     check::coverage::{Effect, Happened},
     data::N_SOURCES,
-    figures, nemesis,
     environment::Place,
+    figures, nemesis,
     plan::{Group, Plan, Step},
     random::Random,
     samples::Samples,

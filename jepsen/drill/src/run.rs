@@ -28,16 +28,16 @@ use tokio::task::JoinHandle;
 use super::{
     check::{self, Finding, append, bank, control, coverage, log_scan, register, revision, votes},
     data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES, Shard, TASKS},
+    environment::{self, Place},
     figures::{self, Series},
     history::{Asked, Operation},
     net::Network,
     nodes::WorkerProgram,
-    environment::{self, Place},
     plan::Plan,
     play::{self, Gauges},
     report::Outcome,
     samples::{self, Samples, Seen},
-    workload::{Record, source_moves, prober, register as register_clients, shards, source},
+    workload::{Record, prober, register as register_clients, shards, source, source_moves},
 };
 
 /// How long the target may need to apply the last changes.
@@ -104,8 +104,8 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
         record.stop();
     })?;
     let shard_clients = TASKS.map(|(_, mode)| shards::start(place, &writing, mode, plan.seed));
-    let churn =
-        (plan.move_every_ms > 0).then(|| source_moves::start(place, &writing, Duration::from_millis(plan.move_every_ms)));
+    let churn = (plan.move_every_ms > 0)
+        .then(|| source_moves::start(place, &writing, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     let (happened, played) = play::play(&gauges, plan, say).await;
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;

@@ -5,11 +5,11 @@
 //! operation with an unknown result is `info`. When clients are stopped, they finish their current operation.
 
 pub mod alters;
-pub mod source_moves;
 pub mod prober;
 pub mod register;
 pub mod shards;
 pub mod source;
+pub mod source_moves;
 
 use std::{
     sync::{

@@ -9,7 +9,7 @@ use std::{
 use dm_model::{ClusterId, UnixMillis};
 use dm_raft::{
     Node,
-    node::{InitialCluster, Leadership, Listen, Options, SlowDisk, Start},
+    node::{InitialCluster, Leadership, Listen, NodeOptions, NodeStart, SlowDisk},
 };
 use dm_state::{
     Command, Entry,
@@ -43,7 +43,7 @@ async fn main() -> anyhow::Result<()> {
         .collect::<anyhow::Result<_>>()?;
     let initial = InitialCluster::new(addrs.clone());
     let opening = listeners.into_iter().zip(addrs).map(|((name, listener), (_, addr))| {
-        let mut options = Options::new(&name, dir.path().join(&name), addr, Start::Bootstrap(initial.clone()));
+        let mut options = NodeOptions::new(&name, dir.path().join(&name), addr, NodeStart::Bootstrap(initial.clone()));
         options.listen = Listen::Bound(listener);
         Node::open(options)
     });

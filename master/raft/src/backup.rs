@@ -52,7 +52,7 @@ pub struct Backup {
 
 /// A backup that was read and checked.
 #[derive(Debug)]
-pub(crate) struct Contents {
+pub(crate) struct BackupContents {
     pub(crate) about: About,
     pub(crate) last: LogId,
     pub(crate) state: State,
@@ -137,7 +137,7 @@ pub(crate) fn encode(about: &About, meta: &SnapshotMeta, state: &State) -> std::
 }
 
 /// Reads what [`encode`] has written.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, BackupError> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
     let rest = bytes.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
     let truncated = |expected| BackupError::Truncated { n_bytes: bytes.len(), expected };
     let (format, rest) = rest.split_first_chunk::<4>().ok_or_else(|| truncated(FIXED))?;
@@ -175,7 +175,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Contents, BackupError> {
         made_at: UnixMillis(header.time_ms),
         program: header.program,
     };
-    Ok(Contents { about, last, state, sha256: hex::encode(Sha256::digest(bytes)) })
+    Ok(BackupContents { about, last, state, sha256: hex::encode(Sha256::digest(bytes)) })
 }
 
 /// What the file says about itself, after its checksum was verified.

@@ -37,7 +37,7 @@ pub(crate) struct Label<'a> {
     pub(crate) name: Cow<'a, str>,
 }
 
-/// Encodes a log entry's command with its stamp.
+/// Encodes a log entry's command with its metadata.
 pub fn encode_command(entry: &Entry) -> Bytes {
     let mut bytes = Vec::new();
     write(&mut bytes, &Label { since: entry.command.since(), name: entry.command.name().into() });

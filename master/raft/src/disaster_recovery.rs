@@ -19,7 +19,7 @@ use std::{
 use dm_model::{ClusterId, Incarnation, MasterName, NodeId, Revision, UnixMillis};
 use dm_proto::raftlog as pb;
 use dm_state::{
-    Command, Stamp, State,
+    Command, EntryMetadata, State,
     apply::member::RestoredTasks,
     command::BumpIncarnation,
     record::{Master, MasterAddresses},
@@ -36,9 +36,9 @@ use crate::{
     error::Error,
     keys,
     log_store::{LogStore, StoreIdentity, acked::AckedMark, database, writer},
-    state_machine::check_version,
     node::InitialCluster,
     snapshot_store::{self, SnapshotStore},
+    state_machine::check_version,
     types::{LeaderId, LogId, MasterNode, Membership, SnapshotMeta, StoredMembership, Vote},
     wire,
 };
@@ -202,8 +202,8 @@ async fn read_store(place: &Path) -> Result<Left, BackupError> {
                 EntryPayload::Normal(proposal) => {
                     let command = codec::decode_command(&proposal.0)
                         .map_err(|source| Error::DamagedEntry { index: entry.log_id.index, source })?;
-                    let stamp = command.stamp(revision);
-                    dm_state::apply(&mut state, stamp, command.command);
+                    let metadata = command.metadata(revision);
+                    dm_state::apply(&mut state, metadata, command.command);
                 }
                 EntryPayload::Membership(changed) => {
                     membership = changed.clone();
@@ -250,9 +250,9 @@ fn renewed(
     let leap = |from: u64, by: u64| from.saturating_add(by.saturating_mul(n_leaps));
     state.advance(Revision(leap(last.index, INDEX_LEAP)));
     loop {
-        let stamp = Stamp::new(Revision(state.applied().0 + 1), now);
+        let metadata = EntryMetadata::new(Revision(state.applied().0 + 1), now);
         let bump = Command::BumpIncarnation(BumpIncarnation { tasks: renewal.tasks });
-        if let Err(rejection) = dm_state::apply(&mut state, stamp, bump).reply.into_result() {
+        if let Err(rejection) = dm_state::apply(&mut state, metadata, bump).reply.into_result() {
             return Err(BackupError::Incarnation(rejection));
         }
         if state.incarnation().0 >= renewal.min_incarnation {

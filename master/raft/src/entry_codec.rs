@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::{
     error::Corrupt,
-    types::{Entry, Proposal},
+    types::{LogEntry, Proposal},
     wire,
 };
 
@@ -22,7 +22,7 @@ const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 
 /// The bytes of an entry.
-pub fn encode(entry: &Entry) -> Bytes {
+pub fn encode(entry: &LogEntry) -> Bytes {
     let mut message = pb::Entry { log_id: Some(wire::log_id_to(&entry.log_id)), ..Default::default() };
     let kind = match &entry.payload {
         EntryPayload::Blank => KIND_BLANK,
@@ -44,7 +44,7 @@ pub fn encode(entry: &Entry) -> Bytes {
 }
 
 /// Reads what [`encode`] has written. Refuses bytes that are damaged or that a newer program has written.
-pub fn decode(bytes: &Bytes) -> Result<Entry, Corrupt> {
+pub fn decode(bytes: &Bytes) -> Result<LogEntry, Corrupt> {
     let Some((header, _)) = bytes.split_at_checked(HEADER) else {
         return Err(Corrupt::Short);
     };
@@ -67,7 +67,7 @@ pub fn decode(bytes: &Bytes) -> Result<Entry, Corrupt> {
         }
         kind => return Err(Corrupt::Kind(kind)),
     };
-    Ok(Entry { log_id, payload })
+    Ok(LogEntry { log_id, payload })
 }
 
 fn checksum(bytes: &[u8]) -> u32 {
@@ -86,14 +86,14 @@ mod tests {
     use super::*;
     use crate::types::{LeaderId, LogId, MasterNode, Membership};
 
-    fn entries() -> Vec<Entry> {
+    fn entries() -> Vec<LogEntry> {
         let id = |index| LogId::new(LeaderId::new(3, 1), index);
         let node = MasterNode { name: "m1".into(), raft_addr: "127.0.0.1:8291".into(), ..Default::default() };
         let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, node)])).unwrap();
         vec![
-            Entry { log_id: id(7), payload: EntryPayload::Blank },
-            Entry { log_id: id(8), payload: EntryPayload::Normal(Proposal(Bytes::from_static(b"command"))) },
-            Entry { log_id: id(9), payload: EntryPayload::Membership(membership) },
+            LogEntry { log_id: id(7), payload: EntryPayload::Blank },
+            LogEntry { log_id: id(8), payload: EntryPayload::Normal(Proposal(Bytes::from_static(b"command"))) },
+            LogEntry { log_id: id(9), payload: EntryPayload::Membership(membership) },
         ]
     }
 

@@ -14,16 +14,16 @@ mod entry_codec;
 pub mod error;
 mod keys;
 pub mod log_store;
-mod state_machine;
 mod network;
 pub mod node;
 pub mod parts;
 mod snapshot_store;
+mod state_machine;
 pub mod types;
 mod wire;
 
 pub use backup::{Backup, BackupError};
 pub use error::{Corrupt, Error};
-pub use state_machine::Change;
 pub use node::{Node, ProposeError};
+pub use state_machine::StateChange;
 pub use types::MasterNode;

@@ -34,13 +34,13 @@ use prost::Message;
 
 use self::{
     cache::Cache,
-    writer::{Job, Medium, WriteFigures, Writer},
+    writer::{LogWriter, Medium, WriteFigures, WriteJob},
 };
 use crate::{
     entry_codec,
     error::{Corrupt, Error},
     keys,
-    types::{Entry, LogId, TypeConfig, Vote},
+    types::{LogEntry, LogId, TypeConfig, Vote},
     wire,
 };
 
@@ -66,19 +66,19 @@ pub struct LogStore {
 
 struct Shared {
     /// `None` once closed.
-    open: RwLock<Option<Open>>,
+    open: RwLock<Option<OpenStore>>,
     cache: Arc<RwLock<Cache>>,
-    facts: Mutex<Facts>,
+    facts: Mutex<LogSummary>,
 }
 
-struct Open {
+struct OpenStore {
     database: Arc<rocksdb::DB>,
-    writer: Writer,
+    writer: LogWriter,
 }
 
 /// What the store answers without reading the disk. `last` and `purged` include what is still in the queue.
 #[derive(Debug, Default)]
-struct Facts {
+struct LogSummary {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
@@ -93,7 +93,7 @@ impl LogStore {
     /// Refuses a damaged or missing entry, and a log or a vote that is older than what was acknowledged
     /// ([`Error::LostTail`], [`Error::LostVote`]).
     pub fn open(directory: &Path) -> Result<Self, Error> {
-        Self::open_on(directory, Box::new(writer::Disk), CACHE_BYTES)
+        Self::open_on(directory, Box::new(writer::RocksDbDisk), CACHE_BYTES)
     }
 
     /// As [`LogStore::open`], but writes go through `medium`, and `cache_bytes` of entries are kept in memory.
@@ -121,8 +121,9 @@ impl LogStore {
             "store opened"
         );
         let cache = Arc::new(RwLock::new(cache));
-        let writer = Writer::start(Arc::clone(&database), medium, acked, Arc::clone(&cache)).map_err(Error::Write)?;
-        let open = RwLock::new(Some(Open { database, writer }));
+        let writer =
+            LogWriter::start(Arc::clone(&database), medium, acked, Arc::clone(&cache)).map_err(Error::Write)?;
+        let open = RwLock::new(Some(OpenStore { database, writer }));
         Ok(Self { shared: Arc::new(Shared { open, cache, facts: Mutex::new(facts) }) })
     }
 
@@ -132,7 +133,7 @@ impl LogStore {
         drop(self.shared.open.write().unwrap_or_else(PoisonError::into_inner).take());
     }
 
-    fn send(&self, job: Job) -> io::Result<()> {
+    fn send(&self, job: WriteJob) -> io::Result<()> {
         let open = self.shared.open.read().unwrap_or_else(PoisonError::into_inner);
         open.as_ref().ok_or_else(writer::stopped)?.writer.send(job)
     }
@@ -142,7 +143,7 @@ impl LogStore {
         Ok(Arc::clone(&open.as_ref().ok_or_else(writer::stopped)?.database))
     }
 
-    fn facts(&self) -> std::sync::MutexGuard<'_, Facts> {
+    fn facts(&self) -> std::sync::MutexGuard<'_, LogSummary> {
         self.shared.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -211,12 +212,12 @@ impl LogStore {
 
     async fn put_meta(&self, key: Vec<u8>, value: Bytes) -> io::Result<()> {
         let (done, waiter) = tokio::sync::oneshot::channel();
-        self.send(Job::PutMeta { key, value, done: Some(done) })?;
+        self.send(WriteJob::PutMeta { key, value, done: Some(done) })?;
         waiter.await.map_err(|_| writer::stopped())?
     }
 
     /// The entries of `[start, end)`, from memory where possible. At most `max_bytes`, but always the first entry.
-    async fn entries(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
+    async fn entries(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         let (start, end) = {
             let facts = self.facts();
             let first = facts.purged.map_or(0, |id| id.index + 1);
@@ -279,8 +280,8 @@ fn damaged(what: &'static str) -> impl Fn(prost::DecodeError) -> Error {
     move |source| Error::Damaged { what, source: source.into() }
 }
 
-fn read_facts(database: &rocksdb::DB) -> Result<Facts, Error> {
-    let mut facts = Facts::default();
+fn read_facts(database: &rocksdb::DB) -> Result<LogSummary, Error> {
+    let mut facts = LogSummary::default();
     if let Some(bytes) = database::get_meta(database, keys::VOTE)? {
         facts.vote = Some(wire::vote_of(&pb::Vote::decode(&*bytes).map_err(damaged("vote"))?));
     }
@@ -297,7 +298,7 @@ fn read_facts(database: &rocksdb::DB) -> Result<Facts, Error> {
 }
 
 /// Reads and verifies the whole log. The cache gets the newest entries, as many as fit.
-fn read_log(database: &rocksdb::DB, facts: &mut Facts, mut cache: Cache) -> Result<Cache, Error> {
+fn read_log(database: &rocksdb::DB, facts: &mut LogSummary, mut cache: Cache) -> Result<Cache, Error> {
     let mut expected = facts.purged.map_or(0, |id| id.index + 1);
     database::for_each_entry(database, expected, |index, bytes| {
         if index != expected {
@@ -331,7 +332,7 @@ pub fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<LogEntry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
     {
@@ -347,7 +348,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + openraft::OptionalSend
+    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + openraft::OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + openraft::OptionalSend,
     {
@@ -364,7 +365,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         parts.try_flatten()
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
         self.entries(start, end, READ_BYTES).await
     }
 }
@@ -383,7 +384,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (done, waiter) = tokio::sync::oneshot::channel();
-        self.send(Job::SaveVote { vote: *vote, done })?;
+        self.send(WriteJob::SaveVote { vote: *vote, done })?;
         waiter.await.map_err(|_| writer::stopped())??;
         self.facts().vote = Some(*vote);
         Ok(())
@@ -392,7 +393,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let value = committed.map(|id| wire::log_id_to(&id).encode_to_vec()).unwrap_or_default();
         self.facts().committed = committed;
-        self.send(Job::PutMeta { key: keys::COMMITTED.to_vec(), value: value.into(), done: None })
+        self.send(WriteJob::PutMeta { key: keys::COMMITTED.to_vec(), value: value.into(), done: None })
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
@@ -401,7 +402,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
-        I: IntoIterator<Item = Entry> + openraft::OptionalSend,
+        I: IntoIterator<Item = LogEntry> + openraft::OptionalSend,
         I::IntoIter: openraft::OptionalSend,
     {
         let mut encoded = Vec::new();
@@ -419,7 +420,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if last.is_some() {
             self.facts().last = last;
         }
-        self.send(Job::Append { entries: encoded, callback })
+        self.send(WriteJob::Append { entries: encoded, callback })
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
@@ -435,7 +436,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         self.cache_mut().truncate(from);
         let (done, waiter) = tokio::sync::oneshot::channel();
-        self.send(Job::Truncate { from, until, done })?;
+        self.send(WriteJob::Truncate { from, until, done })?;
         waiter.await.map_err(|_| writer::stopped())?
     }
 
@@ -450,6 +451,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             from
         };
         self.cache_mut().purge(log_id.index);
-        self.send(Job::Purge { from, upto: log_id })
+        self.send(WriteJob::Purge { from, upto: log_id })
     }
 }

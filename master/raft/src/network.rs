@@ -42,7 +42,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// So many callers are remembered: anybody could send invented addresses.
 const MAX_CALLERS: usize = 16;
 
-pub(crate) type Client = RaftPeerClient<Channel>;
+pub(crate) type PeerClient = RaftPeerClient<Channel>;
 
 /// Which connection to a peer. Heartbeats and votes have their own, so that they never wait behind entries or a
 /// snapshot.
@@ -129,7 +129,7 @@ impl Peers {
     }
 
     /// A connection. It is opened when it is first used, and shared by everybody with the same purpose and address.
-    pub(crate) fn client(&self, addr: &str, traffic: Traffic) -> Result<Client, Error> {
+    pub(crate) fn client(&self, addr: &str, traffic: Traffic) -> Result<PeerClient, Error> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let channel = match channels.get(&(addr.to_owned(), traffic)) {
             Some(channel) => channel.clone(),
@@ -208,14 +208,14 @@ impl Peers {
     }
 }
 
-fn limited(channel: Channel) -> Client {
+fn limited(channel: Channel) -> PeerClient {
     RaftPeerClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// A client that connects at its first call. `addr` is `host:port`.
-pub(crate) fn lone_client(addr: &str, tls: Option<&Tls>) -> Result<Client, Error> {
+pub(crate) fn lone_client(addr: &str, tls: Option<&Tls>) -> Result<PeerClient, Error> {
     Ok(limited(connect(addr, tls)?))
 }
 

@@ -5,7 +5,6 @@
 //! join. [`ProposeError`] tells why a command has failed; [`Node::fatal`] returns when the node cannot continue.
 
 mod backup;
-mod statistics;
 mod health;
 mod identity;
 mod leadership;
@@ -16,6 +15,7 @@ mod propose;
 mod register;
 mod removed;
 mod start;
+mod statistics;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -36,12 +36,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
-    statistics::Figures,
     health::{Agreement, Alarm},
     leadership::{LeaderHint, LeaderToken, Leadership},
-    members::Member,
-    options::{InitialCluster, Listen, Options, Profile, SnapshotLimits, Start},
+    members::RaftMember,
+    options::{InitialCluster, Listen, NodeOptions, NodeStart, Profile, SnapshotLimits},
     propose::{Committed, ProposeError},
+    statistics::Figures,
     transfer::{SlowDisk, Transfer, TransferError},
 };
 pub use crate::disk::DiskLimits;
@@ -49,8 +49,8 @@ use crate::{
     disk::Disk,
     error::Error,
     log_store::StoreIdentity,
-    state_machine::{Applied, Change, Raft},
-    network::{Peers, server::Service},
+    network::{Peers, server::PeerService},
+    state_machine::{AppliedState, Raft, StateChange},
 };
 
 /// Time each task has to end at a shutdown.
@@ -64,11 +64,11 @@ pub struct Node {
 
 struct Shared {
     raft: Raft,
-    service: Service,
+    service: PeerService,
     peers: Arc<Peers>,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     disk: Arc<Disk>,
-    health: Arc<health::Health>,
+    health: Arc<health::GroupHealth>,
     broken: watch::Receiver<Option<Arc<Error>>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Receiver<bool>,
@@ -81,8 +81,8 @@ struct Shared {
 
 impl Node {
     /// Opens the store and takes part in the cluster to which it belongs. An empty store is first assigned to one, as
-    /// [`Options::start`] says. Returns when the node runs, which is before there is a leader.
-    pub async fn open(options: Options) -> Result<Self, Error> {
+    /// [`NodeOptions::start`] says. Returns when the node runs, which is before there is a leader.
+    pub async fn open(options: NodeOptions) -> Result<Self, Error> {
         start::open(options).await
     }
 
@@ -116,8 +116,8 @@ impl Node {
     }
 
     /// What each applied entry has changed, from now on. A receiver that is more than 4096 changes behind is told so.
-    /// Then, and after [`Change::Replaced`], it has to read the whole state again.
-    pub fn changes(&self) -> broadcast::Receiver<Change> {
+    /// Then, and after [`StateChange::Replaced`], it has to read the whole state again.
+    pub fn changes(&self) -> broadcast::Receiver<StateChange> {
         self.shared.applied.changes()
     }
 

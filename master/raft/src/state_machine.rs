@@ -29,7 +29,7 @@ use crate::{
     error::{Corrupt, Error},
     snapshot_store,
     snapshot_store::SnapshotStore,
-    types::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{ApplyResponse, LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
 /// So many changes a slow watcher may be behind. After more it has to read the whole state again.
@@ -41,7 +41,7 @@ pub(crate) const SLOW_KINDS: [&str; 4] = ["ReportShards", "UnlockShards", "Creat
 
 /// A revision that has changed something.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum StateChange {
     Applied {
         revision: Revision,
         touched: Arc<Touched>,
@@ -52,7 +52,7 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl StateChange {
     pub fn revision(&self) -> Revision {
         match self {
             Self::Applied { revision, .. } | Self::Replaced { revision } => *revision,
@@ -61,14 +61,14 @@ impl Change {
 }
 
 /// The applied state, shared with readers.
-pub struct Applied {
+pub struct AppliedState {
     inner: RwLock<Inner>,
-    changes: broadcast::Sender<Change>,
+    changes: broadcast::Sender<StateChange>,
     revision: watch::Sender<Revision>,
     too_old: OnceLock<Corrupt>,
 }
 
-impl Default for Applied {
+impl Default for AppliedState {
     fn default() -> Self {
         Self::new()
     }
@@ -81,7 +81,7 @@ struct Inner {
     membership: StoredMembership,
 }
 
-impl Applied {
+impl AppliedState {
     /// The state before the first entry.
     pub fn new() -> Self {
         Self {
@@ -98,7 +98,7 @@ impl Applied {
     }
 
     /// What each entry changes, from now on.
-    pub fn changes(&self) -> broadcast::Receiver<Change> {
+    pub fn changes(&self) -> broadcast::Receiver<StateChange> {
         self.changes.subscribe()
     }
 
@@ -123,7 +123,7 @@ impl Applied {
 
     /// Applies the next committed entry. Fails when this program cannot read the command, or does not know the cluster
     /// version. Then the node must stop.
-    pub fn apply(&self, entry: Entry) -> Result<Answer, io::Error> {
+    pub fn apply(&self, entry: LogEntry) -> Result<ApplyResponse, io::Error> {
         let revision = Revision(entry.log_id.index);
         let mut command = match &entry.payload {
             EntryPayload::Normal(proposal) => {
@@ -134,7 +134,7 @@ impl Applied {
         let (mut copy, mut applied) = (None, None);
         if let Some(slow) = command.take_if(|entry| SLOW_KINDS.contains(&entry.command.name())) {
             // Entries and snapshots come one after the other, so the state does not change meanwhile.
-            applied = Some(dm_state::apply(copy.insert(self.state()), slow.stamp(revision), slow.command));
+            applied = Some(dm_state::apply(copy.insert(self.state()), slow.metadata(revision), slow.command));
         }
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(copy) = &mut copy {
@@ -143,8 +143,8 @@ impl Applied {
         inner.last = Some(entry.log_id);
         let applied = match command {
             Some(command) => {
-                let stamp = command.stamp(revision);
-                let applied = dm_state::apply(&mut inner.state, stamp, command.command);
+                let metadata = command.metadata(revision);
+                let applied = dm_state::apply(&mut inner.state, metadata, command.command);
                 check_version(&inner.state).map_err(|error| self.stop(error))?;
                 Some(applied)
             }
@@ -158,10 +158,10 @@ impl Applied {
         };
         drop(inner);
         self.revision.send_replace(revision);
-        Ok(Answer(applied.map(|applied| {
+        Ok(ApplyResponse(applied.map(|applied| {
             if !applied.touched.is_empty() {
                 // It is all right if nobody listens.
-                let _ = self.changes.send(Change::Applied { revision, touched: Arc::new(applied.touched) });
+                let _ = self.changes.send(StateChange::Applied { revision, touched: Arc::new(applied.touched) });
             }
             applied.reply
         })))
@@ -174,7 +174,7 @@ impl Applied {
         *inner = Inner { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
         drop(inner);
         self.revision.send_replace(revision);
-        let _ = self.changes.send(Change::Replaced { revision });
+        let _ = self.changes.send(StateChange::Replaced { revision });
     }
 
     /// What a snapshot made now would contain.
@@ -199,7 +199,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// The state machine that Raft calls.
 pub(crate) struct Machine {
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     snapshots: Arc<SnapshotStore>,
     hashes: Arc<Hashes>,
 }
@@ -207,10 +207,10 @@ pub(crate) struct Machine {
 impl Machine {
     /// An empty state machine. Raft fills it from the newest snapshot and the log.
     pub(crate) fn new(snapshots: Arc<SnapshotStore>) -> Self {
-        Self { applied: Arc::new(Applied::new()), snapshots, hashes: Arc::default() }
+        Self { applied: Arc::new(AppliedState::new()), snapshots, hashes: Arc::default() }
     }
 
-    pub(crate) fn applied(&self) -> Arc<Applied> {
+    pub(crate) fn applied(&self) -> Arc<AppliedState> {
         Arc::clone(&self.applied)
     }
 
@@ -281,7 +281,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
 /// Makes a snapshot of the state as it was at the start, while the state machine goes on.
 pub(crate) struct Builder {
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     snapshots: Arc<SnapshotStore>,
 }
 
@@ -305,7 +305,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-fn is_slow(entry: &Entry) -> bool {
+fn is_slow(entry: &LogEntry) -> bool {
     let EntryPayload::Normal(proposal) = &entry.payload else { return false };
     codec::kind_of(&proposal.0).is_some_and(|kind| SLOW_KINDS.contains(&kind.as_str()))
 }

@@ -12,7 +12,7 @@ openraft::declare_raft_types!(
     /// Raft as the masters use it.
     pub TypeConfig:
         D = Proposal,
-        R = Answer,
+        R = ApplyResponse,
         NodeId = u64,
         Node = MasterNode,
 );
@@ -22,7 +22,7 @@ pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 /// Term and node of a leadership.
 pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
-pub type Entry = openraft::alias::EntryOf<TypeConfig>;
+pub type LogEntry = openraft::alias::EntryOf<TypeConfig>;
 pub type Payload = openraft::alias::PayloadOf<TypeConfig>;
 pub type Membership = openraft::Membership<u64, MasterNode>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
@@ -47,7 +47,7 @@ impl fmt::Display for Proposal {
 
 /// The result of applying an entry. `None` for entries without a command.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answer(pub Option<Reply>);
+pub struct ApplyResponse(pub Option<Reply>);
 
 /// A master in the membership.
 ///

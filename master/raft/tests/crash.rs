@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context, ensure};
 use dm_raft::{
     log_store::LogStore,
-    types::{Entry, LeaderId, LogId, TypeConfig, Vote},
+    types::{LeaderId, LogEntry, LogId, TypeConfig, Vote},
 };
 use openraft::{
     EntryPayload, RaftLogReader,
@@ -38,10 +38,10 @@ fn id(term: u64, index: u64) -> LogId {
 }
 
 /// The entry of a term at an index: both decide its content.
-fn entry(term: u64, index: u64) -> Entry {
+fn entry(term: u64, index: u64) -> LogEntry {
     let length = (term * 37 + index * 101) % 1500 + 1;
     let content = (0..length).map(|at| (term ^ index ^ at).to_le_bytes()[0]).collect::<Vec<u8>>();
-    Entry { log_id: id(term, index), payload: EntryPayload::Normal(dm_raft::types::Proposal(content.into())) }
+    LogEntry { log_id: id(term, index), payload: EntryPayload::Normal(dm_raft::types::Proposal(content.into())) }
 }
 
 fn say(step: std::fmt::Arguments<'_>) -> anyhow::Result<()> {

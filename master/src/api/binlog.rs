@@ -12,11 +12,11 @@ use dm_state::{
 use serde::Serialize;
 
 use super::{status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader_state::Leading};
+use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 pub(super) async fn handle(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::HandleErrorRequest,
 ) -> pb::HandleErrorResponse {
     let refuse = |msg| pb::HandleErrorResponse { result: false, msg, sources: Vec::new() };
@@ -30,7 +30,7 @@ pub(super) async fn handle(
 
 async fn carry_out(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     task: &TaskName,
     request: &pb::HandleErrorRequest,
 ) -> Result<Option<Vec<CommonWorkerResponse>>, Error> {
@@ -59,7 +59,7 @@ fn position(text: &str) -> Result<Option<BinlogPosition>, Error> {
 }
 
 async fn one(
-    leading: &Leading,
+    leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
     request: &pb::HandleErrorRequest,
@@ -90,7 +90,7 @@ async fn one(
 
 /// The operators reach the worker with its assignment. If the subtask is paused by the error for which they are, it is
 /// resumed. If it is paused by another error, it stays paused.
-async fn resume(leading: &Leading, id: &SubtaskId, position: Option<&BinlogPosition>) -> Result<String, String> {
+async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogPosition>) -> Result<String, String> {
     let state = leading.cluster.local();
     if position.is_some_and(|position| current_error(leading, &state, id).as_ref() != Ok(position)) {
         return Ok(String::new());
@@ -125,7 +125,7 @@ fn is_qualified_ddl(sql: &str) -> bool {
 }
 
 /// Only replication reads events.
-pub(super) fn check_unit(leading: &Leading, id: &SubtaskId) -> Result<(), Error> {
+pub(super) fn check_unit(leading: &LeaderState, id: &SubtaskId) -> Result<(), Error> {
     let unit = leading.statuses.latest(id).and_then(|latest| latest.report.unit);
     match unit {
         Some(unit @ (UnitKind::Check | UnitKind::Dump | UnitKind::Load)) => Err(Error::NotReplicating { unit }),
@@ -134,7 +134,7 @@ pub(super) fn check_unit(leading: &Leading, id: &SubtaskId) -> Result<(), Error>
 }
 
 /// The position of the error by which the subtask is paused.
-fn current_error(leading: &Leading, state: &State, id: &SubtaskId) -> Result<BinlogPosition, String> {
+fn current_error(leading: &LeaderState, state: &State, id: &SubtaskId) -> Result<BinlogPosition, String> {
     let owner = state.subtask(id).and_then(|subtask| subtask.owner);
     let report = leading.statuses.latest(id).map(|latest| latest.report);
     let report = report.filter(|report| Some(report.epoch) == owner.map(|owner| owner.epoch));
@@ -147,7 +147,7 @@ fn current_error(leading: &Leading, state: &State, id: &SubtaskId) -> Result<Bin
 }
 
 async fn revert(
-    leading: &Leading,
+    leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
     position: Option<&BinlogPosition>,
@@ -162,7 +162,7 @@ async fn revert(
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct ListedOperator<'a> {
     op: &'static str,
     #[serde(rename = "binlogPos")]
     binlog_pos: String,
@@ -172,7 +172,7 @@ struct Listed<'a> {
 /// The operators at or after a position as a JSON array; all of them when there is no position.
 fn list(state: &State, id: &SubtaskId, from: Option<&BinlogPosition>) -> String {
     let operators = state.subtask(id).map(|subtask| subtask.operators.values().collect::<Vec<_>>()).unwrap_or_default();
-    let listed: Vec<Listed<'_>> = operators
+    let listed: Vec<ListedOperator<'_>> = operators
         .into_iter()
         .filter(|operator| match (&operator.at, from) {
             (OperatorAt::Position(at), Some(from)) => at >= from,
@@ -184,7 +184,7 @@ fn list(state: &State, id: &SubtaskId, from: Option<&BinlogPosition>) -> String 
     serde_json::to_string(&listed).unwrap_or_else(|error| format!("\"{error}\""))
 }
 
-fn show(operator: &Operator) -> Listed<'_> {
+fn show(operator: &Operator) -> ListedOperator<'_> {
     let (op, sqls): (_, &[String]) = match &operator.action {
         OperatorAction::Skip => ("SKIP", &[]),
         OperatorAction::Replace(sqls) => ("REPLACE", sqls),
@@ -194,7 +194,7 @@ fn show(operator: &Operator) -> Listed<'_> {
         OperatorAt::Position(at) => format!("{}:{}", at.file, at.offset),
         OperatorAt::CurrentError => "current error".to_owned(),
     };
-    Listed { op, binlog_pos, sqls }
+    ListedOperator { op, binlog_pos, sqls }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use dm_mysql::{
     Connector, Purpose,
     fence::{
         FenceTarget,
-        current_structure::{self, Outcome},
+        current_structure::{self, StructureOutcome},
     },
     schema,
 };
@@ -23,14 +23,16 @@ use dm_state::State;
 use tokio::time::timeout;
 
 use super::{status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::Leading, precheck::gather, tables};
+use crate::{
+    context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, precheck::gather, tables,
+};
 
 /// For one source.
 const LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) async fn operate(
     context: &Context,
-    leading: &Leading,
+    leading: &LeaderState,
     request: OperateSchemaRequest,
 ) -> OperateSchemaResponse {
     let refuse = |msg| OperateSchemaResponse { result: false, msg, sources: Vec::new() };
@@ -55,7 +57,7 @@ pub(super) async fn operate(
 
 async fn one(
     context: &Context,
-    leading: &Leading,
+    leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
     request: &OperateSchemaRequest,
@@ -81,15 +83,15 @@ async fn one(
         return Err(refusal(&table, "the table is away from the others; bring it back first, or use `table copy`"));
     }
     match current_structure::replace(&target, &table, create_sql).await? {
-        Outcome::Replaced => Ok(String::new()),
-        Outcome::InUse => Err(refusal(
+        StructureOutcome::Replaced => Ok(String::new()),
+        StructureOutcome::InUse => Err(refusal(
             &table,
             "the full copy or a later transaction has written with it; let replication go on first",
         )),
     }
 }
 
-fn is_paused(leading: &Leading, state: &State, id: &SubtaskId) -> bool {
+fn is_paused(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
     let Some((subtask, latest)) = state.subtask(id).zip(leading.statuses.latest(id)) else { return false };
     let unit = latest.report.unit.or(subtask.progress.as_ref().map(|progress| progress.unit));
     subtask.owner.is_some_and(|owner| owner.epoch == latest.report.epoch)

@@ -5,7 +5,7 @@ use dm_proto::pb;
 use tonic::{Request, Response, Status};
 
 use super::cutover::{self, CutoverStream};
-use super::{Found, READ_LIMIT, Service, check_size, is_unreachable, marked, no_leader};
+use super::{ApiService, READ_LIMIT, StateLookup, check_size, is_unreachable, marked, no_leader};
 use super::{
     binlog, binlog_schema, config, encrypt, leader, locks, member, placement, source, start_task, status, table, task,
     unlock, update_task,
@@ -14,7 +14,7 @@ use crate::{
     authorization::{Role, Rpc},
     backup::{self, BackupStream},
     error::Error,
-    forward::{self, Retries, Route},
+    forward::{self, ForwardRetries, RequestRoute},
 };
 
 macro_rules! commands {
@@ -31,7 +31,7 @@ macro_rules! commands {
         }
 
         #[tonic::async_trait]
-        impl pb::master_server::Master for Service {
+        impl pb::master_server::Master for ApiService {
             $(async fn $method(&self, request: Request<pb::$request>) -> Result<Response<pb::$response>, Status> {
                 $kind!(self, request, Rpc::$rpc, $method, $handler)
             })*

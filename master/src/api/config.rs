@@ -11,13 +11,13 @@ use dm_proto::pb::{
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
-use super::{Service, View, marked};
-use crate::{context::Context, error::Error, forward::was_forwarded, leader_state::Leading};
+use super::{ApiService, StateView, marked};
+use crate::{context::Context, error::Error, forward::was_forwarded, leader_state::LeaderState};
 
 /// How long another member may take to answer.
 const MEMBER_LIMIT: Duration = Duration::from_secs(5);
 
-pub(super) fn get(_context: &Context, view: &View, request: GetCfgRequest) -> GetCfgResponse {
+pub(super) fn get(_context: &Context, view: &StateView, request: GetCfgRequest) -> GetCfgResponse {
     match text(view, &request) {
         Ok(cfg) => GetCfgResponse { result: true, msg: view.note(), cfg: redact::secrets(&cfg) },
         Err(msg) => GetCfgResponse { result: false, msg, cfg: String::new() },
@@ -25,7 +25,7 @@ pub(super) fn get(_context: &Context, view: &View, request: GetCfgRequest) -> Ge
 }
 
 /// The settings of a master or a worker. This needs no leader.
-pub(super) async fn of_member(service: &Service, request: Request<GetCfgRequest>) -> GetCfgResponse {
+pub(super) async fn of_member(service: &ApiService, request: Request<GetCfgRequest>) -> GetCfgResponse {
     let refusal = |msg: String| GetCfgResponse { result: false, msg, cfg: String::new() };
     let (metadata, _, request) = request.into_parts();
     let (context, name, is_master) = (&service.context, request.name.clone(), request.r#type() == CfgType::MasterType);
@@ -53,7 +53,7 @@ pub(super) async fn of_member(service: &Service, request: Request<GetCfgRequest>
 }
 
 /// Passwords are encrypted if the master has a key, as DM does it.
-pub(super) async fn list(context: &Context, leading: &Leading, _: ListConfigsRequest) -> ListConfigsResponse {
+pub(super) async fn list(context: &Context, leading: &LeaderState, _: ListConfigsRequest) -> ListConfigsResponse {
     let export = |name: &str, text: &str| {
         let Some(key) = &context.secret_key else { return Ok((name.to_owned(), text.to_owned())) };
         let encrypt = |given: &str| secret::encrypt(key, rand::random(), &secret::decrypt_or_plain(Some(key), given));
@@ -71,7 +71,7 @@ pub(super) async fn list(context: &Context, leading: &Leading, _: ListConfigsReq
     listed.unwrap_or_else(|error| ListConfigsResponse { msg: error.text(), ..ListConfigsResponse::default() })
 }
 
-fn text(view: &View, request: &GetCfgRequest) -> Result<String, String> {
+fn text(view: &StateView, request: &GetCfgRequest) -> Result<String, String> {
     let bad_name = |what| Error::BadArgument { what, text: request.name.clone() }.text();
     match request.r#type() {
         CfgType::TaskType => {

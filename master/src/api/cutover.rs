@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Extensions, Request, Response, Status, metadata::MetadataMap};
 
-use super::{Service, status::unknown_task};
-use crate::cutover::{self, Job, Leader};
+use super::{ApiService, status::unknown_task};
+use crate::cutover::{self, CutoverJob, LeaderApi};
 
 /// Lines of progress that wait for a slow client.
 const QUEUE: usize = 64;
@@ -16,13 +16,14 @@ const QUEUE: usize = 64;
 pub(super) type CutoverStream = stream::BoxStream<'static, Result<pb::CutoverEvent, Status>>;
 
 pub(super) async fn run(
-    service: Service,
+    service: ApiService,
     request: Request<pb::CutoverRequest>,
 ) -> Result<Response<CutoverStream>, Status> {
     let (_, caller, request) = request.into_parts();
     let unknown = Status::not_found(unknown_task(&request.task));
     let (tx, rx) = mpsc::channel(QUEUE);
-    let job = Job::new(&service.context, request, tx.clone()).await.map_err(|error| error.status())?.ok_or(unknown)?;
+    let job =
+        CutoverJob::new(&service.context, request, tx.clone()).await.map_err(|error| error.status())?.ok_or(unknown)?;
     let work = async move {
         let report = cutover::run(&job, &AsCaller { service, caller }).await;
         let _gone = tx.send(pb::CutoverEvent { progress: String::new(), report: Some(report) }).await;
@@ -33,7 +34,7 @@ pub(super) async fn run(
 
 /// Asks this master with the rights of the operator. It forwards to the leader as for any request.
 struct AsCaller {
-    service: Service,
+    service: ApiService,
     caller: Extensions,
 }
 
@@ -43,7 +44,7 @@ impl AsCaller {
     }
 }
 
-impl Leader for AsCaller {
+impl LeaderApi for AsCaller {
     async fn status(&self, task: &str) -> pb::QueryStatusListResponse {
         let request = self.request(pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() });
         match self.service.query_status(request).await {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::{context::Context, error::Error, evict, leader_state::Leading};
+use crate::{context::Context, error::Error, evict, leader_state::LeaderState};
 
 /// Pause between two probe writes.
 const PROBE_PERIOD: Duration = Duration::from_millis(2);
@@ -28,7 +28,7 @@ const AFTER_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn transfer(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: TransferLeaderRequest,
 ) -> TransferLeaderResponse {
     match try_transfer(context, leading, &request.name).await {
@@ -45,7 +45,7 @@ pub(super) async fn transfer(
 /// `operate-leader evict` and `cancel-evict`.
 pub(super) async fn operate(
     _context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: OperateLeaderRequest,
 ) -> OperateLeaderResponse {
     match try_operate(leading, &request).await {
@@ -54,7 +54,7 @@ pub(super) async fn operate(
     }
 }
 
-async fn try_operate(leading: &Leading, request: &OperateLeaderRequest) -> Result<(), Error> {
+async fn try_operate(leading: &LeaderState, request: &OperateLeaderRequest) -> Result<(), Error> {
     let name = request.name.clone();
     let name =
         MasterName::parse(name.clone()).map_err(|_| Error::BadArgument { what: "dm-master name", text: name })?;
@@ -70,14 +70,14 @@ async fn try_operate(leading: &Leading, request: &OperateLeaderRequest) -> Resul
     Ok(())
 }
 
-async fn try_transfer(context: &Context, leading: &Leading, name: &str) -> Result<TransferLeaderResponse, Error> {
+async fn try_transfer(context: &Context, leading: &LeaderState, name: &str) -> Result<TransferLeaderResponse, Error> {
     let name =
         MasterName::parse(name).map_err(|_| Error::BadArgument { what: "dm-master name", text: name.to_owned() })?;
     if evict::is_evicted(&leading.read().await?, &name) {
         return Err(Error::Evicted { name });
     }
     let to = leading.cluster.member_named(&name).ok_or(Rejection::MasterUnknown { name })?;
-    let probe = Probe::start(context);
+    let probe = WriteProbe::start(context);
     probe.wait_for_success(Instant::now(), MARGIN * 10).await;
     sleep(MARGIN).await;
     info!(to, "transferring leadership");
@@ -144,13 +144,13 @@ impl Successes {
 }
 
 /// Writes through the leader until it is stopped.
-struct Probe {
+struct WriteProbe {
     successes: Arc<Mutex<Successes>>,
     stop: CancellationToken,
     done: tokio::task::JoinHandle<()>,
 }
 
-impl Probe {
+impl WriteProbe {
     fn start(context: &Context) -> Self {
         let successes = Arc::new(Mutex::new(Successes::default()));
         let stop = CancellationToken::new();

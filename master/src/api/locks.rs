@@ -10,10 +10,10 @@ use dm_proto::{
 use dm_shard::{LockView, Mode, Shard};
 use jiff::Timestamp;
 
-use super::{View, status, unlock};
+use super::{StateView, status, unlock};
 use crate::context::Context;
 
-pub(super) fn show(_context: &Context, view: &View, request: pb::ShowDdlLocksRequest) -> pb::ShowDdlLocksResponse {
+pub(super) fn show(_context: &Context, view: &StateView, request: pb::ShowDdlLocksRequest) -> pb::ShowDdlLocksResponse {
     let is_asked = |lock: &&LockView| {
         let mut sources = lock.arrived.iter().chain(&lock.missing).map(|it| &it.source).chain(&lock.missing_sources);
         request.sources.is_empty() || sources.any(|source| request.sources.iter().any(|it| it == source.as_str()))
@@ -77,7 +77,7 @@ fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::Missin
     }
 }
 
-fn progress(view: &View, id: &SubtaskId) -> pb::MissingSource {
+fn progress(view: &StateView, id: &SubtaskId) -> pb::MissingSource {
     let mut shown = pb::MissingSource {
         source: id.source.to_string(),
         stage: "not started".to_owned(),

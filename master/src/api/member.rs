@@ -13,10 +13,10 @@ use dm_state::{
 use tokio::time::timeout;
 use tracing::info;
 
-use super::{View, marked, placement};
-use crate::{cluster::client_address, context::Context, error::Error, evict, leader_state::Leading};
+use super::{StateView, marked, placement};
+use crate::{cluster::client_address, context::Context, error::Error, evict, leader_state::LeaderState};
 
-pub(super) fn list(context: &Context, view: &View, request: pb::ListMemberRequest) -> pb::ListMemberResponse {
+pub(super) fn list(context: &Context, view: &StateView, request: pb::ListMemberRequest) -> pb::ListMemberResponse {
     let all = !request.leader && !request.master && !request.worker && !request.why;
     let named = |name: &str| request.names.is_empty() || request.names.iter().any(|one| one == name);
     let mut members = Vec::new();
@@ -78,7 +78,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
     pb::ListMasterMember { msg: alarms.join("; "), masters }
 }
 
-fn workers(view: &View, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMember {
+fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMember {
     let state = view.state();
     let is_leaving = |session| view.leading().is_some_and(|leading| leading.sessions.is_leaving(session));
     let workers = state
@@ -104,7 +104,7 @@ fn workers(view: &View, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMember {
 
 pub(super) async fn offline(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::OfflineMemberRequest,
 ) -> pb::OfflineMemberResponse {
     let done = match request.r#type.as_str() {
@@ -118,7 +118,7 @@ pub(super) async fn offline(
     }
 }
 
-async fn offline_worker(leading: &Leading, name: &str) -> Result<(), Error> {
+async fn offline_worker(leading: &LeaderState, name: &str) -> Result<(), Error> {
     let name =
         WorkerName::parse(name).map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })?;
     leading.propose(Command::RetireWorker(RetireWorker { name })).await?;
@@ -127,7 +127,7 @@ async fn offline_worker(leading: &Leading, name: &str) -> Result<(), Error> {
 
 /// Removes the master from the Raft group first, so that it cannot vote any more, and then from the address book. Both
 /// steps may be repeated: the next request completes one that has ended between them.
-async fn offline_master(context: &Context, leading: &Leading, name: &str) -> Result<(), Error> {
+async fn offline_master(context: &Context, leading: &LeaderState, name: &str) -> Result<(), Error> {
     let name =
         MasterName::parse(name).map_err(|_| Error::BadArgument { what: "master name", text: name.to_owned() })?;
     let state = leading.read().await?;
@@ -162,7 +162,7 @@ struct Rest {
 }
 
 impl Rest {
-    fn of(leading: &Leading, removed: u64) -> Self {
+    fn of(leading: &LeaderState, removed: u64) -> Self {
         let node = leading.cluster.node();
         let (figures, limit) = (node.figures(), node.timeout() / 2);
         let is_alive = |voter: u64| {
@@ -184,7 +184,7 @@ impl Rest {
 }
 
 /// A leader does not remove itself: it transfers the leadership, and the next leader removes it.
-async fn hand_over_and_offline(context: &Context, leading: &Leading, name: &MasterName) -> Result<(), Error> {
+async fn hand_over_and_offline(context: &Context, leading: &LeaderState, name: &MasterName) -> Result<(), Error> {
     let node = leading.cluster.node();
     let to = node.best_successor(&evict::evicted_nodes(&leading.cluster)).ok_or(Error::NoLeader { waited_ms: 0 })?;
     info!(to, "leadership goes to another dm-master before this one is removed");

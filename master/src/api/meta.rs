@@ -11,11 +11,11 @@ use dm_state::{
 };
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
-use super::{Service, check_size, marked, no_leader};
+use super::{ApiService, check_size, marked, no_leader};
 use crate::{
     authorization::Rpc,
     error::Error,
-    forward::{self, Retries, Route},
+    forward::{self, ForwardRetries, RequestRoute},
 };
 
 /// The limit of all keys and values together. A snapshot can have eight times as much: requests that arrive at the same
@@ -58,12 +58,12 @@ fn text(value: &[u8]) -> String {
 }
 
 #[tonic::async_trait]
-impl Meta for Service {
+impl Meta for ApiService {
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         self.admit(&extensions, Rpc::MetaPut)?;
         check_size(&request)?;
-        let mut retries = Retries::new(&metadata);
+        let mut retries = ForwardRetries::new(&metadata);
         loop {
             let outcome = self.try_put(&metadata, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
@@ -78,7 +78,7 @@ impl Meta for Service {
         let (metadata, extensions, request) = request.into_parts();
         self.admit(&extensions, Rpc::MetaCas)?;
         check_size(&request)?;
-        let mut retries = Retries::new(&metadata);
+        let mut retries = ForwardRetries::new(&metadata);
         loop {
             let outcome = self.try_cas(&metadata, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
@@ -92,7 +92,7 @@ impl Meta for Service {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         self.admit(&extensions, Rpc::MetaGet)?;
-        let mut retries = Retries::new(&metadata);
+        let mut retries = ForwardRetries::new(&metadata);
         loop {
             let outcome = self.try_get(&metadata, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
@@ -105,10 +105,10 @@ impl Meta for Service {
     }
 }
 
-impl Service {
+impl ApiService {
     async fn try_put(&self, metadata: &MetadataMap, request: PutRequest) -> Result<Response<PutResponse>, Status> {
         match self.route(metadata).await? {
-            Route::Here(leading) => {
+            RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
                 check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)
                     .map_err(|error| error.status())?;
@@ -117,14 +117,14 @@ impl Service {
                 let done = done.map_err(|error| error.status())?;
                 Ok(Response::new(PutResponse { revision: done.revision.0 }))
             }
-            Route::There(leader) => self.meta_at(&leader.api_addr)?.put(marked(request)).await,
-            Route::Nowhere { .. } => Err(no_leader()),
+            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.put(marked(request)).await,
+            RequestRoute::Nowhere { .. } => Err(no_leader()),
         }
     }
 
     async fn try_cas(&self, metadata: &MetadataMap, request: CasRequest) -> Result<Response<CasResponse>, Status> {
         match self.route(metadata).await? {
-            Route::Here(leading) => {
+            RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
                 check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)
                     .map_err(|error| error.status())?;
@@ -153,14 +153,14 @@ impl Service {
                     Err(error) => Err(error.status()),
                 }
             }
-            Route::There(leader) => self.meta_at(&leader.api_addr)?.cas(marked(request)).await,
-            Route::Nowhere { .. } => Err(no_leader()),
+            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.cas(marked(request)).await,
+            RequestRoute::Nowhere { .. } => Err(no_leader()),
         }
     }
 
     async fn try_get(&self, metadata: &MetadataMap, request: GetRequest) -> Result<Response<GetResponse>, Status> {
         match self.route(metadata).await? {
-            Route::Here(leading) => {
+            RequestRoute::Here(leading) => {
                 let state = leading.read().await.map_err(|error| error.status())?;
                 let present = state.meta(&request.key);
                 Ok(Response::new(GetResponse {
@@ -168,8 +168,8 @@ impl Service {
                     revision: present.map_or(0, |present| present.revision.0),
                 }))
             }
-            Route::There(leader) => self.meta_at(&leader.api_addr)?.get(marked(request)).await,
-            Route::Nowhere { .. } => Err(no_leader()),
+            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.get(marked(request)).await,
+            RequestRoute::Nowhere { .. } => Err(no_leader()),
         }
     }
 }
@@ -177,21 +177,21 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use dm_model::{Revision, UnixMillis};
-    use dm_state::{Stamp, apply, command::Bootstrap, state::limits::MAX_VALUE_BYTES};
+    use dm_state::{EntryMetadata, apply, command::Bootstrap, state::limits::MAX_VALUE_BYTES};
 
     use super::*;
 
     fn put(state: &mut State, client: Option<ClientSeq>, key: &str, n_bytes: usize) {
         let command = Command::PutMeta(PutMeta { key: key.to_owned(), value: vec![b'x'; n_bytes] });
-        let stamp = Stamp { index: Revision(state.applied().0 + 1), time: UnixMillis(0), client };
-        assert_eq!(apply(state, stamp, command).reply.rejection(), None);
+        let metadata = EntryMetadata { index: Revision(state.applied().0 + 1), time: UnixMillis(0), client };
+        assert_eq!(apply(state, metadata, command).reply.rejection(), None);
     }
 
     #[test]
     fn a_full_space_takes_no_more_from_clients_but_lets_them_make_room() {
         let mut state = State::default();
         let boot = Command::Bootstrap(Bootstrap { cluster_id: dm_model::ClusterId("c".into()), founders: Vec::new() });
-        apply(&mut state, Stamp::new(Revision(1), UnixMillis(0)), boot);
+        apply(&mut state, EntryMetadata::new(Revision(1), UnixMillis(0)), boot);
         let repeated = ("me".to_owned(), 7);
         put(&mut state, Some(ClientSeq { client: ClientId("me".into()), seq: 7 }), "mine", 9);
         put(&mut state, None, "mine", 1);

@@ -10,15 +10,15 @@ use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
     command::{BeginMove, SetDrained, SetRebalancing},
-    scheduler::{Explanation, Facts, Health, Millis, View, explain},
+    scheduler::{Explanation, Health, LeaderFacts, Millis, SchedulerView, explain},
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::View as Read;
+use super::StateView;
 use crate::{
     context::Context,
     error::Error,
-    leader_state::{Leading, now, placements::unsettled},
+    leader_state::{LeaderState, now, placements::unsettled},
 };
 
 /// How long a move is waited for. Its owner has ten seconds to drain.
@@ -30,7 +30,7 @@ fn worker_name(name: &str) -> Result<WorkerName, Error> {
 
 pub(super) async fn drain(
     _context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::DrainWorkerRequest,
 ) -> pb::DrainWorkerResponse {
     match try_drain(leading, &request).await {
@@ -40,7 +40,7 @@ pub(super) async fn drain(
 }
 
 /// Returns the sources that the worker still has.
-async fn try_drain(leading: &Leading, request: &pb::DrainWorkerRequest) -> Result<Vec<String>, Error> {
+async fn try_drain(leading: &LeaderState, request: &pb::DrainWorkerRequest) -> Result<Vec<String>, Error> {
     let name = worker_name(&request.name)?;
     let order = SetDrained { worker: name.clone(), drained: !request.cancel };
     leading.propose(Command::SetDrained(order)).await?;
@@ -52,7 +52,7 @@ async fn try_drain(leading: &Leading, request: &pb::DrainWorkerRequest) -> Resul
 
 pub(super) async fn transfer(
     _context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::TransferSourceRequest,
 ) -> pb::TransferSourceResponse {
     match try_transfer(leading, &request).await {
@@ -61,7 +61,7 @@ pub(super) async fn transfer(
     }
 }
 
-async fn try_transfer(leading: &Leading, request: &pb::TransferSourceRequest) -> Result<(), Error> {
+async fn try_transfer(leading: &LeaderState, request: &pb::TransferSourceRequest) -> Result<(), Error> {
     let worker = worker_name(&request.worker)?;
     let source_id = SourceId::parse(request.source.clone())
         .map_err(|_| Error::BadArgument { what: "source id", text: request.source.clone() })?;
@@ -90,7 +90,7 @@ async fn try_transfer(leading: &Leading, request: &pb::TransferSourceRequest) ->
         // a missed change only means one more check
         let changed = timeout_at(until, async { drop(changes.recv().await) }).await;
         if !goes_on || changed.is_err() || leading.cancel.is_cancelled() {
-            let view = View::of(&state, &leading.sessions.facts(&state, now(), Millis(u64::MAX)).0);
+            let view = SchedulerView::of(&state, &leading.sessions.facts(&state, now(), Millis(u64::MAX)).0);
             let why = explain(&view, &source_id).to_string();
             return Err(Error::MoveUnfinished { source_id, worker, seconds: MOVE_LIMIT.as_secs(), why });
         }
@@ -99,7 +99,7 @@ async fn try_transfer(leading: &Leading, request: &pb::TransferSourceRequest) ->
 
 pub(super) async fn rebalance(
     _context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::RebalanceRequest,
 ) -> pb::RebalanceResponse {
     match try_rebalance(leading, request.op()).await {
@@ -108,7 +108,7 @@ pub(super) async fn rebalance(
     }
 }
 
-async fn try_rebalance(leading: &Leading, op: pb::RebalanceOp) -> Result<(), Error> {
+async fn try_rebalance(leading: &LeaderState, op: pb::RebalanceOp) -> Result<(), Error> {
     let set = |enabled| leading.propose(Command::SetRebalancing(SetRebalancing { enabled }));
     match op {
         pb::RebalanceOp::RebalanceOn => drop(set(true).await?),
@@ -122,15 +122,15 @@ async fn try_rebalance(leading: &Leading, op: pb::RebalanceOp) -> Result<(), Err
 }
 
 /// Why every source is where it is, and what every worker may get, as far as this master knows.
-pub(super) fn why(context: &Context, read: &Read) -> pb::ListPlacement {
+pub(super) fn why(context: &Context, read: &StateView) -> pb::ListPlacement {
     let (state, leading) = (read.state(), read.leading());
     let at = now();
     let mut facts =
-        leading.map_or_else(Facts::default, |leading| leading.sessions.facts(state, at, context.session_ttl).0);
+        leading.map_or_else(LeaderFacts::default, |leading| leading.sessions.facts(state, at, context.session_ttl).0);
     if let Some(leading) = leading {
         facts.unsettled = unsettled(state, &leading.statuses);
     }
-    let view = View::of(state, &facts);
+    let view = SchedulerView::of(state, &facts);
     let sources = state
         .sources()
         .map(|source| {
@@ -171,9 +171,9 @@ fn source_reason(place: &Explanation, placed: Option<(Millis, String)>, is_unset
 
 fn worker_reason(
     state: &State,
-    view: &View,
+    view: &SchedulerView,
     name: &WorkerName,
-    leading: Option<&Arc<Leading>>,
+    leading: Option<&Arc<LeaderState>>,
     is_on: bool,
     wait: Option<Millis>,
 ) -> String {

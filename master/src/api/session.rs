@@ -7,19 +7,19 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Service;
+use super::ApiService;
 use crate::{
     authorization::Rpc,
     error::Error,
-    forward::Route,
+    forward::RequestRoute,
     leader::{
-        worker_stream::{self, OUTBOX},
         locks,
+        worker_stream::{self, OUTBOX},
     },
 };
 
 #[tonic::async_trait]
-impl Session for Service {
+impl Session for ApiService {
     type AttachStream = ReceiverStream<Result<LeaderMessage, Status>>;
 
     async fn ask_lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
@@ -33,15 +33,15 @@ impl Session for Service {
         self.admit(request.extensions(), Rpc::Attach)?;
         let (outbox, queue) = mpsc::channel(OUTBOX);
         let refusal = match self.route(request.metadata()).await? {
-            Route::Here(leading) => {
+            RequestRoute::Here(leading) => {
                 let (context, inbox) = (self.context.clone(), request.into_inner());
                 self.context.tasks.spawn("session", worker_stream::serve(context, leading, inbox, outbox));
                 return Ok(Response::new(ReceiverStream::new(queue)));
             }
-            Route::There(leader) => {
+            RequestRoute::There(leader) => {
                 worker_stream::rejected(&self.context, Reason::NotLeader, format!("the leader is {}", leader.name))
             }
-            Route::Nowhere { .. } => worker_stream::rejected(&self.context, Reason::NotReady, "no leader"),
+            RequestRoute::Nowhere { .. } => worker_stream::rejected(&self.context, Reason::NotReady, "no leader"),
         };
         // the queue is new and has room
         let _ = outbox.try_send(Ok(refusal));

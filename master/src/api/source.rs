@@ -6,7 +6,7 @@ use dm_config::{SourceConfig, TaskConfig, secret};
 use dm_model::{Flavor, SourceId, WorkerName, error::Scope};
 use dm_mysql::{
     Connector, Purpose, ServerFacts, facts,
-    privileges::{Need, grants},
+    privileges::{PrivilegeNeed, grants},
 };
 use dm_proto::pb::{self, CommonWorkerResponse, SourceOp};
 use dm_state::{
@@ -17,19 +17,19 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{View, update_task::not_running};
-use crate::{context::Context, error::Error, leader_state::Leading};
+use super::{StateView, update_task::not_running};
+use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 /// Connecting to a source and reading its settings.
 const VERIFY_LIMIT: Duration = Duration::from_secs(30);
 /// How long the answer waits for the source to be placed on a worker.
 const PLACE_LIMIT: Duration = Duration::from_secs(2);
 
-type Answer = Result<Vec<CommonWorkerResponse>, Error>;
+type SourceAnswer = Result<Vec<CommonWorkerResponse>, Error>;
 
 pub(super) async fn operate(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::OperateSourceRequest,
 ) -> pb::OperateSourceResponse {
     let done = match request.op() {
@@ -55,7 +55,11 @@ fn warnings(request: &pb::OperateSourceRequest) -> String {
     all.collect::<Vec<_>>().join("; ")
 }
 
-pub(super) fn show(_context: &Context, view: &View, request: pb::OperateSourceRequest) -> pb::OperateSourceResponse {
+pub(super) fn show(
+    _context: &Context,
+    view: &StateView,
+    request: pb::OperateSourceRequest,
+) -> pb::OperateSourceResponse {
     let state = view.state();
     let named = |id: &SourceId| request.source_id.is_empty() || request.source_id.iter().any(|one| one == id.as_str());
     let sources = state
@@ -72,7 +76,7 @@ fn element(state: &State, id: &SourceId, msg: &str) -> CommonWorkerResponse {
 }
 
 /// Checks all sources, then stores them. If a later one fails, those that were stored are deleted again.
-async fn create(context: &Context, leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Answer {
+async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) -> SourceAnswer {
     let state = leading.read().await?;
     let worker = match request.worker_name.as_str() {
         "" => None,
@@ -123,7 +127,7 @@ fn lacking(privileges: &[String]) -> String {
     format!("the user cannot read the binlog: lack of privileges: {}", privileges.join(", "))
 }
 
-async fn take_back(leading: &Leading, created: Vec<SourceId>) {
+async fn take_back(leading: &LeaderState, created: Vec<SourceId>) {
     for source in created {
         if let Err(error) = leading.propose(Command::DeleteSource(DeleteSource { source: source.clone() })).await {
             warn!(%source, error = error.text(), "cannot take the source back");
@@ -132,7 +136,7 @@ async fn take_back(leading: &Leading, created: Vec<SourceId>) {
 }
 
 /// Waits a moment until the sources have a worker. A source without one is reported as not bound.
-async fn placed(leading: &Leading, created: &[SourceId], worker: Option<WorkerName>) -> Vec<CommonWorkerResponse> {
+async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<WorkerName>) -> Vec<CommonWorkerResponse> {
     let until = Instant::now() + PLACE_LIMIT;
     loop {
         let state = leading.cluster.local();
@@ -169,7 +173,7 @@ fn unbound(state: &State, id: &SourceId) -> &'static str {
 
 /// Changes connection settings and filters. All sources are checked before anything changes. Then their subtasks finish
 /// the transactions in flight and continue with the new settings.
-async fn update(context: &Context, leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Answer {
+async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) -> SourceAnswer {
     let state = leading.read().await?;
     let mut verified = Vec::new();
     for text in &request.config {
@@ -212,7 +216,7 @@ async fn update(context: &Context, leading: &Arc<Leading>, request: &pb::Operate
     Ok(elements)
 }
 
-async fn stop(leading: &Arc<Leading>, request: &pb::OperateSourceRequest) -> Answer {
+async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) -> SourceAnswer {
     let state = leading.read().await?;
     let mut ids = Vec::new();
     for id in &request.source_id {
@@ -242,7 +246,7 @@ async fn verify(context: &Context, source: &SourceConfig) -> Result<(ServerFacts
         let (found, granted) = (facts(&mut conn).await, grants(&mut conn).await);
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
-        found.map(|facts| (facts, granted.map(|it| it.missing(Need::Replication, &[])).unwrap_or_default()))
+        found.map(|facts| (facts, granted.map(|it| it.missing(PrivilegeNeed::Replication, &[])).unwrap_or_default()))
     };
     let (facts, missing) = timeout(VERIFY_LIMIT, looked)
         .await

@@ -20,23 +20,23 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    View,
+    StateView,
     wait::{self, Goal},
 };
 use crate::{
     context::Context,
     error::Error,
     leader::fence::{Foreign, config_of, go_on_from_dm, remove_meta, stored_epoch},
-    leader_state::Leading,
+    leader_state::LeaderState,
     precheck::{
-        self, Limits,
-        from_dm::{self, Flags},
+        self, FindingLimits,
+        from_dm::{self, StartFlags},
     },
     tables,
 };
 
 /// A task that was checked and may be started.
-pub(super) struct Request {
+pub(super) struct CheckedTask {
     pub(super) task: TaskConfig,
     pub(super) text: String,
     /// All sources of the file.
@@ -47,13 +47,13 @@ pub(super) struct Request {
 }
 
 /// A refusal, before or after something was done.
-enum Refused {
+enum StartRefusal {
     Error(Error),
     /// The text of the precheck.
     Precheck(String),
 }
 
-impl From<Error> for Refused {
+impl From<Error> for StartRefusal {
     fn from(error: Error) -> Self {
         Self::Error(error)
     }
@@ -61,15 +61,15 @@ impl From<Error> for Refused {
 
 pub(super) async fn start(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::StartTaskRequest,
 ) -> pb::StartTaskResponse {
     match try_start(context, leading, request).await {
         Ok(response) => response,
-        Err(Refused::Error(error)) => {
+        Err(StartRefusal::Error(error)) => {
             pb::StartTaskResponse { result: false, msg: error.text(), ..pb::StartTaskResponse::default() }
         }
-        Err(Refused::Precheck(check_result)) => {
+        Err(StartRefusal::Precheck(check_result)) => {
             pb::StartTaskResponse { result: false, check_result, ..pb::StartTaskResponse::default() }
         }
     }
@@ -77,10 +77,10 @@ pub(super) async fn start(
 
 pub(super) async fn check(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::CheckTaskRequest,
 ) -> pb::CheckTaskResponse {
-    let limits = Limits::of(request.err_cnt, request.warn_cnt);
+    let limits = FindingLimits::of(request.err_cnt, request.warn_cnt);
     let checked = async {
         let state = leading.read().await?;
         let mut parsed = parse(context, &state, request.task, &request.start_time)?;
@@ -92,7 +92,7 @@ pub(super) async fn check(
         }
         let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
         let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
-        let flags = Flags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
+        let flags = StartFlags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
         let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
         Ok::<_, Error>(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
     };
@@ -102,16 +102,20 @@ pub(super) async fn check(
     }
 }
 
-pub(super) fn progress(context: &Context, _: &View, request: pb::CheckProgressRequest) -> pb::CheckProgressResponse {
+pub(super) fn progress(
+    context: &Context,
+    _: &StateView,
+    request: pb::CheckProgressRequest,
+) -> pb::CheckProgressResponse {
     let (finished_steps, known_steps) = context.prechecks.of(&request.task).unwrap_or_default();
     pb::CheckProgressResponse { finished_steps, known_steps }
 }
 
 async fn try_start(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::StartTaskRequest,
-) -> Result<pb::StartTaskResponse, Refused> {
+) -> Result<pb::StartTaskResponse, StartRefusal> {
     let mut parsed = parse(context, &leading.read().await?, request.task, &request.start_time)?;
     let task = parsed.task.name.clone();
     let _latch = context.latches.take(&task)?;
@@ -136,11 +140,12 @@ async fn try_start(
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
     let verdict =
-        precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, Limits::default(), &context.prechecks).await?;
+        precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, FindingLimits::default(), &context.prechecks)
+            .await?;
     if !verdict.is_passed() {
-        return Err(Refused::Precheck(verdict.text()));
+        return Err(StartRefusal::Precheck(verdict.text()));
     }
-    let flags = Flags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
+    let flags = StartFlags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
     let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
     let mut msg = from_dm::text(&plans);
     if !request.remove_meta && plans.is_empty() {
@@ -230,7 +235,7 @@ fn not_in_file(source: String) -> pb::CommonWorkerResponse {
 
 /// Makes the epochs of this cluster greater than all that another cluster has left in the targets. If they are not yet,
 /// the incarnation is raised. That ends every session once, and the workers take all subtasks over again.
-async fn outgrow(context: &Context, leading: &Arc<Leading>, subtasks: &[SubtaskConfig]) -> Result<(), Error> {
+async fn outgrow(context: &Context, leading: &Arc<LeaderState>, subtasks: &[SubtaskConfig]) -> Result<(), Error> {
     let mut newest = None;
     for subtask in subtasks {
         newest = newest.max(stored_epoch(context, subtask).await?);
@@ -247,7 +252,7 @@ async fn outgrow(context: &Context, leading: &Arc<Leading>, subtasks: &[SubtaskC
 }
 
 /// Everything that can be checked without a database.
-pub(super) fn parse(context: &Context, state: &State, text: String, start_time: &str) -> Result<Request, Error> {
+pub(super) fn parse(context: &Context, state: &State, text: String, start_time: &str) -> Result<CheckedTask, Error> {
     let (task, mut warnings) = TaskConfig::parse(&text)?;
     let mut subtasks = Vec::new();
     for instance in &task.instances {
@@ -280,7 +285,7 @@ pub(super) fn parse(context: &Context, state: &State, text: String, start_time: 
         }
     };
     task.check_start(start_time.as_deref())?;
-    Ok(Request { task, text, subtasks, start_time, warnings })
+    Ok(CheckedTask { task, text, subtasks, start_time, warnings })
 }
 
 /// The sources to start, and those of `-s` that the file does not have. Without `-s` all sources of the file are
@@ -324,7 +329,7 @@ fn new_subtasks(
 mod tests {
     use dm_model::{ClusterId, Revision, UnixMillis, error::Coded};
     use dm_state::{
-        Stamp, apply,
+        EntryMetadata, apply,
         command::{Bootstrap, Expect, PutSource},
     };
 
@@ -354,7 +359,7 @@ mod tests {
             Command::CreateTask(create),
         ];
         for (index, command) in (1..).zip(commands) {
-            apply(&mut state, Stamp::new(Revision(index), UnixMillis(0)), command);
+            apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
         state
     }

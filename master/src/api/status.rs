@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{self, sub_task_status::Status as Body};
-use dm_shard::{Kind, LockView, Locks, Shard};
+use dm_shard::{DdlKind, LockView, Locks, Shard};
 use dm_state::{
     State,
     record::{DesiredStage, Subtask},
 };
 
-use super::View;
+use super::StateView;
 use crate::{context::Context, leader_state::statuses::Reported};
 
 /// Workers report twice a second, so one without a report for this long may hang.
@@ -30,7 +30,7 @@ fn no_such_task(task: &str) -> String {
 
 pub(super) fn query(
     _context: &Context,
-    view: &View,
+    view: &StateView,
     request: pb::QueryStatusListRequest,
 ) -> pb::QueryStatusListResponse {
     let refuse = |msg| pb::QueryStatusListResponse { result: false, msg, sources: Vec::new() };
@@ -87,7 +87,7 @@ fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mu
             locks.entry(id.task.clone()).or_insert_with(|| state.locks(&id.task).map(Locks::list).unwrap_or_default());
         let Some(lock) = locks.iter().find(|lock| lock.target.to_string() == group.target) else { continue };
         (group.synced, group.unsynced) = (own(&lock.arrived), own(&lock.missing));
-        if lock.kind == Kind::Switch && sync.conflict_msg.is_empty() {
+        if lock.kind == DdlKind::Switch && sync.conflict_msg.is_empty() {
             let first = lock.arrived.iter().find(|shard| shard.source == id.source);
             sync.block_ddl_owner = first.map(ToString::to_string).unwrap_or_default();
             sync.conflict_msg.clone_from(&lock.reason);
@@ -96,7 +96,7 @@ fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mu
 }
 
 /// What the worker reports about the source as a whole.
-fn source_result(view: &View, source: &SourceId) -> Option<pb::ProcessResult> {
+fn source_result(view: &StateView, source: &SourceId) -> Option<pb::ProcessResult> {
     let placement = view.state().source(source)?.placement.as_ref()?;
     Some(view.leading()?.statuses.source_error(placement.session, source)?.into_message())
 }
@@ -198,7 +198,7 @@ pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Repo
 mod tests {
     use dm_model::{ClusterId, Revision, UnixMillis, WorkerName};
     use dm_state::{
-        Command, Stamp, apply,
+        Command, EntryMetadata, apply,
         command::{Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutSource, RegisterWorker},
         record::ConfigText,
     };
@@ -209,7 +209,7 @@ mod tests {
         let mut state = State::default();
         let first = Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() });
         for (index, command) in (1..).zip(std::iter::once(first).chain(commands)) {
-            let applied = apply(&mut state, Stamp::new(Revision(index), UnixMillis(0)), command);
+            let applied = apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
             assert_eq!(applied.reply.rejection(), None);
         }
         state
@@ -246,7 +246,7 @@ mod tests {
                 instance_uuid: "u".into(),
                 addr: "h:1".into(),
                 version: String::new(),
-                takeover: dm_state::apply::session::Takeover::Refuse,
+                takeover: dm_state::apply::session::SessionTakeover::Refuse,
                 keepalive_ms: 0,
             }),
             Command::Assign(dm_state::command::Assign {

@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::{binlog::check_unit, status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::Leading, tables};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
 
 pub(super) async fn operate(
     context: &Context,
-    leading: &Leading,
+    leading: &LeaderState,
     request: OperateTableRequest,
 ) -> OperateTableResponse {
     let refuse = |msg| OperateTableResponse { result: false, msg, sources: Vec::new() };
@@ -32,7 +32,7 @@ pub(super) async fn operate(
 /// `None`: the task, or the task on these sources, does not exist.
 async fn carry_out(
     context: &Context,
-    leading: &Leading,
+    leading: &LeaderState,
     request: &OperateTableRequest,
 ) -> Result<Option<Vec<pb::CommonWorkerResponse>>, Error> {
     let (action, effect) = match request.op() {
@@ -102,7 +102,7 @@ async fn find(
 }
 
 /// Refuses what would have no effect, as far as the newest heartbeat tells.
-fn check(leading: &Leading, id: &SubtaskId, command: &TableCommand) -> Result<(), Error> {
+fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Result<(), Error> {
     check_unit(leading, id)?;
     let shown = leading.statuses.latest(id).and_then(|latest| latest.report.shown?.into_message().status);
     let (TableAction::Resume, Some(Status::Sync(sync))) = (command.action, shown) else { return Ok(()) };
@@ -116,7 +116,7 @@ fn check(leading: &Leading, id: &SubtaskId, command: &TableCommand) -> Result<()
 }
 
 /// Stores the commands, and waits for the subtasks that run. One that an error has paused is resumed.
-async fn store(leading: &Leading, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
+async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
     let mut running = Vec::new();
     for &(id, ref command) in commands {
         let put = PutTableCommands { subtask: id.clone(), commands: vec![command.clone()] };

@@ -17,13 +17,13 @@ use tracing::warn;
 
 use super::{
     status::unknown_task,
-    wait::{self, Goal, Outcome},
+    wait::{self, Goal, WaitOutcome},
 };
-use crate::{context::Context, error::Error, leader::fence::fence_off, leader_state::Leading};
+use crate::{context::Context, error::Error, leader::fence::fence_off, leader_state::LeaderState};
 
 pub(super) async fn operate(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::OperateTaskRequest,
 ) -> pb::OperateTaskResponse {
     let op = request.op();
@@ -41,7 +41,7 @@ pub(super) async fn operate(
 /// `None`: the task, or the task on these sources, does not exist.
 async fn carry_out(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     op: TaskOp,
     task: &TaskName,
     request: &pb::OperateTaskRequest,
@@ -109,7 +109,7 @@ impl Unfenced {
 
 async fn pause(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     ids: &[SubtaskId],
     revision: Revision,
 ) -> Result<Vec<pb::CommonWorkerResponse>, Error> {
@@ -118,14 +118,14 @@ async fn pause(
     let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
     let mut outcomes = wait::until(leading, &owned, revision, Goal::Paused).await;
     for id in ids.iter().filter(|id| !owned.contains(id)) {
-        outcomes.insert(id.clone(), Outcome::NotYet);
+        outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
     take_away(context, leading, outcomes, Unfenced::Keep).await
 }
 
 async fn stop(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     ids: &[SubtaskId],
     revision: Revision,
     unfenced: Unfenced,
@@ -134,7 +134,7 @@ async fn stop(
     let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
     let mut outcomes = wait::until(leading, &owned, revision, Goal::Ended).await;
     for id in ids.iter().filter(|id| !owned.contains(id)) {
-        outcomes.insert(id.clone(), Outcome::NotYet);
+        outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
     let elements = take_away(context, leading, outcomes, unfenced).await?;
     let has_stopped = |id: &&SubtaskId| elements.iter().any(|one| one.result && one.source == id.source.as_str());
@@ -152,7 +152,7 @@ async fn stop(
 }
 
 /// Whether the owner of a subtask can be asked.
-fn is_answering(leading: &Leading, state: &State, id: &SubtaskId) -> bool {
+fn is_answering(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
     state.subtask(id).and_then(|subtask| subtask.owner).is_some_and(|owner| leading.sessions.may_answer(owner.session))
 }
 
@@ -160,8 +160,8 @@ fn is_answering(leading: &Leading, state: &State, id: &SubtaskId) -> bool {
 /// an owner, or the last one has released it.
 async fn take_away(
     context: &Context,
-    leading: &Arc<Leading>,
-    mut outcomes: BTreeMap<SubtaskId, Outcome>,
+    leading: &Arc<LeaderState>,
+    mut outcomes: BTreeMap<SubtaskId, WaitOutcome>,
     unfenced: Unfenced,
 ) -> Result<Vec<pb::CommonWorkerResponse>, Error> {
     let state = leading.cluster.local();
@@ -170,7 +170,7 @@ async fn take_away(
         if state.subtask(&id).is_some_and(Subtask::may_be_written) {
             behind.push(id);
         } else {
-            outcomes.insert(id, Outcome::Reached);
+            outcomes.insert(id, WaitOutcome::Reached);
         }
     }
     let mut errors = BTreeMap::new();
@@ -178,7 +178,7 @@ async fn take_away(
         for (id, result) in fence_off(context, leading, &behind).await? {
             match result {
                 Ok(()) => {
-                    outcomes.insert(id, Outcome::Reached);
+                    outcomes.insert(id, WaitOutcome::Reached);
                 }
                 Err(error) => {
                     outcomes.remove(&id);

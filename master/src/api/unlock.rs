@@ -11,11 +11,11 @@ use dm_shard::{Mode, Shard, Unlock};
 use dm_state::{Command, Reply, command::UnlockShards};
 use tracing::info;
 
-use crate::{context::Context, error::Error, leader_state::Leading};
+use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 pub(super) async fn unlock(
     _context: &Context,
-    leading: &Leading,
+    leading: &LeaderState,
     request: UnlockDdlLockRequest,
 ) -> UnlockDdlLockResponse {
     let msg = if request.dry_run { "nothing was changed yet" } else { "" };
@@ -25,7 +25,7 @@ pub(super) async fn unlock(
     }
 }
 
-async fn try_unlock(leading: &Leading, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {
+async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {
     let state = leading.read().await?;
     let found = state.tasks().filter(|task| request.id.starts_with(task.name.as_str())).find_map(|task| {
         let locks = task.locks.as_ref()?;

@@ -20,14 +20,14 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    start_task::{self, Request},
-    wait::{self, Goal, Outcome},
+    start_task::{self, CheckedTask},
+    wait::{self, Goal, WaitOutcome},
 };
-use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::Leading, tables};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
 
 pub(super) async fn update(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::UpdateTaskRequest,
 ) -> pb::UpdateTaskResponse {
     match try_update(context, leading, request).await {
@@ -38,7 +38,7 @@ pub(super) async fn update(
 
 async fn try_update(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     request: pb::UpdateTaskRequest,
 ) -> Result<(String, Vec<String>), Error> {
     let state = leading.read().await?;
@@ -93,7 +93,7 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
 }
 
 /// Adds tables that were created after the first look: the old allow list may have dropped their first events.
-async fn add_latecomers(leading: &Leading, pairs: &[Pair], added: &Added) -> Result<(), Error> {
+async fn add_latecomers(leading: &LeaderState, pairs: &[Pair], added: &Added) -> Result<(), Error> {
     let mut now = added_tables(pairs).await?;
     for (_, new) in pairs {
         let mut late = now.remove(&new.id.source).unwrap_or_default();
@@ -127,15 +127,18 @@ async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
 }
 
 /// Waits until the subtasks run with their new texts, and returns those that do not.
-pub(super) async fn not_running(leading: &Leading, ids: &[SubtaskId], revision: Revision) -> String {
+pub(super) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revision: Revision) -> String {
     let state = leading.cluster.local();
     let is_wanted = |id: &&SubtaskId| {
         state.subtask(id).is_some_and(|subtask| subtask.wanted == DesiredStage::Running && subtask.owner.is_some())
     };
     let wanted: Vec<SubtaskId> = ids.iter().filter(is_wanted).cloned().collect();
     let outcomes = wait::until(leading, &wanted, revision, Goal::Running).await;
-    let late: Vec<String> =
-        outcomes.iter().filter(|(_, outcome)| **outcome != Outcome::Reached).map(|(id, _)| id.to_string()).collect();
+    let late: Vec<String> = outcomes
+        .iter()
+        .filter(|(_, outcome)| **outcome != WaitOutcome::Reached)
+        .map(|(id, _)| id.to_string())
+        .collect();
     if late.is_empty() {
         return String::new();
     }
@@ -143,14 +146,14 @@ pub(super) async fn not_running(leading: &Leading, ids: &[SubtaskId], revision: 
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn judge(context: &Context, state: &State, new: &Request) -> Result<Vec<Pair>, Error> {
+fn judge(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
     let mut pairs = Vec::new();
     for subtask in state.subtasks_of_task(&new.task.name) {
         let source_id = subtask.id.source.to_string();
         let next = new.subtasks.iter().find(|next| next.id == subtask.id);
         let next = next.ok_or(dm_config::Error::NoSource { source_id })?;
         let present = config_of(context, state, &subtask.id)?;
-        if let Some((key, workaround)) = refusal(&present, next, Phase::of(subtask)) {
+        if let Some((key, workaround)) = refusal(&present, next, SubtaskPhase::of(subtask)) {
             return Err(Error::Unchangeable { key, workaround });
         }
         pairs.push((present, next.clone()));
@@ -160,14 +163,14 @@ fn judge(context: &Context, state: &State, new: &Request) -> Result<Vec<Pair>, E
 
 /// How far a subtask is, as far as it matters for a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum SubtaskPhase {
     Copying,
     Replicating,
     /// It was replicating when an operator paused it.
     Paused,
 }
 
-impl Phase {
+impl SubtaskPhase {
     fn of(subtask: &Subtask) -> Self {
         let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
         match (replicates, subtask.wanted) {
@@ -181,7 +184,7 @@ impl Phase {
 const NEW_TASK: &str = "start a new task for it";
 
 /// The first setting that may not change now, and what to do instead.
-fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: Phase) -> Option<(&'static str, &'static str)> {
+fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Option<(&'static str, &'static str)> {
     let place = |config: &SubtaskConfig| (config.target.host.clone(), config.target.port);
     let never = [
         ("task-mode", old.mode != new.mode),
@@ -200,11 +203,11 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: Phase) -> Option<(&'
     ];
     let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
     match phase {
-        Phase::Copying => changed.next().map(|key| (key, "wait until the full copy has ended")),
+        SubtaskPhase::Copying => changed.next().map(|key| (key, "wait until the full copy has ended")),
         // the change would send rows to another table from some place in the binlog on, so somebody has to prepare that
         // table
-        Phase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
-        Phase::Paused => None,
+        SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
+        SubtaskPhase::Paused => None,
     }
 }
 
@@ -249,9 +252,9 @@ mod tests {
             ("a", syncer, None, None, false),
         ] {
             let new = config(target, rest);
-            assert_eq!(word(&new, Phase::Copying), copying, "{rest}");
-            assert_eq!(word(&new, Phase::Replicating), replicating, "{rest}");
-            assert_eq!(word(&new, Phase::Paused).is_some(), paused, "{rest}");
+            assert_eq!(word(&new, SubtaskPhase::Copying), copying, "{rest}");
+            assert_eq!(word(&new, SubtaskPhase::Replicating), replicating, "{rest}");
+            assert_eq!(word(&new, SubtaskPhase::Paused).is_some(), paused, "{rest}");
         }
     }
 

@@ -13,7 +13,7 @@ use dm_proto::pb;
 use dm_state::{State, record::Subtask};
 use tokio::time::{Instant, timeout_at};
 
-use crate::leader_state::{Leading, statuses::Reported};
+use crate::leader_state::{LeaderState, statuses::Reported};
 
 /// DM polls ten times, a second apart.
 pub const LIMIT: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ pub enum Goal {
 
 /// How far a subtask is from the goal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum WaitOutcome {
     Reached,
     /// It is paused by an error.
     Failed(String),
@@ -47,11 +47,11 @@ pub enum Outcome {
 
 /// Waits for all subtasks until the limit, or until none can change any more.
 pub async fn until(
-    leading: &Leading,
+    leading: &LeaderState,
     ids: &[SubtaskId],
     revision: Revision,
     goal: Goal,
-) -> BTreeMap<SubtaskId, Outcome> {
+) -> BTreeMap<SubtaskId, WaitOutcome> {
     let mut version = leading.statuses.version();
     let mut applied = leading.cluster.node().revision();
     let until = Instant::now() + LIMIT;
@@ -66,7 +66,7 @@ pub async fn until(
                 (id.clone(), judge(state.subtask(id), latest.as_ref(), revision, goal))
             })
             .collect();
-        if outcomes.values().all(|outcome| *outcome != Outcome::NotYet) || leading.cancel.is_cancelled() {
+        if outcomes.values().all(|outcome| *outcome != WaitOutcome::NotYet) || leading.cancel.is_cancelled() {
             return outcomes;
         }
         let changed = async {
@@ -82,54 +82,54 @@ pub async fn until(
     }
 }
 
-fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revision, goal: Goal) -> Outcome {
+fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revision, goal: Goal) -> WaitOutcome {
     let Some(subtask) = subtask else {
-        return if goal == Goal::Ended { Outcome::Reached } else { Outcome::NotYet };
+        return if goal == Goal::Ended { WaitOutcome::Reached } else { WaitOutcome::NotYet };
     };
     // a lost owner may still write, whatever its successor reports
-    let rested = if subtask.unfenced.is_some() { Outcome::TakenAway } else { Outcome::Reached };
+    let rested = if subtask.unfenced.is_some() { WaitOutcome::TakenAway } else { WaitOutcome::Reached };
     let Some(owner) = subtask.owner else {
         return match goal {
             Goal::Ended => rested,
-            Goal::Paused if rested == Outcome::TakenAway => rested,
-            Goal::Paused | Goal::Running | Goal::StartTimeFound => Outcome::NotYet,
+            Goal::Paused if rested == WaitOutcome::TakenAway => rested,
+            Goal::Paused | Goal::Running | Goal::StartTimeFound => WaitOutcome::NotYet,
         };
     };
     if subtask.finished && goal != Goal::Ended {
-        return Outcome::Reached;
+        return WaitOutcome::Reached;
     }
     let Some(report) = latest.map(|latest| &latest.report).filter(|report| report.epoch == owner.epoch) else {
-        return Outcome::NotYet;
+        return WaitOutcome::NotYet;
     };
     // the worker does nothing any more, but what it has sent may still take effect
     if report.unsettled && matches!(goal, Goal::Paused | Goal::Ended) {
-        return Outcome::TakenAway;
+        return WaitOutcome::TakenAway;
     }
     if report.desired_revision < revision {
-        return Outcome::NotYet;
+        return WaitOutcome::NotYet;
     }
     match (goal, report.stage) {
-        (Goal::Running, Some(Stage::Running | Stage::Finished)) => Outcome::Reached,
+        (Goal::Running, Some(Stage::Running | Stage::Finished)) => WaitOutcome::Reached,
         (Goal::Paused, Some(Stage::Paused | Stage::Finished)) => rested,
         (Goal::StartTimeFound, Some(Stage::Running)) if report.start_time_consumed || subtask.start.is_none() => {
-            Outcome::Reached
+            WaitOutcome::Reached
         }
         (Goal::Running | Goal::StartTimeFound, Some(Stage::Paused)) if !report.errors.is_empty() => {
-            Outcome::Failed(report.errors.join("; "))
+            WaitOutcome::Failed(report.errors.join("; "))
         }
-        _ => Outcome::NotYet,
+        _ => WaitOutcome::NotYet,
     }
 }
 
 /// One element per subtask.
-pub fn elements(state: &State, outcomes: BTreeMap<SubtaskId, Outcome>) -> Vec<pb::CommonWorkerResponse> {
+pub fn elements(state: &State, outcomes: BTreeMap<SubtaskId, WaitOutcome>) -> Vec<pb::CommonWorkerResponse> {
     outcomes
         .into_iter()
         .map(|(id, outcome)| {
             let (result, msg) = match outcome {
-                Outcome::Reached => (true, String::new()),
-                Outcome::Failed(errors) => (false, Report::new(FAILED, Retry::Never, errors).to_string()),
-                Outcome::NotYet | Outcome::TakenAway => {
+                WaitOutcome::Reached => (true, String::new()),
+                WaitOutcome::Failed(errors) => (false, Report::new(FAILED, Retry::Never, errors).to_string()),
+                WaitOutcome::NotYet | WaitOutcome::TakenAway => {
                     let message =
                         format!("request to the dm-worker of {} is not done after {} s", id.source, LIMIT.as_secs());
                     (false, Report::new(NOT_REACHED, Retry::Never, message).to_string())
@@ -146,8 +146,8 @@ pub fn element(state: &State, id: &SubtaskId, result: bool, msg: String) -> pb::
 }
 
 /// Subtasks that have not reached the goal, or whose last owner has not confirmed it.
-pub fn behind(outcomes: &BTreeMap<SubtaskId, Outcome>) -> BTreeSet<SubtaskId> {
-    let is_behind = |outcome: &Outcome| matches!(outcome, Outcome::NotYet | Outcome::TakenAway);
+pub fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<SubtaskId> {
+    let is_behind = |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::TakenAway);
     outcomes.iter().filter(|(_, outcome)| is_behind(outcome)).map(|(id, _)| id.clone()).collect()
 }
 
@@ -156,10 +156,10 @@ mod tests {
     use std::collections::BTreeMap;
 
     use dm_model::{Epoch, SessionId, SourceId, TaskName};
-    use dm_state::record::{ConfigText, DesiredStage, Ownership};
+    use dm_state::record::{ConfigText, DesiredStage, OwnershipRecord};
 
     use super::*;
-    use crate::leader_state::report::Report;
+    use crate::leader_state::report::ObservedSubtask;
 
     const ASKED: Revision = Revision(20);
 
@@ -172,7 +172,7 @@ mod tests {
             config_revision: Revision(1),
             wanted: DesiredStage::Paused,
             desired_revision: ASKED,
-            owner: owner.map(|epoch| Ownership { epoch: Epoch(epoch), session: SessionId(3) }),
+            owner: owner.map(|epoch| OwnershipRecord { epoch: Epoch(epoch), session: SessionId(3) }),
             last_epoch: Epoch(10),
             unfenced: unfenced.map(Epoch),
             progress: None,
@@ -185,8 +185,11 @@ mod tests {
     }
 
     fn reported(stage: Stage) -> Reported {
-        let report =
-            Report { stage: Some(stage), desired_revision: ASKED, ..Report::new(subtask(None, None).id, Epoch(10)) };
+        let report = ObservedSubtask {
+            stage: Some(stage),
+            desired_revision: ASKED,
+            ..ObservedSubtask::new(subtask(None, None).id, Epoch(10))
+        };
         Reported { session: SessionId(3), at: tokio::time::Instant::now(), report }
     }
 
@@ -196,14 +199,14 @@ mod tests {
     fn a_lost_owner_has_not_stopped_and_its_successor_cannot_pause_for_it() {
         let paused = reported(Stage::Paused);
         for (owner, unfenced, latest, goal, expected) in [
-            (None, None, None, Goal::Ended, Outcome::Reached),
-            (None, Some(9), None, Goal::Ended, Outcome::TakenAway),
-            (Some(10), None, None, Goal::Ended, Outcome::NotYet),
-            (Some(10), None, Some(&paused), Goal::Paused, Outcome::Reached),
-            (Some(10), Some(9), Some(&paused), Goal::Paused, Outcome::TakenAway),
-            (None, Some(9), Some(&paused), Goal::Paused, Outcome::TakenAway),
-            (None, None, Some(&paused), Goal::Paused, Outcome::NotYet),
-            (None, Some(9), None, Goal::Running, Outcome::NotYet),
+            (None, None, None, Goal::Ended, WaitOutcome::Reached),
+            (None, Some(9), None, Goal::Ended, WaitOutcome::TakenAway),
+            (Some(10), None, None, Goal::Ended, WaitOutcome::NotYet),
+            (Some(10), None, Some(&paused), Goal::Paused, WaitOutcome::Reached),
+            (Some(10), Some(9), Some(&paused), Goal::Paused, WaitOutcome::TakenAway),
+            (None, Some(9), Some(&paused), Goal::Paused, WaitOutcome::TakenAway),
+            (None, None, Some(&paused), Goal::Paused, WaitOutcome::NotYet),
+            (None, Some(9), None, Goal::Running, WaitOutcome::NotYet),
         ] {
             let outcome = judge(Some(&subtask(owner, unfenced)), latest, ASKED, goal);
             assert_eq!(outcome, expected, "{owner:?} {unfenced:?} {goal:?}");
@@ -215,11 +218,11 @@ mod tests {
     fn an_unsettled_subtask_has_neither_stopped_nor_paused() {
         let mut paused = reported(Stage::Paused);
         for (unsettled, goal, expected) in [
-            (false, Goal::Paused, Outcome::Reached),
-            (false, Goal::Ended, Outcome::NotYet),
-            (true, Goal::Paused, Outcome::TakenAway),
-            (true, Goal::Ended, Outcome::TakenAway),
-            (true, Goal::Running, Outcome::NotYet),
+            (false, Goal::Paused, WaitOutcome::Reached),
+            (false, Goal::Ended, WaitOutcome::NotYet),
+            (true, Goal::Paused, WaitOutcome::TakenAway),
+            (true, Goal::Ended, WaitOutcome::TakenAway),
+            (true, Goal::Running, WaitOutcome::NotYet),
         ] {
             paused.report.unsettled = unsettled;
             let outcome = judge(Some(&subtask(Some(10), None)), Some(&paused), ASKED, goal);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dm_proto::pb::{ListMemberRequest, master_client::MasterClient, members::Member};
 use dm_runtime::{
-    channel::{Dialer, Limits},
+    channel::{ChannelLimits, Dialer},
     tls::Tls,
 };
 use tokio::time::timeout;
@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 
 /// The peer addresses of all members, from the first master that answers.
 pub(super) async fn peers_of(clients: &[String], tls: Option<Tls>) -> Result<Vec<String>, Error> {
-    let dialer = Dialer::new(Limits::default(), tls);
+    let dialer = Dialer::new(ChannelLimits::default(), tls);
     let mut tried = Vec::new();
     for addr in clients {
         match timeout(LIMIT, ask(&dialer, addr)).await {

@@ -4,10 +4,10 @@ use dm_model::Location;
 use dm_proto::pb;
 use dm_validation::cutover::way_back::WayBack;
 
-use super::{inventory::Inventory, job::Job};
+use super::{inventory::Inventory, job::CutoverJob};
 use crate::error::Error;
 
-pub(super) fn next_steps(job: &Job, inventory: &Inventory) -> Vec<String> {
+pub(super) fn next_steps(job: &CutoverJob, inventory: &Inventory) -> Vec<String> {
     let mut steps = vec!["Create the application's users and grants in the target: they are not migrated.".to_owned()];
     if !inventory.missing_objects.is_empty() {
         steps.push(
@@ -20,7 +20,7 @@ pub(super) fn next_steps(job: &Job, inventory: &Inventory) -> Vec<String> {
     steps
 }
 
-pub(super) async fn way_back(job: &Job, inventory: &Inventory) -> Result<pb::CutoverWayBack, Error> {
+pub(super) async fn way_back(job: &CutoverJob, inventory: &Inventory) -> Result<pb::CutoverWayBack, Error> {
     let task = &job.request.task;
     let mut way = pb::CutoverWayBack::default();
     let mut target = job.connect_target().await?;
@@ -67,7 +67,7 @@ pub(super) async fn way_back(job: &Job, inventory: &Inventory) -> Result<pb::Cut
     Ok(way)
 }
 
-fn task_file(job: &Job, inventory: &Inventory, start: &Location) -> Option<String> {
+fn task_file(job: &CutoverJob, inventory: &Inventory, start: &Location) -> Option<String> {
     let source = &job.sources.first()?.config.from;
     let way = WayBack {
         task: &job.request.task,

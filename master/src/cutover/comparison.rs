@@ -12,13 +12,13 @@ use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::{TableName, error::Chain};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb::{self, TableResult};
-use dm_validation::{Checksums, Equality, Plan, Scan, Side};
+use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Equality, Scan};
 use futures::{StreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     inventory::{Inventory, TargetTable},
-    job::{Job, PROGRESS_INTERVAL},
+    job::{CutoverJob, PROGRESS_INTERVAL},
 };
 use crate::error::Error;
 
@@ -44,13 +44,13 @@ impl Compared {
 }
 
 struct Comparison<'a> {
-    job: &'a Job,
+    job: &'a CutoverJob,
     is_target_tidb: bool,
     n_rows_read: Arc<AtomicU64>,
 }
 
 /// One result for each table, in the order of their names.
-pub(super) async fn compare_all(job: &Job, inventory: &Inventory) -> Result<Vec<Compared>, Error> {
+pub(super) async fn compare_all(job: &CutoverJob, inventory: &Inventory) -> Result<Vec<Compared>, Error> {
     let is_target_tidb = job.connect_target().await?.facts().is_tidb;
     let comparison = Comparison { job, is_target_tidb, n_rows_read: Arc::default() };
     let all: Vec<_> = inventory.tables.values().map(|table| comparison.compare(table)).collect();
@@ -93,12 +93,12 @@ impl Comparison<'_> {
         let Some(create_sql) = &table.create_sql else {
             return Ok(Equality::Different("the target has no such table".to_owned()));
         };
-        let target = Side { is_tidb: self.is_target_tidb, ..side(&table.name, create_sql)? };
+        let target = ComparisonSide { is_tidb: self.is_target_tidb, ..side(&table.name, create_sql)? };
         let mut shards = Vec::new();
         for shard in &table.shards {
-            shards.push(Side { extracted: shard.extracted.clone(), ..side(&shard.name, &shard.create_sql)? });
+            shards.push(ComparisonSide { extracted: shard.extracted.clone(), ..side(&shard.name, &shard.create_sql)? });
         }
-        let plan = Plan::new(&shards, &target).ok_or("the tables have no column in common")?;
+        let plan = ComparisonPlan::new(&shards, &target).ok_or("the tables have no column in common")?;
         let servers = table.shards.iter().map(|shard| self.job.sources[shard.source_idx].config.from.clone());
         let scans = servers.zip(plan.sources.clone()).collect();
         let (of_sources, of_target) = tokio::try_join!(
@@ -127,10 +127,10 @@ impl Comparison<'_> {
     }
 }
 
-fn side(name: &TableName, create_sql: &str) -> Result<Side, String> {
+fn side(name: &TableName, create_sql: &str) -> Result<ComparisonSide, String> {
     let (_, _, structure) = parse_create(create_sql, SqlMode::default())
         .map_err(|error| format!("cannot read the structure of {name}: {error}"))?;
-    Ok(Side { name: name.clone(), structure, extracted: Vec::new(), is_tidb: false })
+    Ok(ComparisonSide { name: name.clone(), structure, extracted: Vec::new(), is_tidb: false })
 }
 
 async fn read(

@@ -3,10 +3,10 @@
 
 use dm_validation::cutover::counter::Counter;
 
-use super::{inventory::Inventory, job::Job};
+use super::{inventory::Inventory, job::CutoverJob};
 use crate::error::Error;
 
-pub(super) async fn statements(job: &Job, inventory: &Inventory) -> Result<Vec<String>, Error> {
+pub(super) async fn statements(job: &CutoverJob, inventory: &Inventory) -> Result<Vec<String>, Error> {
     let is_tidb = job.connect_target().await?.facts().is_tidb;
     let of_tables = inventory.tables.values().filter_map(|table| {
         let sources: Vec<Counter> = table.shards.iter().filter_map(|shard| Counter::parse(&shard.create_sql)).collect();
@@ -19,7 +19,7 @@ pub(super) async fn statements(job: &Job, inventory: &Inventory) -> Result<Vec<S
 }
 
 /// Adds each statement to `executed` when it has succeeded.
-pub(super) async fn raise(job: &Job, inventory: &Inventory, executed: &mut Vec<String>) -> Result<(), Error> {
+pub(super) async fn raise(job: &CutoverJob, inventory: &Inventory, executed: &mut Vec<String>) -> Result<(), Error> {
     let statements = statements(job, inventory).await?;
     job.say(format!("raising counters in the target: {}", statements.len()));
     let mut target = job.connect_target().await?;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
-use dm_rules::{online_ddl::TableKind, route::Target};
+use dm_rules::{online_ddl::TableKind, route::RouteTarget};
 
-use super::job::{Job, Source};
+use super::job::{CutoverJob, JobSource};
 use crate::error::Error;
 
 #[derive(Debug, Default)]
@@ -29,11 +29,11 @@ pub(super) struct TargetTable {
     /// `None`: the target lacks the table.
     pub(super) create_sql: Option<String>,
     /// In the order of the job's sources.
-    pub(super) shards: Vec<SourceTable>,
+    pub(super) shards: Vec<InventoryTable>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct SourceTable {
+pub(super) struct InventoryTable {
     pub(super) source_idx: usize,
     pub(super) name: TableName,
     pub(super) create_sql: String,
@@ -41,7 +41,7 @@ pub(super) struct SourceTable {
 }
 
 impl Inventory {
-    pub(super) async fn read(job: &Job) -> Result<Self, Error> {
+    pub(super) async fn read(job: &CutoverJob) -> Result<Self, Error> {
         job.say("reading the structures of the tables");
         let mut target = job.connect_target().await?;
         let mut inventory = Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
@@ -78,7 +78,7 @@ impl Inventory {
         lines.into_iter().flatten().collect()
     }
 
-    async fn add_tables(&mut self, source_idx: usize, source: &Source, server: &mut Inspector) -> Result<(), Error> {
+    async fn add_tables(&mut self, source_idx: usize, source: &JobSource, server: &mut Inspector) -> Result<(), Error> {
         for entry in server.tables().await? {
             if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {
                 continue;
@@ -89,17 +89,17 @@ impl Inventory {
             }
             // Without a text the table is reported as not compared.
             let create_sql = server.create_table(&entry.name).await?.unwrap_or_default();
-            let Target { table: name, extracted } = route(source, &entry.name)?;
+            let RouteTarget { table: name, extracted } = route(source, &entry.name)?;
             let table = self.tables.entry(self.key(&name));
             let table = table.or_insert(TargetTable { name, create_sql: None, shards: Vec::new() });
-            table.shards.push(SourceTable { source_idx, name: entry.name, create_sql, extracted });
+            table.shards.push(InventoryTable { source_idx, name: entry.name, create_sql, extracted });
         }
         Ok(())
     }
 
     async fn add_objects(
         &mut self,
-        source: &Source,
+        source: &JobSource,
         server: &mut Inspector,
         in_target: &BTreeSet<(String, TableName)>,
     ) -> Result<(), Error> {
@@ -126,6 +126,6 @@ impl Inventory {
     }
 }
 
-fn route(source: &Source, table: &TableName) -> Result<Target, Error> {
+fn route(source: &JobSource, table: &TableName) -> Result<RouteTarget, Error> {
     source.rules.router.route_table(table, source.id().as_str()).map_err(|error| Error::Config(error.into()))
 }

@@ -24,27 +24,27 @@ pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_QUIET_TIME: Duration = Duration::from_millis(200);
 
 /// What a cutover asks of the leader, whichever master that is at the moment.
-pub(crate) trait Leader: Sync {
+pub(crate) trait LeaderApi: Sync {
     fn status(&self, task: &str) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
     fn pause(&self, task: &str) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-pub(crate) struct Job {
+pub(crate) struct CutoverJob {
     pub(super) request: pb::CutoverRequest,
-    pub(super) sources: Vec<Source>,
+    pub(super) sources: Vec<JobSource>,
     pub(super) target: DbConfig,
     pub(super) tasks: Tasks,
     skipped: Vec<Wildcard>,
     progress: mpsc::Sender<pb::CutoverEvent>,
 }
 
-pub(super) struct Source {
+pub(super) struct JobSource {
     pub(super) config: SubtaskConfig,
     pub(super) rules: Rules,
     online_ddl: Option<OnlineDdl>,
 }
 
-impl Job {
+impl CutoverJob {
     /// `None`: there is no such task.
     pub(crate) async fn new(
         context: &Context,
@@ -54,7 +54,7 @@ impl Job {
         let Ok(task) = TaskName::parse(request.task.clone()) else { return Ok(None) };
         let state = context.cluster.read().await?;
         let sources =
-            state.subtasks_of_task(&task).map(|subtask| Source::new(config_of(context, &state, &subtask.id)?));
+            state.subtasks_of_task(&task).map(|subtask| JobSource::new(config_of(context, &state, &subtask.id)?));
         let sources = sources.collect::<Result<Vec<_>, _>>()?;
         let Some(target) = sources.first().map(|source| source.config.target.clone()) else { return Ok(None) };
         let skipped = request.skip.iter().map(|text| {
@@ -87,7 +87,7 @@ impl Job {
     }
 }
 
-impl Source {
+impl JobSource {
     fn new(config: SubtaskConfig) -> Result<Self, Error> {
         let patterns = &config.online_ddl;
         // The patterns were checked when the task file was read.
@@ -130,7 +130,7 @@ impl Source {
     }
 }
 
-impl writes::Scope for Source {
+impl writes::Scope for JobSource {
     fn has_schema(&self, schema: &str) -> bool {
         self.rules.block_allow.allows_schema(schema)
     }
@@ -140,6 +140,6 @@ impl writes::Scope for Source {
     }
 
     fn is_replicated(&self) -> bool {
-        Source::is_replicated(self)
+        JobSource::is_replicated(self)
     }
 }

@@ -5,10 +5,10 @@
 use dm_model::{BinlogPosition, GtidSet, Location};
 use dm_proto::pb::{self, sub_task_status::Status};
 
-use super::{job::Source, obstacle::Obstacle};
+use super::{job::JobSource, obstacle::Obstacle};
 
 /// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
-pub(super) fn of(source: &Source, end: &Location, task: &pb::QueryStatusListResponse) -> Option<Obstacle> {
+pub(super) fn of(source: &JobSource, end: &Location, task: &pb::QueryStatusListResponse) -> Option<Obstacle> {
     let id = source.id().clone();
     let is_ours =
         |one: &&pb::QueryStatusResponse| one.source_status.as_ref().is_some_and(|it| it.source == id.as_str());

@@ -8,18 +8,18 @@ use dm_validation::cutover::writes::written;
 use tokio::time::Instant;
 
 use super::{
-    job::{Job, Source},
+    job::{CutoverJob, JobSource},
     obstacle::Obstacle,
 };
 use crate::error::Error;
 
 pub(super) struct Watch<'a> {
-    job: &'a Job,
+    job: &'a CutoverJob,
     /// In the order of the job's sources.
-    last: Vec<Look>,
+    last: Vec<BinlogScan>,
 }
 
-struct Look {
+struct BinlogScan {
     at: Instant,
     server_uuid: String,
     /// Empty if there is no binlog.
@@ -29,10 +29,10 @@ struct Look {
 }
 
 impl<'a> Watch<'a> {
-    pub(super) async fn begin(job: &'a Job) -> Result<Self, Error> {
+    pub(super) async fn begin(job: &'a CutoverJob) -> Result<Self, Error> {
         let mut last = Vec::new();
         for source in &job.sources {
-            last.push(Look::read(&mut source.connect().await?).await?);
+            last.push(BinlogScan::read(&mut source.connect().await?).await?);
         }
         Ok(Self { job, last })
     }
@@ -42,7 +42,7 @@ impl<'a> Watch<'a> {
         let mut obstacles = Vec::new();
         for (source, last) in self.job.sources.iter().zip(&mut self.last) {
             let mut server = source.connect().await?;
-            let now = Look::read(&mut server).await?;
+            let now = BinlogScan::read(&mut server).await?;
             let (id, flavor) = (source.id().clone(), server.facts().flavor);
             let (from, until) = (&last.end.position, &now.end.position);
             if now.server_uuid != last.server_uuid || until.is_empty() || until < from {
@@ -61,12 +61,12 @@ impl<'a> Watch<'a> {
     }
 
     /// Where each source's binlog ended at the last look.
-    pub(super) fn ends(&self) -> impl Iterator<Item = (&Source, &Location)> {
+    pub(super) fn ends(&self) -> impl Iterator<Item = (&JobSource, &Location)> {
         self.job.sources.iter().zip(self.last.iter().map(|look| &look.end))
     }
 
     pub(super) fn positions(&self) -> Vec<pb::CutoverSource> {
-        let position = |(source, end): (&Source, &Location)| pb::CutoverSource {
+        let position = |(source, end): (&JobSource, &Location)| pb::CutoverSource {
             source: source.id().to_string(),
             binlog: end.position.to_string(),
             binlog_gtid: end.gtid.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -91,7 +91,7 @@ impl<'a> Watch<'a> {
     }
 }
 
-impl Look {
+impl BinlogScan {
     async fn read(server: &mut Inspector) -> Result<Self, Error> {
         // In this order, a transaction that commits in between is seen at least once.
         let transactions = server.writing_transactions().await?;

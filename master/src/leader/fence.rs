@@ -3,14 +3,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_checkpoint::plan::{Plan, Refusal};
+use dm_checkpoint::plan::{ImportPlan, ImportRefusal};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 use dm_mysql::{
     Connector, Purpose,
     checkpoint::{self, import},
-    fence::{Contents, FenceTarget, TakeoverOptions, newest_epoch, take_over},
+    fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, take_over},
 };
 use dm_state::{
     Command, Reply, State,
@@ -21,7 +21,7 @@ use futures::{StreamExt, stream};
 use tokio::time::timeout;
 use tracing::info;
 
-use super::Leading;
+use super::LeaderState;
 use crate::{context::Context, error::Error};
 
 /// The request fails when a target does not answer for this long. This includes killing connections and waiting for
@@ -45,7 +45,7 @@ pub enum Foreign {
 /// Takes the subtasks from their owners, in the state and in the target. The result has an entry for each subtask.
 pub async fn fence_off(
     context: &Context,
-    leading: &Leading,
+    leading: &LeaderState,
     subtasks: &[SubtaskId],
 ) -> Result<BTreeMap<SubtaskId, Result<(), Error>>, Error> {
     let epochs = ownerless_epochs(leading, subtasks.to_vec()).await?;
@@ -70,7 +70,7 @@ pub async fn fence_off(
 
 /// Removes the meta data of subtasks that do not exist yet, under an epoch that belongs to nobody, so that no forgotten
 /// worker can write. Fails with the first target's error. It may be repeated.
-pub async fn remove_meta(leading: &Leading, subtasks: &[SubtaskConfig], foreign: Foreign) -> Result<(), Error> {
+pub async fn remove_meta(leading: &LeaderState, subtasks: &[SubtaskConfig], foreign: Foreign) -> Result<(), Error> {
     let epochs = ownerless_epochs(leading, subtasks.iter().map(|subtask| subtask.id.clone()).collect()).await?;
     let removals = subtasks.iter().filter_map(|subtask| Some((subtask, *epochs.get(&subtask.id)?)));
     let removals = removals.map(|(subtask, epoch)| async move {
@@ -83,9 +83,9 @@ pub async fn remove_meta(leading: &Leading, subtasks: &[SubtaskConfig], foreign:
 
 /// Prepares the target so that a subtask which does not exist yet goes on from DM's work. It may be repeated.
 pub async fn go_on_from_dm(
-    leading: &Leading,
+    leading: &LeaderState,
     subtask: &SubtaskConfig,
-    plan: &Plan,
+    plan: &ImportPlan,
     foreign: Foreign,
 ) -> Result<(), Error> {
     for epoch in ownerless_epochs(leading, vec![subtask.id.clone()]).await?.into_values() {
@@ -95,22 +95,23 @@ pub async fn go_on_from_dm(
     Ok(())
 }
 
-async fn write_plan(target: &FenceTarget, plan: &Plan, options: TakeoverOptions) -> Result<(), Error> {
+async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOptions) -> Result<(), Error> {
     match plan {
-        Plan::CopyAnew => {
+        ImportPlan::CopyAnew => {
             remove_all(target, options).await?;
             Ok(checkpoint::tables::remove(target).await?)
         }
-        Plan::Import(progress) => {
+        ImportPlan::Import(progress) => {
             remove_all(target, options).await?;
             match import::write(target, progress).await? {
-                import::Outcome::Imported => Ok(()),
-                import::Outcome::DmRuns => {
-                    Err(Error::DmCheckpoint { source_id: target.subtask.source.clone(), refusal: Refusal::DmRuns })
-                }
+                import::ImportOutcome::Imported => Ok(()),
+                import::ImportOutcome::DmRuns => Err(Error::DmCheckpoint {
+                    source_id: target.subtask.source.clone(),
+                    refusal: ImportRefusal::DmRuns,
+                }),
             }
         }
-        Plan::Accept { replay, .. } => {
+        ImportPlan::Accept { replay, .. } => {
             take_over(target, options).await?;
             Ok(import::write_replay(target, replay).await?)
         }
@@ -118,7 +119,10 @@ async fn write_plan(target: &FenceTarget, plan: &Plan, options: TakeoverOptions)
 }
 
 /// New epochs that no worker gets.
-async fn ownerless_epochs(leading: &Leading, subtasks: Vec<SubtaskId>) -> Result<BTreeMap<SubtaskId, Epoch>, Error> {
+async fn ownerless_epochs(
+    leading: &LeaderState,
+    subtasks: Vec<SubtaskId>,
+) -> Result<BTreeMap<SubtaskId, Epoch>, Error> {
     match leading.propose(Command::FenceOff(FenceOff { subtasks })).await?.reply {
         Reply::Assigned(grants) => Ok(grants.into_iter().map(|Grant { subtask, epoch }| (subtask, epoch)).collect()),
         reply => Err(Error::Fatal { reason: format!("unexpected reply to a request for epochs: {reply:?}") }),
@@ -136,7 +140,7 @@ fn options(foreign: Foreign) -> TakeoverOptions {
         slicing: Slicing::FIRST,
         from_foreign_cluster: foreign == Foreign::TakeOver,
         // nobody continues from these rows: rows that a worker would refuse can still be fenced and removed
-        contents: Contents::Ignored,
+        contents: RowColumns::Ignored,
     }
 }
 
@@ -184,7 +188,7 @@ pub fn config_of(context: &Context, state: &State, id: &SubtaskId) -> Result<Sub
     Ok(SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?)
 }
 
-fn target(leading: &Leading, config: &SubtaskConfig, epoch: Epoch) -> FenceTarget {
+fn target(leading: &LeaderState, config: &SubtaskConfig, epoch: Epoch) -> FenceTarget {
     FenceTarget::new(
         &Connector::new(&config.target, Purpose::Applier),
         config.meta_schema.clone(),

@@ -7,9 +7,9 @@ use dm_proto::{
     pb::{self, sub_task_status::Status as Body},
     session as wire,
 };
-use dm_state::record::{Chunks, OperatorId, Watermark};
+use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
 
-use crate::leader_state::report::{Heartbeat, Report};
+use crate::leader_state::report::{Heartbeat, ObservedSubtask};
 
 pub fn read(message: wire::Heartbeat) -> Heartbeat {
     let of_source =
@@ -22,11 +22,11 @@ pub fn read(message: wire::Heartbeat) -> Heartbeat {
     }
 }
 
-fn subtask(message: wire::SubtaskReport) -> Option<Report> {
+fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
     let id = SubtaskId::new(TaskName::parse(message.task).ok()?, SourceId::parse(message.source).ok()?);
     let (progress, status) = (message.progress.as_ref(), message.status.as_ref());
     let count = |n: i64| u64::try_from(n).unwrap_or(0);
-    Some(Report {
+    Some(ObservedSubtask {
         desired_revision: Revision(message.desired_revision),
         stage: status.and_then(|status| stage_of(status.stage())),
         unit: status.and_then(|status| unit_of(status.unit())),
@@ -40,7 +40,7 @@ fn subtask(message: wire::SubtaskReport) -> Option<Report> {
         consumed_operators: message.consumed_operators.into_iter().map(|id| OperatorId(Revision(id))).collect(),
         start_time_consumed: message.start_time_consumed,
         shown: message.status.map(PassedOn::new),
-        ..Report::new(id, Epoch(message.epoch))
+        ..ObservedSubtask::new(id, Epoch(message.epoch))
     })
 }
 
@@ -67,13 +67,13 @@ fn seconds_behind(status: &pb::SubTaskStatus) -> Option<u64> {
     }
 }
 
-fn watermark(progress: &wire::Progress) -> Option<Watermark> {
+fn watermark(progress: &wire::Progress) -> Option<WatermarkRecord> {
     if progress.low_watermark == 0 && progress.low_watermark_file.is_empty() {
         return None;
     }
     let location =
         location_of(&progress.low_watermark_file, progress.low_watermark_offset, &progress.low_watermark_gtid);
-    Some(Watermark { sequence_number: progress.low_watermark, location })
+    Some(WatermarkRecord { sequence_number: progress.low_watermark, location })
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@
 
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_proto::session::{LockRequest, LockResponse};
-use dm_shard::{Answer, Report};
+use dm_shard::{LockAnswer, Report};
 use dm_state::{Command, Rejection, State, command::ReportShards};
 use tokio::task::spawn_blocking;
 
-use super::Leading;
+use super::LeaderState;
 use crate::{context::Context, error::Error};
 
-pub async fn answer(context: &Context, leading: &Leading, request: LockRequest) -> Result<LockResponse, Error> {
+pub async fn answer(context: &Context, leading: &LeaderState, request: LockRequest) -> Result<LockResponse, Error> {
     let LockRequest { task, source, epoch, version, report } = request;
     let (Ok(task), Ok(source)) = (TaskName::parse(task.as_str()), SourceId::parse(source.as_str())) else {
         return Err(Error::BadArgument { what: "subtask", text: format!("{task}/{source}") });
@@ -37,7 +37,7 @@ pub async fn answer(context: &Context, leading: &Leading, request: LockRequest) 
 }
 
 /// `None`: the state has another version of the report.
-fn answer_in(state: &State, id: &SubtaskId, epoch: Epoch, version: u64) -> Result<Option<Answer>, Rejection> {
+fn answer_in(state: &State, id: &SubtaskId, epoch: Epoch, version: u64) -> Result<Option<LockAnswer>, Rejection> {
     let present = state.subtask(id).and_then(|subtask| subtask.owner).map(|owner| owner.epoch);
     if present != Some(epoch) {
         return Err(Rejection::EpochNotPresent { subtask: id.clone(), shown: epoch, present });

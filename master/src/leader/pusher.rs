@@ -4,13 +4,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::SessionId;
-use dm_raft::Change;
+use dm_raft::StateChange;
 use dm_state::{State, Touched};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::Leading;
+use super::LeaderState;
 
-pub(super) async fn run(leading: Arc<Leading>) {
+pub(super) async fn run(leading: Arc<LeaderState>) {
     let mut changes = leading.cluster.changes();
     // for changes that were applied before the subscription
     leading.sessions.wake_all();
@@ -21,13 +21,13 @@ pub(super) async fn run(leading: Arc<Leading>) {
             change = changes.recv() => change,
         };
         match change {
-            Ok(Change::Applied { touched, .. }) => {
+            Ok(StateChange::Applied { touched, .. }) => {
                 if touched.workers.is_empty() && touched.sessions.is_empty() {
                     continue;
                 }
                 leading.sessions.wake(&concerned(&leading.cluster.local(), &touched));
             }
-            Ok(Change::Replaced { .. }) | Err(RecvError::Lagged(_)) => leading.sessions.wake_all(),
+            Ok(StateChange::Replaced { .. }) | Err(RecvError::Lagged(_)) => leading.sessions.wake_all(),
             Err(RecvError::Closed) => return,
         }
     }

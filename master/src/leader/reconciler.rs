@@ -4,21 +4,21 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use dm_model::error::Chain;
-use dm_raft::Change;
-use dm_state::scheduler::{Balance, Millis, Step, Ttl, View, plan};
+use dm_raft::StateChange;
+use dm_state::scheduler::{Balance, Millis, PlacementStep, SchedulerView, Ttl, plan};
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{MissedTickBehavior, interval, timeout},
 };
 use tracing::{info, warn};
 
-use super::{Leading, moves::Moves, now};
+use super::{LeaderState, moves::Moves, now};
 use crate::{context::Context, error::Error, leader_state::placements::unsettled};
 
 /// How often sessions are checked; this is short compared to every time limit.
 const TICK: Duration = Duration::from_millis(50);
 
-pub(super) async fn run(context: Context, leading: Arc<Leading>) {
+pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
     let mut changes = leading.cluster.changes();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -30,7 +30,7 @@ pub(super) async fn run(context: Context, leading: Arc<Leading>) {
             () = leading.cancel.cancelled() => return,
             _ = tick.tick() => {}
             change = changes.recv() => match change {
-                Ok(Change::Applied { touched, .. })
+                Ok(StateChange::Applied { touched, .. })
                     if touched.sessions.is_empty() && touched.sources.is_empty() && touched.subtasks.is_empty() =>
                 {
                     continue;
@@ -49,7 +49,7 @@ pub(super) async fn run(context: Context, leading: Arc<Leading>) {
 }
 
 /// Restarts the timers of all sessions when this process stood still since the last check: it could not hear them.
-fn look_at_clock(context: &Context, leading: &Leading, last: &mut Millis) {
+fn look_at_clock(context: &Context, leading: &LeaderState, last: &mut Millis) {
     let at = now();
     let gap = Millis(at.0.saturating_sub(last.0));
     *last = at;
@@ -67,7 +67,7 @@ async fn attended(work: impl Future<Output = ()>, mut look: impl FnMut()) {
     }
 }
 
-async fn turn(context: &Context, leading: &Leading, at: Millis, moves: &mut Moves) {
+async fn turn(context: &Context, leading: &LeaderState, at: Millis, moves: &mut Moves) {
     let state = leading.cluster.local();
     let (mut facts, lost) = leading.sessions.facts(&state, at, context.session_ttl);
     facts.overdue_moves = moves.overdue(&state, at);
@@ -75,14 +75,14 @@ async fn turn(context: &Context, leading: &Leading, at: Millis, moves: &mut Move
     if balance != Balance::Never {
         facts.unsettled = unsettled(&state, &leading.statuses);
     }
-    let plan = plan(&View::of(&state, &facts), balance);
+    let plan = plan(&SchedulerView::of(&state, &facts), balance);
     leading.placements.planned(&plan, balance, !moves.is_empty(), at);
     for step in &plan.moves {
         info!(%step, "placing");
         match leading.propose(step.command()).await {
             Ok(_) => {
                 context.metrics.placed(step);
-                if let Step::Expire { .. } = step.step {
+                if let PlacementStep::Expire { .. } = step.step {
                     for lost in &lost {
                         context.metrics.session_expired(&lost.cause.to_string());
                         if let Some(heard) = lost.heard {

@@ -4,12 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{ClusterId, MasterName};
-use dm_raft::node::{LeaderToken, Member};
+use dm_raft::node::{LeaderToken, RaftMember};
 use dm_state::{Command, State, command::Bootstrap, record::MasterAddresses, scheduler::Health};
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{Leading, now};
+use super::{LeaderState, now};
 use crate::{cluster::Cluster, context::Context, error::Error};
 
 /// How often the gauges are updated.
@@ -41,7 +41,7 @@ pub(super) async fn bootstrap(cluster: &Cluster, token: LeaderToken, state: &Sta
 }
 
 /// Updates the gauges until the leadership ends.
-pub(super) async fn run(context: Context, leading: Arc<Leading>) {
+pub(super) async fn run(context: Context, leading: Arc<LeaderState>) {
     loop {
         let state = leading.cluster.local();
         context.metrics.show_workers(&state);
@@ -56,6 +56,6 @@ pub(super) async fn run(context: Context, leading: Arc<Leading>) {
     }
 }
 
-fn addresses(member: &Member) -> MasterAddresses {
+fn addresses(member: &RaftMember) -> MasterAddresses {
     MasterAddresses { peer: member.master.raft_addr.clone(), client: member.master.api_addr.clone() }
 }

@@ -11,7 +11,7 @@ use dm_state::{
 };
 
 use crate::leader_state::{
-    report::{Heartbeat, Report},
+    report::{Heartbeat, ObservedSubtask},
     statuses::Statuses,
 };
 
@@ -21,7 +21,7 @@ pub fn n_ignored(state: &State, session: SessionId, heartbeat: &Heartbeat) -> u6
     heartbeat.subtasks.iter().filter(|report| !is_of_owner(state, session, report)).count() as u64
 }
 
-fn is_of_owner(state: &State, session: SessionId, report: &Report) -> bool {
+fn is_of_owner(state: &State, session: SessionId, report: &ObservedSubtask) -> bool {
     state.subtask_owned_by(&report.subtask, session, report.epoch).is_some()
 }
 
@@ -46,7 +46,7 @@ pub fn progress(state: &State, session: SessionId, heartbeat: &Heartbeat) -> Vec
     of_owners.filter_map(progress_of).collect()
 }
 
-fn progress_of(report: &Report) -> Option<ProgressReport> {
+fn progress_of(report: &ObservedSubtask) -> Option<ProgressReport> {
     let stage = report.stage?;
     Some(ProgressReport {
         subtask: report.subtask.clone(),

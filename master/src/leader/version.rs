@@ -7,13 +7,13 @@ use dm_state::{Command, command::SetClusterVersion};
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use super::Leading;
+use super::LeaderState;
 use crate::cluster_version;
 
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Raises the cluster version while this master leads.
-pub(super) async fn raise(own: u32, leading: Arc<Leading>) {
+pub(super) async fn raise(own: u32, leading: Arc<LeaderState>) {
     loop {
         let state = leading.cluster.local();
         let members = leading.cluster.node().members();

@@ -1,18 +1,18 @@
 //! Looks for the workers that a new leader has not heard yet: a worker that lives connects by itself within a moment, and the address
-//! of one that died refuses connections. Reports what it finds to [`sessions`](crate::leader_state::sessions); the planner decides which
-//! sessions to end.
+//! of one that died refuses connections. Reports what it finds to [`sessions`](crate::leader_state::sessions); the
+//! planner decides which sessions to end.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::{Leading, worker_stream::redial, now};
+use super::{LeaderState, now, worker_stream::redial};
 
 /// The pause between two checks. A process that is being killed may answer once more.
 const LOOK: Duration = Duration::from_millis(200);
 
-pub(super) async fn run(leading: Arc<Leading>) {
+pub(super) async fn run(leading: Arc<LeaderState>) {
     loop {
         let unheard = leading.sessions.unheard(&leading.cluster.local());
         let dialled = join_all(unheard.into_iter().map(|(session, addr)| {

@@ -14,7 +14,7 @@ use dm_proto::session::{
 };
 use dm_state::{
     Command, Rejection, Reply, State,
-    apply::session::Takeover,
+    apply::session::SessionTakeover,
     command::{OpenSession, RegisterWorker},
     scheduler::{Millis, Redial},
 };
@@ -26,11 +26,11 @@ use tokio::{
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
-use super::{Leading, assignments, heartbeat, now, reports};
+use super::{LeaderState, assignments, heartbeat, now, reports};
 use crate::{
     context::Context,
     error::Error,
-    leader_state::sessions::{Liveness, Stream},
+    leader_state::sessions::{Liveness, SessionStream},
 };
 
 /// How long the first message may take.
@@ -52,7 +52,7 @@ const REDIALS: u32 = 20;
 pub type Outbox = mpsc::Sender<Result<LeaderMessage, Status>>;
 
 /// How a stream ended.
-enum End {
+enum WorkerStreamEnd {
     /// The worker said goodbye.
     Goodbye(String),
     /// The stream has ended, for any reason.
@@ -76,7 +76,7 @@ pub fn rejected(context: &Context, reason: Reason, message: impl Into<String>) -
 }
 
 /// Serves a worker's stream until it ends.
-pub async fn serve(context: Context, leading: Arc<Leading>, mut inbox: Streaming<WorkerMessage>, outbox: Outbox) {
+pub async fn serve(context: Context, leading: Arc<LeaderState>, mut inbox: Streaming<WorkerMessage>, outbox: Outbox) {
     let hello = match timeout(HELLO_LIMIT, inbox.message()).await {
         Ok(Ok(Some(WorkerMessage { body: Some(Up::Hello(hello)) }))) => hello,
         Ok(Ok(_)) => {
@@ -101,7 +101,7 @@ pub async fn serve(context: Context, leading: Arc<Leading>, mut inbox: Streaming
 }
 
 /// Checks a hello, and opens or continues the session.
-async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<(SessionId, WorkerName), (Reason, String)> {
+async fn admit(leading: &LeaderState, hello: &wire::Hello) -> Result<(SessionId, WorkerName), (Reason, String)> {
     let not_ready = |error: Error| (Reason::NotReady, error.text());
     let worker = WorkerName::parse(hello.worker.clone()).map_err(|error| (Reason::NameTaken, error.to_string()))?;
     let state = leading.read().await.map_err(not_ready)?;
@@ -149,7 +149,7 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<(SessionId, Wor
         instance_uuid: hello.instance_uuid.clone(),
         addr: hello.advertise_addr.clone(),
         version: hello.version.clone(),
-        takeover: Takeover::EndOther,
+        takeover: SessionTakeover::EndOther,
         keepalive_ms: u64::from(hello.keepalive_ttl_ms),
     };
     match leading.propose(Command::OpenSession(open)).await {
@@ -166,29 +166,29 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<(SessionId, Wor
 
 async fn converse(
     context: &Context,
-    leading: &Arc<Leading>,
-    stream: &Stream,
+    leading: &Arc<LeaderState>,
+    stream: &SessionStream,
     hello: &wire::Hello,
     inbox: &mut Streaming<WorkerMessage>,
     outbox: &Outbox,
-) -> End {
+) -> WorkerStreamEnd {
     let state = leading.cluster.local();
     if !send(outbox, welcome(context, leading, &state, stream.session)).await {
-        return End::Broken;
+        return WorkerStreamEnd::Broken;
     }
     let mut sent: Option<wire::Assignments> = None;
     stream.wake.notify_one();
     loop {
         tokio::select! {
             biased;
-            () = leading.cancel.cancelled() => return End::LetGo,
+            () = leading.cancel.cancelled() => return WorkerStreamEnd::LetGo,
             () = stream.wake.notified() => {
                 if !leading.sessions.is_current(stream) && leading.cluster.local().session(stream.session).is_some() {
-                    return End::LetGo;
+                    return WorkerStreamEnd::LetGo;
                 }
                 let state = leading.cluster.local();
                 if state.session(stream.session).is_none() {
-                    return End::Expired;
+                    return WorkerStreamEnd::Expired;
                 }
                 let mut next = assignments::for_session(&state, stream.session);
                 assignments::tell_lag(&mut next, &leading.statuses);
@@ -200,7 +200,7 @@ async fn converse(
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
                     let message = LeaderMessage { body: Some(Down::Assignments(next.clone())) };
                     if !send(outbox, message).await {
-                        return End::Broken;
+                        return WorkerStreamEnd::Broken;
                     }
                     sent = Some(next);
                 }
@@ -212,17 +212,17 @@ async fn converse(
                     let ack = take_heartbeat(context, leading, stream.session, heartbeat);
                     // when the queue is full, older answers are still being sent
                     if let Err(mpsc::error::TrySendError::Closed(_)) = outbox.try_send(Ok(ack)) {
-                        return End::Broken;
+                        return WorkerStreamEnd::Broken;
                     }
                 }
-                Ok(Some(WorkerMessage { body: Some(Up::Goodbye(goodbye)) })) => return End::Goodbye(goodbye.reason),
+                Ok(Some(WorkerMessage { body: Some(Up::Goodbye(goodbye)) })) => return WorkerStreamEnd::Goodbye(goodbye.reason),
                 Ok(Some(WorkerMessage { body: Some(Up::Hello(_)) | None })) => {
                     debug!(session = %stream.session, "message of an unknown kind");
                 }
-                Ok(None) => return End::Broken,
+                Ok(None) => return WorkerStreamEnd::Broken,
                 Err(status) => {
                     debug!(session = %stream.session, %status, "stream ended");
-                    return End::Broken;
+                    return WorkerStreamEnd::Broken;
                 }
             },
         }
@@ -232,7 +232,7 @@ async fn converse(
 /// Handles a heartbeat without waiting for anything, and answers it.
 fn take_heartbeat(
     context: &Context,
-    leading: &Arc<Leading>,
+    leading: &Arc<LeaderState>,
     session: SessionId,
     message: wire::Heartbeat,
 ) -> LeaderMessage {
@@ -268,7 +268,7 @@ fn take_heartbeat(
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
 
-fn welcome(context: &Context, leading: &Leading, state: &State, session: SessionId) -> LeaderMessage {
+fn welcome(context: &Context, leading: &LeaderState, state: &State, session: SessionId) -> LeaderMessage {
     let ms = |millis: u64| u32::try_from(millis).unwrap_or(u32::MAX);
     // without TLS anybody could call itself a worker and get the key, or read it from the network
     let (secret_key, secret_key_kept) = match &context.secret_key {
@@ -293,15 +293,15 @@ fn welcome(context: &Context, leading: &Leading, state: &State, session: Session
 
 async fn finish(
     context: &Context,
-    leading: &Arc<Leading>,
-    stream: &Stream,
+    leading: &Arc<LeaderState>,
+    stream: &SessionStream,
     worker: &WorkerName,
     addr: &str,
     outbox: &Outbox,
-    end: End,
+    end: WorkerStreamEnd,
 ) {
     match end {
-        End::Goodbye(reason) => {
+        WorkerStreamEnd::Goodbye(reason) => {
             info!(%worker, session = %stream.session, reason, "worker left");
             let farewell = reports::farewell(&leading.cluster.local(), stream.session, &leading.statuses);
             if let Err(error) = leading.propose(farewell).await {
@@ -309,14 +309,14 @@ async fn finish(
             }
             leading.statuses.forget_session(stream.session);
         }
-        End::Expired => {
+        WorkerStreamEnd::Expired => {
             info!(%worker, session = %stream.session, "session is over, telling the worker");
             send(outbox, rejected(context, Reason::SessionExpired, format!("session {} is over", stream.session)))
                 .await;
             leading.statuses.forget_session(stream.session);
         }
-        End::LetGo => debug!(%worker, session = %stream.session, "stream let go"),
-        End::Broken => {
+        WorkerStreamEnd::LetGo => debug!(%worker, session = %stream.session, "stream let go"),
+        WorkerStreamEnd::Broken => {
             if leading.sessions.broken(stream, now()) {
                 info!(%worker, session = %stream.session, "stream broke, dialling the worker");
                 let (leading, stream, addr) = (Arc::clone(leading), stream.clone(), addr.to_owned());

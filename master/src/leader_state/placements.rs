@@ -12,10 +12,10 @@ use dm_model::{SessionId, SourceId, Stage, UnitKind};
 use dm_state::{
     State,
     record::DesiredStage,
-    scheduler::{Balance, Millis, Plan},
+    scheduler::{Balance, Millis, PlacementPlan},
 };
 
-use super::{report::Report, statuses::Statuses};
+use super::{report::ObservedSubtask, statuses::Statuses};
 
 /// Loads are balanced only when workers and placements have not changed for this long.
 pub const QUIET: Millis = Millis(10_000);
@@ -62,7 +62,7 @@ impl Placements {
     }
 
     /// A plan was made with this balance.
-    pub fn planned(&self, plan: &Plan, balance: Balance, is_moving: bool, at: Millis) {
+    pub fn planned(&self, plan: &PlacementPlan, balance: Balance, is_moving: bool, at: Millis) {
         let mut inner = self.lock();
         if !plan.is_empty() {
             inner.busy_at = at;
@@ -108,7 +108,7 @@ pub fn unsettled(state: &State, statuses: &Statuses) -> BTreeSet<SourceId> {
 }
 
 /// It replicates or was paused by an operator, as DM demands it for `transfer-source`, and has no error.
-fn is_settled(report: &Report) -> bool {
+fn is_settled(report: &ObservedSubtask) -> bool {
     let rests = match report.stage {
         Some(Stage::Running) => report.unit == Some(UnitKind::Sync),
         Some(Stage::Paused | Stage::Finished) => true,
@@ -130,9 +130,9 @@ mod tests {
         assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::Never);
         placements.balance_now();
         assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::AtGap(GAP));
-        placements.planned(&Plan::default(), Balance::AtGap(GAP), true, Millis(11_000));
+        placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), true, Millis(11_000));
         assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::AtGap(GAP), "a move is under way");
-        placements.planned(&Plan::default(), Balance::AtGap(GAP), false, Millis(11_000));
+        placements.planned(&PlacementPlan::default(), Balance::AtGap(GAP), false, Millis(11_000));
         assert_eq!(placements.balance(&state, false, Millis(11_000)), Balance::Never, "once is enough");
     }
 }

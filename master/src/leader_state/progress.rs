@@ -16,7 +16,7 @@ use dm_state::{
 use tokio::{sync::Notify, time::sleep};
 use tracing::warn;
 
-use super::Leading;
+use super::LeaderState;
 use crate::error::Error;
 
 /// Each write is a synced write on a majority of the masters. Once a second is enough for a copy.
@@ -73,7 +73,7 @@ fn is_urgent(sent: &ProgressReport, new: &ProgressReport) -> bool {
     sent.epoch != new.epoch || sent.stage != new.stage || sent.unit != new.unit || sent.finished != new.finished
 }
 
-pub(crate) async fn run(leading: Arc<Leading>) {
+pub(crate) async fn run(leading: Arc<LeaderState>) {
     let mut complaint = None;
     loop {
         tokio::select! {
@@ -87,7 +87,7 @@ pub(crate) async fn run(leading: Arc<Leading>) {
             continue;
         }
         let propose = |reports| leading.propose(Command::ReportProgress(ReportProgress { reports }));
-        let Err(Lost { reports, reason }) = write(reports, propose).await else {
+        let Err(LostReports { reports, reason }) = write(reports, propose).await else {
             complaint = None;
             continue;
         };
@@ -106,19 +106,22 @@ pub(crate) async fn run(leading: Arc<Leading>) {
 
 /// Reports that were not written, and the last reason.
 #[derive(Debug)]
-struct Lost {
+struct LostReports {
     reports: Vec<ProgressReport>,
     reason: String,
 }
 
 /// Proposes the reports in as few commands as possible, and returns those that were not written. GTID sets of old
 /// sources have kilobytes, so many subtasks may be too much for one command.
-async fn write<F, T>(reports: Vec<ProgressReport>, propose: impl Fn(Vec<ProgressReport>) -> F) -> Result<(), Lost>
+async fn write<F, T>(
+    reports: Vec<ProgressReport>,
+    propose: impl Fn(Vec<ProgressReport>) -> F,
+) -> Result<(), LostReports>
 where
     F: Future<Output = Result<T, Error>>,
 {
     let mut batches = vec![reports];
-    let mut lost: Option<Lost> = None;
+    let mut lost: Option<LostReports> = None;
     while let Some(mut batch) = batches.pop() {
         let Err(error) = propose(batch.clone()).await else { continue };
         let is_too_large = matches!(error, Error::Propose(ProposeError::TooLarge { .. }));
@@ -132,7 +135,7 @@ where
             batch.extend(batches.drain(..).flatten());
         }
         batch.extend(lost.into_iter().flat_map(|lost| lost.reports));
-        lost = Some(Lost { reports: batch, reason: Chain(&error).to_string() });
+        lost = Some(LostReports { reports: batch, reason: Chain(&error).to_string() });
     }
     lost.map_or(Ok(()), Err)
 }

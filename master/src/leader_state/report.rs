@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dm_model::{BinlogPosition, Epoch, Revision, SourceId, Stage, SubtaskId, UnitKind};
 use dm_proto::{PassedOn, pb};
-use dm_state::record::{Chunks, OperatorId, Watermark};
+use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
 
 /// One heartbeat.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -14,14 +14,14 @@ pub struct Heartbeat {
     pub revision: u64,
     /// The worker is about to end and begins nothing any more.
     pub leaving: bool,
-    pub subtasks: Vec<Report>,
+    pub subtasks: Vec<ObservedSubtask>,
     /// Errors of sources as a whole, for `query-status`.
     pub sources: BTreeMap<SourceId, PassedOn<pb::ProcessResult>>,
 }
 
 /// One subtask, as the worker that runs it sees it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Report {
+pub struct ObservedSubtask {
     pub subtask: SubtaskId,
     pub epoch: Epoch,
     /// The desired state that the rest of the report answers.
@@ -35,7 +35,7 @@ pub struct Report {
     pub error_position: Option<BinlogPosition>,
     /// How far replication was behind when this was said.
     pub seconds_behind: Option<u64>,
-    pub low_watermark: Option<Watermark>,
+    pub low_watermark: Option<WatermarkRecord>,
     pub chunks: Chunks,
     /// Something that was sent to the target has no answer and may still take effect.
     pub unsettled: bool,
@@ -46,7 +46,7 @@ pub struct Report {
     pub shown: Option<PassedOn<pb::SubTaskStatus>>,
 }
 
-impl Report {
+impl ObservedSubtask {
     /// A report that says nothing yet.
     pub fn new(subtask: SubtaskId, epoch: Epoch) -> Self {
         Self {

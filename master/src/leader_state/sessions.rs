@@ -12,8 +12,8 @@ use dm_model::{SessionId, SourceId};
 use dm_state::{
     State,
     scheduler::{
-        Expiry, Facts, Heard, Millis, Redial, Silence, Ttl, expire_decision,
-        expiry::Cause,
+        Expiry, Heard, LeaderFacts, Millis, Redial, Silence, Ttl, expire_decision,
+        expiry::ExpiryCause,
         view::{Health, SessionFacts},
     },
 };
@@ -57,9 +57,9 @@ struct Live {
 
 /// A session to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostSession {
     pub session: SessionId,
-    pub cause: Cause,
+    pub cause: ExpiryCause,
     /// When this leader had heard it last. The worker may be heard again before the end of its session is committed.
     pub heard: Option<Millis>,
 }
@@ -76,7 +76,7 @@ pub enum Liveness {
 
 /// One stream of a session. A newer stream of the same session ends an older one.
 #[derive(Debug, Clone)]
-pub struct Stream {
+pub struct SessionStream {
     pub session: SessionId,
     number: u64,
     /// There may be a new assignment, or another stream has replaced this one.
@@ -99,7 +99,7 @@ impl Sessions {
     }
 
     /// A new stream of a session. The session counts as heard.
-    pub fn attach(&self, session: SessionId, now: Millis) -> Stream {
+    pub fn attach(&self, session: SessionId, now: Millis) -> SessionStream {
         let mut inner = self.lock();
         let number = inner.next_stream;
         inner.next_stream += 1;
@@ -114,16 +114,16 @@ impl Sessions {
         if let Some(older) = inner.live.insert(session, live) {
             older.wake.notify_one();
         }
-        Stream { session, number, wake }
+        SessionStream { session, number, wake }
     }
 
     /// Whether this is still the newest stream of its session.
-    pub fn is_current(&self, stream: &Stream) -> bool {
+    pub fn is_current(&self, stream: &SessionStream) -> bool {
         self.lock().live.get(&stream.session).is_some_and(|live| live.stream == stream.number)
     }
 
     /// A heartbeat has arrived. `leaving`: the worker is about to end and begins nothing any more.
-    pub fn heard(&self, stream: &Stream, now: Millis, leaving: bool) {
+    pub fn heard(&self, stream: &SessionStream, now: Millis, leaving: bool) {
         if let Some(live) = self.lock().live.get_mut(&stream.session) {
             live.heard = Heard::At(now);
             live.silence = Silence::Quiet;
@@ -153,7 +153,7 @@ impl Sessions {
     }
 
     /// A stream has ended without a goodbye. False when a newer one has replaced it.
-    pub fn broken(&self, stream: &Stream, now: Millis) -> bool {
+    pub fn broken(&self, stream: &SessionStream, now: Millis) -> bool {
         let mut inner = self.lock();
         match inner.live.get_mut(&stream.session).filter(|live| live.stream == stream.number) {
             Some(live) => {
@@ -165,7 +165,7 @@ impl Sessions {
     }
 
     /// The result of connecting to the worker after its stream has ended.
-    pub fn redialled(&self, stream: &Stream, result: Redial) {
+    pub fn redialled(&self, stream: &SessionStream, result: Redial) {
         if let Some(live) = self.lock().live.get_mut(&stream.session).filter(|live| live.stream == stream.number)
             && let Silence::Broken { redial, .. } = &mut live.silence
         {
@@ -220,7 +220,7 @@ impl Sessions {
 
     /// The health of every session in the state, and the sessions to end. Forgets sessions that have ended. `silent` is
     /// the cluster's `keepalive-ttl`, for workers that have not asked for a time of their own.
-    pub fn facts(&self, state: &State, now: Millis, silent: Millis) -> (Facts, Vec<Lost>) {
+    pub fn facts(&self, state: &State, now: Millis, silent: Millis) -> (LeaderFacts, Vec<LostSession>) {
         let mut inner = self.lock();
         // the state may be older than a session that has its stream already
         let lives = |session: &SessionId| state.session(*session).is_some() || session.0 > state.applied().0;
@@ -233,7 +233,7 @@ impl Sessions {
         });
         let Inner { live, unheard, timers_since, grace, .. } = &mut *inner;
         unheard.retain(|session, _| lives(session) && !live.contains_key(session));
-        let mut facts = Facts::default();
+        let mut facts = LeaderFacts::default();
         let mut lost = Vec::new();
         for session in state.sessions() {
             let (heard, silence) = match live.get(&session.id) {
@@ -259,7 +259,7 @@ impl Sessions {
                         Heard::At(at) => Some(at),
                         Heard::NotSince(_) => None,
                     };
-                    lost.push(Lost { session: session.id, cause, heard });
+                    lost.push(LostSession { session: session.id, cause, heard });
                     Health::Lost
                 }
             };
@@ -297,8 +297,8 @@ impl Sessions {
 mod tests {
     use dm_model::{ClusterId, Revision, UnixMillis, WorkerName};
     use dm_state::{
-        Command, Stamp, apply,
-        apply::session::Takeover,
+        Command, EntryMetadata, apply,
+        apply::session::SessionTakeover,
         command::{Bootstrap, OpenSession, RegisterWorker},
     };
 
@@ -316,7 +316,7 @@ mod tests {
             instance_uuid: "i".into(),
             addr: "h:1".into(),
             version: String::new(),
-            takeover: Takeover::Refuse,
+            takeover: SessionTakeover::Refuse,
             keepalive_ms,
         };
         let commands = [
@@ -325,7 +325,7 @@ mod tests {
             Command::OpenSession(open),
         ];
         for (index, command) in (1..).zip(commands) {
-            apply(&mut state, Stamp::new(Revision(index), UnixMillis(0)), command);
+            apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
         state
     }
@@ -457,7 +457,7 @@ mod tests {
         let stream = sessions.attach(SESSION, Millis(1_000));
         let (_, lost) = sessions.facts(&state(0), Millis(6_000), Millis(5_000));
         sessions.heard(&stream, Millis(6_100), false);
-        assert_eq!(lost, [Lost { session: SESSION, cause: Cause::Silent, heard: Some(Millis(1_000)) }]);
+        assert_eq!(lost, [LostSession { session: SESSION, cause: ExpiryCause::Silent, heard: Some(Millis(1_000)) }]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use dm_proto::{PassedOn, pb};
 use dm_state::State;
 use tokio::{sync::watch, time::Instant};
 
-use super::report::{Heartbeat, Report};
+use super::report::{Heartbeat, ObservedSubtask};
 
 #[derive(Debug, Default)]
 pub struct Statuses {
@@ -30,7 +30,7 @@ pub struct Reported {
     pub session: SessionId,
     /// When it came.
     pub at: Instant,
-    pub report: Report,
+    pub report: ObservedSubtask,
 }
 
 impl Reported {

@@ -11,7 +11,7 @@ use dm_model::TableName;
 use dm_mysql::capabilities;
 use dm_rules::{
     OtherSources,
-    route::{Router, Way},
+    route::{Reachability, Router},
     shard_marks::{OtherWriters, ShardMarks},
 };
 
@@ -34,7 +34,7 @@ const REPLAY: &str = "its foreign keys with CASCADE or SET NULL cannot be applie
     which the task begins, and a parent's key was used again in between, WRONG rows change. Begin exactly where the target's rows are from";
 
 /// One source of a task.
-struct View<'a> {
+struct CascadeSource<'a> {
     id: &'a str,
     router: &'a Router,
     others: &'a OtherSources,
@@ -66,11 +66,20 @@ pub(super) fn problems(
     let translator =
         &capabilities::translator(source.capabilities.clone(), target.capabilities.clone(), subtask.collation);
     let may_replay = subtask.mode == TaskMode::Incremental || subtask.sync.safe_mode;
-    View { id, router, others: &others, targets_of_others, tables: &source.tables, existing, translator, may_replay }
-        .problems()
+    CascadeSource {
+        id,
+        router,
+        others: &others,
+        targets_of_others,
+        tables: &source.tables,
+        existing,
+        translator,
+        may_replay,
+    }
+    .problems()
 }
 
-impl View<'_> {
+impl CascadeSource<'_> {
     fn problems(&self) -> Vec<(TableName, &'static str)> {
         let route =
             |table: &SourceTable| self.router.route_table(&table.name, self.id).ok().map(|to| (to.table, to.extracted));
@@ -88,7 +97,8 @@ impl View<'_> {
             }
             let keys = || structure.foreign_keys.iter().filter(|key| key.changes_rows());
             let (target, extracted) = &route;
-            let in_other_sources = self.targets_of_others.contains(target) || self.others.way_to(target) == Way::Route;
+            let in_other_sources =
+                self.targets_of_others.contains(target) || self.others.way_to(target) == Reachability::Route;
             if !marks.tell_apart(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
                 problems.push((name.clone(), MERGED));
             }
@@ -183,7 +193,7 @@ mod tests {
                     "id INT"
                 }),
             };
-            let view = View {
+            let view = CascadeSource {
                 id: "one",
                 router: &Router::compile(&[rule], CaseSensitivity::Sensitive).unwrap(),
                 others: &OtherSources::default(),

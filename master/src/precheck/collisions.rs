@@ -11,7 +11,7 @@ use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::inspector::Inspector;
 
 use super::{
-    gather::{Both, SourceTable, Target},
+    gather::{Both, GatheredTarget, SourceTable},
     verdict::Finding,
 };
 
@@ -49,7 +49,7 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
 }
 
 /// The table's target and its quoted AUTO_INCREMENT column, if this column alone is a unique key there.
-fn counter<'a>(table: &'a SourceTable, target: &Target) -> Option<(&'a TableName, String)> {
+fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a TableName, String)> {
     let (at, structure) = (table.target.as_ref().ok()?, table.structure.as_ref().ok()?);
     let column = &structure.columns.iter().find(|column| column.auto_increment)?.name;
     let merged = target.tables.get(at).and_then(|table| table.as_ref().ok()).unwrap_or(structure);

@@ -8,7 +8,7 @@ use dm_ddl::{Piece, translate::Refusal};
 use dm_model::TableName;
 use dm_mysql::{
     Connector, Error, Purpose, capabilities,
-    scratch_schema::{Answer, Scratch},
+    scratch_schema::{CreateAnswer, Scratch},
 };
 
 use super::{gather::Both, progress::Steps};
@@ -16,18 +16,18 @@ use super::{gather::Both, progress::Steps};
 /// What would happen to the schemas and tables of one source.
 #[derive(Debug, Default)]
 pub struct Trials {
-    pub objects: Vec<Trial>,
+    pub objects: Vec<DryRun>,
     /// Why not all tables could be tried.
     pub failure: Option<Error>,
 }
 
 #[derive(Debug)]
-pub struct Trial {
+pub struct DryRun {
     /// The name in the source. A schema has the table name `*`.
     pub name: TableName,
     /// The statement for the target, and its warnings.
     pub translation: Result<(Piece, BTreeSet<String>), Refusal>,
-    pub answer: Option<Answer>,
+    pub answer: Option<CreateAnswer>,
 }
 
 pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials {
@@ -36,13 +36,13 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
     };
     let translator =
         capabilities::translator(source.capabilities.clone(), target.capabilities.clone(), subtask.collation);
-    let translate = |name: TableName, sql: &str| Trial {
+    let translate = |name: TableName, sql: &str| DryRun {
         translation: translator.translate_create(sql, &name.schema),
         name,
         answer: None,
     };
     let new = source.tables.iter().filter(|it| it.target.as_ref().is_ok_and(|at| !target.tables.contains_key(at)));
-    let mut objects: Vec<Trial> = new.map(|table| translate(table.name.clone(), &table.create_sql)).collect();
+    let mut objects: Vec<DryRun> = new.map(|table| translate(table.name.clone(), &table.create_sql)).collect();
     let failure = if objects.is_empty() { None } else { try_all(subtask, &mut objects, steps).await.err() };
     let new =
         source.schemas.iter().filter(|it| !target.schemas.iter().any(|name| name.eq_ignore_ascii_case(&it.target)));
@@ -50,17 +50,17 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
     Trials { objects, failure }
 }
 
-async fn try_all(subtask: &SubtaskConfig, tables: &mut [Trial], steps: &Steps) -> Result<(), Error> {
+async fn try_all(subtask: &SubtaskConfig, tables: &mut [DryRun], steps: &Steps) -> Result<(), Error> {
     let mut scratch = Scratch::create(&Connector::new(&subtask.target, Purpose::TargetWrite)).await?;
     let tried = try_each(&mut scratch, tables, steps).await;
     tried.and(scratch.remove().await)
 }
 
-async fn try_each(scratch: &mut Scratch, tables: &mut [Trial], steps: &Steps) -> Result<(), Error> {
+async fn try_each(scratch: &mut Scratch, tables: &mut [DryRun], steps: &Steps) -> Result<(), Error> {
     let place = scratch.table();
     // No foreign key may refer to a real table.
     let parent = TableName::new(place.schema.as_str(), "parent");
-    let mut answers: BTreeMap<String, Answer> = BTreeMap::new();
+    let mut answers: BTreeMap<String, CreateAnswer> = BTreeMap::new();
     steps.expect_more(tables.len());
     for table in tables {
         steps.advance();

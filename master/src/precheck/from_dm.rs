@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use dm_checkpoint::{
-    plan::{self, Plan, Situation, keys_separate},
-    stored::Stored,
+    plan::{self, ImportPlan, Situation, keys_separate},
+    stored::StoredCheckpoint,
 };
 use dm_config::SubtaskConfig;
 use dm_model::{SubtaskId, TableName, error::Scope};
@@ -19,14 +19,14 @@ use futures::future::try_join_all;
 use tokio::time::timeout;
 
 use super::{
-    gather::{self, Both, LIMIT, Source, Target, Unseen},
+    gather::{self, Both, GatheredSource, GatheredTarget, LIMIT, Unseen},
     progress::Steps,
 };
 use crate::error::Error;
 
 /// What the command says.
 #[derive(Debug, Clone, Copy)]
-pub struct Flags {
+pub struct StartFlags {
     pub accepts_replay: bool,
     pub has_start_time: bool,
 }
@@ -35,7 +35,7 @@ pub struct Flags {
 #[derive(Debug)]
 pub struct Planned {
     pub subtask: SubtaskConfig,
-    pub plan: Plan,
+    pub plan: ImportPlan,
 }
 
 /// What was found and what will be done, for the user.
@@ -45,7 +45,7 @@ pub fn text(plans: &[Planned]) -> String {
 }
 
 /// Plans for the subtasks in `new`. `subtasks` are all of the task, because they may share target tables.
-pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: Flags) -> Result<Vec<Planned>, Error> {
+pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFlags) -> Result<Vec<Planned>, Error> {
     let mut found = Vec::new();
     for (idx, subtask) in subtasks.iter().enumerate().filter(|(_, subtask)| new.contains(&subtask.id)) {
         found.extend(limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)));
@@ -115,7 +115,7 @@ pub async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
 }
 
 /// `None` when the start has nothing to do with DM.
-async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, Situation)>, Error> {
+async fn read(subtask: &SubtaskConfig, flags: StartFlags) -> Result<Option<(StoredCheckpoint, Situation)>, Error> {
     let target = gather::meta_tables(subtask).await?;
     let connector = Connector::new(&subtask.target, Purpose::Check);
     let mut conn = connector.connect().await.map_err(|error| Error::of_database(Scope::Downstream, error))?;
@@ -125,7 +125,7 @@ async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, S
     if !subtask.enable_gtid {
         stored.forget_gtids();
     }
-    let Flags { accepts_replay, has_start_time } = flags;
+    let StartFlags { accepts_replay, has_start_time } = flags;
     let flush_interval_secs = subtask.sync.checkpoint_flush_interval.as_secs();
     let mut situation = Situation { flush_interval_secs, accepts_replay, has_start_time, ..Situation::default() };
     if accepts_replay || plan::is_needed(&stored, &situation) {
@@ -138,8 +138,8 @@ async fn read(subtask: &SubtaskConfig, flags: Flags) -> Result<Option<(Stored, S
 /// Adds the end of the source's binlog, or, if DM has no checkpoint, which tables it has filled.
 async fn complete(
     subtask: &SubtaskConfig,
-    stored: &Stored,
-    target: &Target,
+    stored: &StoredCheckpoint,
+    target: &GatheredTarget,
     situation: &mut Situation,
 ) -> Result<(), Error> {
     let server = if stored.global.is_some() { &subtask.from } else { &subtask.target };
@@ -161,7 +161,7 @@ async fn complete(
     Ok(())
 }
 
-async fn look_at(subtask: &SubtaskConfig) -> Result<(Source, Target), Error> {
+async fn look_at(subtask: &SubtaskConfig) -> Result<(GatheredSource, GatheredTarget), Error> {
     let Both { source, target } = gather::look(subtask, &Steps::default()).await;
     let source = source.map_err(|unseen| match unseen {
         Unseen::Failed(error) => Error::of_database(Scope::Upstream, error),

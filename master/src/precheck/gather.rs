@@ -45,11 +45,11 @@ impl fmt::Display for Unseen {
 }
 
 pub struct Both {
-    pub source: Seen<Source>,
-    pub target: Seen<Target>,
+    pub source: Seen<GatheredSource>,
+    pub target: Seen<GatheredTarget>,
 }
 
-pub struct Source {
+pub struct GatheredSource {
     pub facts: ServerFacts,
     pub grants: Grants,
     /// The tables that the task includes, and where they go. A route that is not valid is an error text.
@@ -76,7 +76,7 @@ pub struct SourceTable {
     pub structure: Result<Table, String>,
 }
 
-pub struct Target {
+pub struct GatheredTarget {
     pub facts: ServerFacts,
     pub grants: Grants,
     /// TiDB: the tables about DDL jobs that the user may not read.
@@ -118,7 +118,7 @@ async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
     }
 }
 
-async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Source, Error> {
+async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<GatheredSource, Error> {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
@@ -157,10 +157,14 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Source
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(Source { facts, grants, tables, binlogs, schemas, capabilities })
+    Ok(GatheredSource { facts, grants, tables, binlogs, schemas, capabilities })
 }
 
-async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>, steps: &Steps) -> Result<Target, Error> {
+async fn look_at_target(
+    subtask: &SubtaskConfig,
+    wanted: Vec<TableName>,
+    steps: &Steps,
+) -> Result<GatheredTarget, Error> {
     let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
@@ -192,7 +196,7 @@ async fn look_at_target(subtask: &SubtaskConfig, wanted: Vec<TableName>, steps: 
     let schemas = schema::schemas(&mut conn).await?;
     let capabilities = capabilities::of_target(&mut conn, &facts).await?;
     let _ = conn.disconnect().await;
-    Ok(Target { facts, grants, denied, tables, triggers, schemas, capabilities })
+    Ok(GatheredTarget { facts, grants, denied, tables, triggers, schemas, capabilities })
 }
 
 fn structure(create: &str, facts: &ServerFacts) -> Result<Table, String> {

@@ -10,11 +10,11 @@ use regex::RegexSet;
 
 use super::{
     gather::{Both, SourceTable},
-    verdict::{Check, Finding, State},
+    verdict::{Check, CheckState, Finding},
 };
 
 /// A source table whose structure and route are known.
-struct Routed<'a> {
+struct RoutedStructure<'a> {
     /// With its source, for messages.
     name: String,
     table: &'a SourceTable,
@@ -29,14 +29,14 @@ pub fn of_task(
     seen: &[Both],
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
-    let mut by_target: BTreeMap<&TableName, Vec<Routed<'_>>> = BTreeMap::new();
+    let mut by_target: BTreeMap<&TableName, Vec<RoutedStructure<'_>>> = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         for table in &source.tables {
             let (Ok(at), Ok(structure)) = (&table.target, &table.structure) else { continue };
             let target = target.tables.get(at).and_then(|table| table.as_ref().ok());
             let name = format!("{} of {}", table.name, subtask.id.source);
-            by_target.entry(at).or_default().push(Routed { name, table, structure, target });
+            by_target.entry(at).or_default().push(RoutedStructure { name, table, structure, target });
         }
     }
     let tables = || by_target.values().flatten();
@@ -78,7 +78,7 @@ pub fn of_task(
 }
 
 /// Columns of the target whose values depend on the session's zone. DM writes them in the task's or the target's zone.
-fn times_in_utc(routed: &Routed<'_>) -> Option<Finding> {
+fn times_in_utc(routed: &RoutedStructure<'_>) -> Option<Finding> {
     let is_timestamp = |column: &Column| matches!(column.data_type, DataType::Timestamp { .. });
     let is_now = |text: &String| ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name));
     let depends = |column: &&Column| match routed.structure.column(&column.name) {
@@ -95,7 +95,7 @@ fn times_in_utc(routed: &Routed<'_>) -> Option<Finding> {
     })
 }
 
-fn extracted_columns(routed: &Routed<'_>) -> Vec<Finding> {
+fn extracted_columns(routed: &RoutedStructure<'_>) -> Vec<Finding> {
     let finding = |(column, _): &(String, String)| {
         let problem = match (routed.structure.column(column), routed.target.and_then(|target| target.column(column))) {
             (Some(_), _) => "the source's table has it already",
@@ -109,7 +109,7 @@ fn extracted_columns(routed: &Routed<'_>) -> Vec<Finding> {
 
 /// Fails only if the full copy of a task with `shard-mode` would make the target from one of them. An existing target
 /// may fit all of them, or the task may go on in the middle of a DDL.
-fn differences(task: &TaskConfig, at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
+fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedStructure<'_>]) -> Option<Finding> {
     let shape = |table: &Table| {
         let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));
         (columns.collect::<Vec<_>>(), table.unique_keys().map(|key| key.parts.clone()).collect::<Vec<_>>())
@@ -123,7 +123,7 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[Routed<'_>]) -> Opti
     }
     let text = match dm_shard::join(&shards.iter().map(|it| it.structure).collect::<Vec<_>>()) {
         Ok(joined) => {
-            let is_stricter = |shard: &&Routed<'_>| {
+            let is_stricter = |shard: &&RoutedStructure<'_>| {
                 // A join writes out the charsets that columns inherit from their table.
                 dm_shard::join(&[shard.structure]).unwrap_or_default().columns.iter().any(|own| {
                     joined
@@ -144,10 +144,13 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[Routed<'_>]) -> Opti
             format!("shards {one} and {other} cannot be merged into {at}: {}", conflict.difference)
         }
     };
-    Some(Finding::new(if task.mode.has_load() && first.target.is_none() { State::Fail } else { State::Warn }, text))
+    Some(Finding::new(
+        if task.mode.has_load() && first.target.is_none() { CheckState::Fail } else { CheckState::Warn },
+        text,
+    ))
 }
 
-fn counters(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
+fn counters(at: &TableName, shards: &[RoutedStructure<'_>]) -> Option<Finding> {
     let first = shards.first()?;
     let counter = first.structure.columns.iter().find(|column| column.auto_increment)?;
     let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
@@ -160,7 +163,7 @@ fn counters(at: &TableName, shards: &[Routed<'_>]) -> Option<Finding> {
 }
 
 /// One warning for all these tables, if there are any.
-fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a Routed<'a>>) -> Option<Finding> {
+fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a RoutedStructure<'a>>) -> Option<Finding> {
     let names: Vec<&str> = tables.map(|it| it.name.as_str()).collect();
     (!names.is_empty()).then(|| Finding::warn(format!("{text}: {}", names.join(", "))))
 }

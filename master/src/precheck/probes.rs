@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::{
     collisions,
-    gather::{Both, LIMIT, Source},
-    verdict::{Check, Finding, State},
+    gather::{Both, GatheredSource, LIMIT},
+    verdict::{Check, CheckState, Finding},
 };
 
 const ENCRYPTION_HEADER_BYTES: u64 = 512;
@@ -34,7 +34,7 @@ pub async fn of_task(
     if let Some(first) = subtasks.first() {
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
         let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 2).sum();
-        let check = connections(&first.target, n_needed, State::Warn).boxed();
+        let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
     }
@@ -55,7 +55,7 @@ pub async fn of_task(
     checks
 }
 
-fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a Source) -> impl Iterator<Item = Probe<'a>> {
+fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl Iterator<Item = Probe<'a>> {
     let mut probes = Vec::new();
     if subtask.mode.has_sync() {
         let desc = "check whether the source logs the replicated schemas";
@@ -68,8 +68,10 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a Source) -> impl Iterato
     if subtask.mode.has_dump() {
         let extra = ExtraArgs::parse(&subtask.dump.extra_args).unwrap_or_default();
         let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
-        let (desc, check) =
-            ("check whether the source allows enough connections", connections(&subtask.from, n_needed, State::Fail));
+        let (desc, check) = (
+            "check whether the source allows enough connections",
+            connections(&subtask.from, n_needed, CheckState::Fail),
+        );
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
         let text = extra.filter.unwrap_or_else(|| subtask.dump.condition.clone());
         if !text.trim().is_empty() {
@@ -80,7 +82,7 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a Source) -> impl Iterato
     probes.into_iter()
 }
 
-async fn binlog_db(subtask: &SubtaskConfig, source: &Source) -> Findings {
+async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let [only, ignored] = probe::binlog_schemas(&mut conn, &source.facts).await?;
     let _closed = conn.disconnect().await;
@@ -100,7 +102,7 @@ async fn binlog_db(subtask: &SubtaskConfig, source: &Source) -> Findings {
 }
 
 /// `too_few`: how bad it is if even the server's limit is too small.
-async fn connections(server: &DbConfig, n_needed: u64, too_few: State) -> Findings {
+async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> Findings {
     let mut conn = Connector::new(server, Purpose::Check).connect().await?;
     let (limit, n_used) = probe::connections(&mut conn).await?;
     let _closed = conn.disconnect().await;
@@ -109,11 +111,11 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: State) -> Findin
     }
     let text =
         format!("the task asks for up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
-    Ok(vec![Finding::new(if n_needed > limit { too_few } else { State::Warn }, text)])
+    Ok(vec![Finding::new(if n_needed > limit { too_few } else { CheckState::Warn }, text)])
 }
 
 /// Another check reports a missing file.
-async fn meta(subtask: &SubtaskConfig, source: &Source) -> Findings {
+async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let Some(meta) = &subtask.meta else { return Ok(Vec::new()) };
     let flavor = source.facts.flavor;
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
@@ -148,7 +150,7 @@ async fn meta(subtask: &SubtaskConfig, source: &Source) -> Findings {
     Ok(problem.map(Finding::fail).into_iter().collect())
 }
 
-async fn condition(subtask: &SubtaskConfig, source: &Source, text: String) -> Findings {
+async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, text: String) -> Findings {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let mut findings = Vec::new();
     for table in &source.tables {

@@ -6,11 +6,11 @@ use dm_config::{SubtaskConfig, TaskConfig, db::DbConfig, task::Meta};
 use dm_model::Flavor;
 use dm_mysql::{
     ServerFacts,
-    privileges::{Grants, Need},
+    privileges::{Grants, PrivilegeNeed},
 };
 
 use super::{
-    gather::{Both, Source, Target, Unseen},
+    gather::{Both, GatheredSource, GatheredTarget, Unseen},
     verdict::{Check, Finding},
 };
 
@@ -28,7 +28,7 @@ pub fn of_source(
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
     let extra = address(&subtask.from);
-    let Source { facts, grants, tables, binlogs, .. } = match &seen.source {
+    let GatheredSource { facts, grants, tables, binlogs, .. } = match &seen.source {
         Ok(source) => source,
         Err(error) => return vec![cannot_connect("source", error, extra)],
     };
@@ -97,7 +97,7 @@ pub fn of_source(
             check(
                 "source db replication privilege checker",
                 "check replication privileges of source DB",
-                privileges(grants, Need::Replication, &[]),
+                privileges(grants, PrivilegeNeed::Replication, &[]),
                 GRANT,
             ),
         );
@@ -144,14 +144,14 @@ pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(
 
 /// The task cannot begin without its own tables. Other privileges may never be needed, or may be granted on single
 /// tables.
-fn target_privileges(target: &Target, meta_schema: &str, has_foreign_keys: bool) -> Vec<Finding> {
+fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_keys: bool) -> Vec<Finding> {
     let lacking = |privilege: &String| {
         let mut letters = privilege.chars();
         let first = letters.next().into_iter();
         let name: String = first.chain(letters.flat_map(char::to_lowercase)).collect();
         format!("lack of {name} global (*.*) privilege")
     };
-    let own = target.grants.missing(Need::Meta, &[meta_schema]);
+    let own = target.grants.missing(PrivilegeNeed::Meta, &[meta_schema]);
     let mut findings: Vec<Finding> = own
         .iter()
         .map(|privilege| Finding::fail(format!("{}, nor is it granted on `{meta_schema}`", lacking(privilege))))
@@ -163,8 +163,12 @@ fn target_privileges(target: &Target, meta_schema: &str, has_foreign_keys: bool)
     let unnamed = "query-status cannot name a transaction that blocks a DDL";
     findings.extend(target.denied.blockers.iter().map(|table| Finding::warn(denied(table, unnamed))));
     let needs_references = has_foreign_keys && target.facts.flavor == Flavor::MySql;
-    let needs =
-        [(Need::Target, true), (Need::References, needs_references), (Need::Triggers, true), (Need::TableIds, true)];
+    let needs = [
+        (PrivilegeNeed::Target, true),
+        (PrivilegeNeed::References, needs_references),
+        (PrivilegeNeed::Triggers, true),
+        (PrivilegeNeed::TableIds, true),
+    ];
     let missing =
         needs.into_iter().filter(|(_, needed)| *needed).flat_map(|(need, _)| target.grants.missing(need, &[]));
     findings.extend(missing.filter(|one| !own.contains(one)).map(|one| Finding::warn(lacking(&one))));
@@ -224,21 +228,21 @@ fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
 
 /// Privileges without which a copy still works. The warning says what each is good for.
 fn dump_privileges(flavor: Flavor, grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
-    let mut findings = privileges(grants, Need::Dump { with_lock: false }, schemas);
+    let mut findings = privileges(grants, PrivilegeNeed::Dump { with_lock: false }, schemas);
     let mut warn = |need, without: &str| {
         let missing = grants.missing(need, &[]);
         if !missing.is_empty() {
             findings.push(Finding::warn(format!("lack of privileges: {}; {without}", missing.join(", "))));
         }
     };
-    warn(Need::Resume, "a table whose copy is interrupted may have to be copied again from its beginning");
+    warn(PrivilegeNeed::Resume, "a table whose copy is interrupted may have to be copied again from its beginning");
     if flavor == Flavor::MariaDb {
-        warn(Need::Release, "a DDL on a table that was copied waits for the end of the whole copy");
+        warn(PrivilegeNeed::Release, "a DDL on a table that was copied waits for the end of the whole copy");
     }
     findings
 }
 
-fn privileges(grants: &Grants, need: Need, schemas: &[&str]) -> Vec<Finding> {
+fn privileges(grants: &Grants, need: PrivilegeNeed, schemas: &[&str]) -> Vec<Finding> {
     let missing = grants.missing(need, schemas);
     if missing.is_empty() {
         return Vec::new();
@@ -249,7 +253,7 @@ fn privileges(grants: &Grants, need: Need, schemas: &[&str]) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::precheck::State;
+    use crate::precheck::CheckState;
 
     fn facts() -> ServerFacts {
         ServerFacts {
@@ -304,15 +308,15 @@ mod tests {
             ..facts()
         };
         let severity = |findings: Vec<Finding>| findings[0].severity;
-        assert_eq!(severity(binlog_enable(&bad)), State::Fail);
-        assert_eq!(severity(binlog_format(&bad)), State::Fail);
-        assert_eq!(severity(row_image(&bad)), State::Fail);
-        assert_eq!(severity(server_id(&bad)), State::Warn);
-        assert_eq!(severity(version(&bad)), State::Warn);
+        assert_eq!(severity(binlog_enable(&bad)), CheckState::Fail);
+        assert_eq!(severity(binlog_format(&bad)), CheckState::Fail);
+        assert_eq!(severity(row_image(&bad)), CheckState::Fail);
+        assert_eq!(severity(server_id(&bad)), CheckState::Warn);
+        assert_eq!(severity(version(&bad)), CheckState::Warn);
         let of = |flavor, version_number| version(&ServerFacts { flavor, version_number, ..facts() });
         assert_eq!(of(Flavor::MySql, (9, 7, 4)), []);
         assert_eq!(of(Flavor::MariaDb, (10, 11, 19)), []);
-        assert_eq!(of(Flavor::MariaDb, (5, 5, 68))[0].severity, State::Warn);
+        assert_eq!(of(Flavor::MariaDb, (5, 5, 68))[0].severity, CheckState::Warn);
     }
 
     #[test]
@@ -327,22 +331,22 @@ mod tests {
 
     #[test]
     fn what_a_copy_can_do_without_is_warned_of() {
-        let severities = |flavor, grants: &str| -> Vec<State> {
+        let severities = |flavor, grants: &str| -> Vec<CheckState> {
             let findings = dump_privileges(flavor, &Grants::parse(&[grants]), &["s"]);
             findings.iter().map(|finding| finding.severity).collect()
         };
         assert_eq!(severities(Flavor::MySql, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), []);
-        assert_eq!(severities(Flavor::MySql, "GRANT SELECT ON *.* TO `u`@`%`"), [State::Warn]);
-        assert_eq!(severities(Flavor::MySql, "GRANT RELOAD ON *.* TO `u`@`%`"), [State::Fail, State::Warn]);
-        assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), [State::Warn]);
+        assert_eq!(severities(Flavor::MySql, "GRANT SELECT ON *.* TO `u`@`%`"), [CheckState::Warn]);
+        assert_eq!(severities(Flavor::MySql, "GRANT RELOAD ON *.* TO `u`@`%`"), [CheckState::Fail, CheckState::Warn]);
+        assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), [CheckState::Warn]);
         assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS, BINLOG ADMIN ON *.* TO `u`@`%`"), []);
     }
 
     #[test]
     fn missing_privileges_are_named() {
         let grants = Grants::parse(&["GRANT SELECT, REPLICATION SLAVE ON *.* TO `u`@`%`"]);
-        assert_eq!(privileges(&grants, Need::Dump { with_lock: false }, &[]), []);
-        let findings = privileges(&grants, Need::Replication, &[]);
+        assert_eq!(privileges(&grants, PrivilegeNeed::Dump { with_lock: false }, &[]), []);
+        let findings = privileges(&grants, PrivilegeNeed::Replication, &[]);
         assert_eq!(findings[0].short_error, "lack of privileges: REPLICATION CLIENT");
     }
 }

@@ -9,10 +9,10 @@ use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
 
 use super::{
     cascades,
-    gather::{Both, SourceTable, Target},
-    translation,
     dry_run::Trials,
-    verdict::{Check, Finding, State},
+    gather::{Both, GatheredTarget, SourceTable},
+    translation,
+    verdict::{Check, CheckState, Finding},
 };
 
 const STRUCTURE: &str = "table structure compatibility check";
@@ -41,11 +41,11 @@ pub fn of_task(
         }
         if parents == Parents::Replicated && subtask.mode.has_sync() {
             for (table, problem) in cascades::problems(task, subtask, both, seen) {
-                problems.add(State::Warn, table, problem);
+                problems.add(CheckState::Warn, table, problem);
             }
         }
         for (table, difference) in translation::differences(trials) {
-            problems.add(State::Warn, table, difference);
+            problems.add(CheckState::Warn, table, difference);
         }
         let mut findings = translation::refusals(trials);
         findings.extend(problems.findings());
@@ -62,11 +62,11 @@ pub fn of_task(
 
 /// Problems of tables. Tables with the same problem are named together.
 #[derive(Debug, Default)]
-struct Problems(BTreeMap<(State, String), Vec<String>>);
+struct Problems(BTreeMap<(CheckState, String), Vec<String>>);
 
 impl Problems {
     /// `problem` follows the names of the tables in the message.
-    fn add(&mut self, severity: State, table: impl ToString, problem: impl Into<String>) {
+    fn add(&mut self, severity: CheckState, table: impl ToString, problem: impl Into<String>) {
         self.0.entry((severity, problem.into())).or_default().push(table.to_string());
     }
 
@@ -82,7 +82,7 @@ impl Problems {
 }
 
 /// They have fired in the source already, and their changes are in its binlog.
-fn triggers(target: &Target) -> Option<Finding> {
+fn triggers(target: &GatheredTarget) -> Option<Finding> {
     if target.triggers.is_empty() {
         return None;
     }
@@ -133,43 +133,47 @@ fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
     })
 }
 
-fn structure(problems: &mut Problems, source: &SourceTable, target: &Target, parents: Parents) {
+fn structure(problems: &mut Problems, source: &SourceTable, target: &GatheredTarget, parents: Parents) {
     let name = &source.name;
     let table = match &source.structure {
         Ok(table) => table,
-        Err(error) => return problems.add(State::Fail, name, format!("its structure cannot be read: {error}")),
+        Err(error) => return problems.add(CheckState::Fail, name, format!("its structure cannot be read: {error}")),
     };
     if table.identity().is_none() {
         let text = "it has no primary key and no unique key without NULL columns, so its rows are changed one by one";
-        problems.add(State::Warn, name, text);
+        problems.add(CheckState::Warn, name, text);
     }
     if let Some(text) = foreign_keys(table, parents) {
-        problems.add(State::Warn, name, text);
+        problems.add(CheckState::Warn, name, text);
     }
     if let (Some(setting), None) = (target.facts.wants_primary_keys, table.primary_key()) {
         let text = format!(
             "it has no primary key, which the target demands by `{setting}`: give it one in the source, or switch that off in the target"
         );
-        problems.add(State::Fail, name, text);
+        problems.add(CheckState::Fail, name, text);
     }
     let Ok(at) = &source.target else { return };
     if target.facts.is_tidb {
         for text in translation::changed_values(table, target.tables.get(at).and_then(|it| it.as_ref().ok())) {
-            problems.add(State::Warn, name, text);
+            problems.add(CheckState::Warn, name, text);
         }
     }
     match target.tables.get(at) {
         None => {}
         Some(Err(error)) => {
-            problems.add(State::Fail, format!("{at} of the target"), format!("its structure cannot be read: {error}"));
+            problems.add(
+                CheckState::Fail,
+                format!("{at} of the target"),
+                format!("its structure cannot be read: {error}"),
+            );
         }
         Some(Ok(existing)) => against_target(problems, table, at, existing, target),
     }
 }
 
-fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &Target) {
+fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
     let at = format!("{at} of the target");
-    let mut warn = |problem: String| problems.add(State::Warn, &at, problem);
+    let mut warn = |problem: String| problems.add(CheckState::Warn, &at, problem);
     let engine = existing.engine.as_deref().unwrap_or("InnoDB");
     if !target.facts.is_tidb && !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)) {
         warn(format!("its engine {engine} has no transactions, so delivery is at-least-once there"));
@@ -244,7 +248,7 @@ mod tests {
     #[test]
     fn names_that_differ_by_case_only_fail_unless_case_counts() {
         let places = places(&[("T", 1), ("t", 1)]);
-        assert_eq!(clashes(false, false, &places)[0].severity, State::Fail);
+        assert_eq!(clashes(false, false, &places)[0].severity, CheckState::Fail);
         assert_eq!(clashes(false, true, &places), []);
     }
 
@@ -269,9 +273,9 @@ mod tests {
     fn all_tables_of_one_problem_come_in_one_finding() {
         let mut problems = Problems::default();
         for table in ["a.x", "a.y", "b.z"] {
-            problems.add(State::Warn, table, "it has no key");
+            problems.add(CheckState::Warn, table, "it has no key");
         }
-        problems.add(State::Fail, "a.y", "it cannot be read");
+        problems.add(CheckState::Fail, "a.y", "it cannot be read");
         let texts: Vec<String> = problems.findings().into_iter().map(|finding| finding.short_error).collect();
         assert_eq!(texts, ["table a.y: it cannot be read", "3 tables: it has no key: a.x, a.y, b.z"]);
     }
@@ -279,7 +283,7 @@ mod tests {
     #[test]
     fn merging_without_a_shard_mode_warns() {
         let places = places(&[("t", 2)]);
-        assert_eq!(clashes(false, false, &places)[0].severity, State::Warn);
+        assert_eq!(clashes(false, false, &places)[0].severity, CheckState::Warn);
         assert_eq!(clashes(true, false, &places), []);
     }
 }

@@ -2,11 +2,11 @@
 
 use dm_ddl::table::{DataType, Table};
 use dm_model::error::{Chain, Coded as _};
-use dm_mysql::scratch_schema::Answer;
+use dm_mysql::scratch_schema::CreateAnswer;
 
 use super::{
     dry_run::Trials,
-    verdict::{Finding, State},
+    verdict::{CheckState, Finding},
 };
 
 /// A default names a sequence, or its schema, which the copy creates before the table.
@@ -16,17 +16,17 @@ const NOT_THERE_YET: [u16; 2] = [1049, 1146];
 pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
     let refused = trials.objects.iter().filter_map(|trial| match (&trial.translation, &trial.answer) {
         (Err(refusal), _) => Some(format!("{}: [code={}] {}", trial.name, refusal.code().number, Chain(refusal))),
-        (Ok(_), Some(Answer::Refused { number, message })) if !NOT_THERE_YET.contains(number) => {
+        (Ok(_), Some(CreateAnswer::Refused { number, message })) if !NOT_THERE_YET.contains(number) => {
             Some(format!("{}: error {number}: {message}", trial.name))
         }
-        (Ok(_), Some(Answer::Refused { .. } | Answer::Created { .. }) | None) => None,
+        (Ok(_), Some(CreateAnswer::Refused { .. } | CreateAnswer::Created { .. }) | None) => None,
     });
     let refused: Vec<String> = refused.collect();
     let mut findings = Vec::new();
     if !refused.is_empty() {
         findings.push(Finding {
             instruction: "Create them in the target yourself, or exclude them with `block-allow-list`.".to_owned(),
-            ..Finding::new(State::Fail, format!("these cannot be created in the target: {}", refused.join("; ")))
+            ..Finding::new(CheckState::Fail, format!("these cannot be created in the target: {}", refused.join("; ")))
         });
     }
     findings.extend(trials.failure.as_ref().map(|error| {
@@ -44,7 +44,7 @@ pub(super) fn differences(trials: &Trials) -> Vec<(String, String)> {
     for trial in &trials.objects {
         let Ok((_, warnings)) = &trial.translation else { continue };
         all.extend(warnings.iter().map(|warning| (trial.name.to_string(), warning.clone())));
-        if let Some(Answer::Created { ignored }) = &trial.answer {
+        if let Some(CreateAnswer::Created { ignored }) = &trial.answer {
             all.extend(ignored.iter().map(|text| (trial.name.to_string(), format!("the target warns: {text}"))));
         }
     }

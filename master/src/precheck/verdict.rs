@@ -13,7 +13,7 @@ const FAILED: Code = Code::new(
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum CheckState {
     Success,
     Warn,
     Fail,
@@ -22,7 +22,7 @@ pub enum State {
 /// One thing a check found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    pub severity: State,
+    pub severity: CheckState,
     pub short_error: String,
     #[serde(rename = "self", skip_serializing_if = "String::is_empty")]
     pub own: String,
@@ -34,14 +34,14 @@ pub struct Finding {
 
 impl Finding {
     pub fn warn(text: impl Into<String>) -> Self {
-        Self::new(State::Warn, text)
+        Self::new(CheckState::Warn, text)
     }
 
     pub fn fail(text: impl Into<String>) -> Self {
-        Self::new(State::Fail, text)
+        Self::new(CheckState::Fail, text)
     }
 
-    pub fn new(severity: State, text: impl Into<String>) -> Self {
+    pub fn new(severity: CheckState, text: impl Into<String>) -> Self {
         Self {
             severity,
             short_error: text.into(),
@@ -77,25 +77,25 @@ impl Check {
         Self::new(name, desc, vec![Finding::fail(text)], "", extra.into())
     }
 
-    pub fn state(&self) -> State {
-        self.findings.iter().map(|finding| finding.severity).max().unwrap_or(State::Success)
+    pub fn state(&self) -> CheckState {
+        self.findings.iter().map(|finding| finding.severity).max().unwrap_or(CheckState::Success)
     }
 }
 
 /// How many findings of each kind are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct FindingLimits {
     pub errors: usize,
     pub warnings: usize,
 }
 
-impl Default for Limits {
+impl Default for FindingLimits {
     fn default() -> Self {
         Self { errors: 10, warnings: 10 }
     }
 }
 
-impl Limits {
+impl FindingLimits {
     /// From a request; less than 0 means the default.
     pub fn of(errors: i64, warnings: i64) -> Self {
         let or_ten = |n: i64| usize::try_from(n).unwrap_or(10);
@@ -106,14 +106,14 @@ impl Limits {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrecheckResult {
     checks: Vec<Check>,
-    limits: Limits,
+    limits: FindingLimits,
     is_skipped: bool,
 }
 
 #[derive(Serialize)]
 struct Listing<'a> {
     results: Vec<One<'a>>,
-    summary: Summary,
+    summary: CheckSummary,
 }
 
 #[derive(Serialize)]
@@ -121,7 +121,7 @@ struct One<'a> {
     id: usize,
     name: &'a str,
     desc: &'a str,
-    state: State,
+    state: CheckState,
     errors: Vec<&'a Finding>,
     #[serde(skip_serializing_if = "str::is_empty")]
     instruction: &'a str,
@@ -130,7 +130,7 @@ struct One<'a> {
 }
 
 #[derive(Serialize)]
-struct Summary {
+struct CheckSummary {
     passed: bool,
     total: usize,
     successful: usize,
@@ -139,26 +139,26 @@ struct Summary {
 }
 
 impl PrecheckResult {
-    pub fn new(checks: Vec<Check>, limits: Limits) -> Self {
+    pub fn new(checks: Vec<Check>, limits: FindingLimits) -> Self {
         Self { checks, limits, is_skipped: false }
     }
 
     /// `ignore-checking-items: [all]`.
     pub fn skipped() -> Self {
-        Self { checks: Vec::new(), limits: Limits::default(), is_skipped: true }
+        Self { checks: Vec::new(), limits: FindingLimits::default(), is_skipped: true }
     }
 
     pub fn is_passed(&self) -> bool {
-        self.count(State::Fail) == 0
+        self.count(CheckState::Fail) == 0
     }
 
-    fn count(&self, state: State) -> usize {
+    fn count(&self, state: CheckState) -> usize {
         self.checks.iter().filter(|check| check.state() == state).count()
     }
 
     /// What start-task and check-task answer.
     pub fn text(&self) -> String {
-        let warnings = self.count(State::Warn);
+        let warnings = self.count(CheckState::Warn);
         if !self.is_passed() {
             let message = format!(
                 "fail to check synchronization configuration with type: check was failed, please see detail\n\tdetail: {}",
@@ -179,12 +179,12 @@ impl PrecheckResult {
     pub fn json(&self) -> String {
         let (mut errors_left, mut warnings_left) = (self.limits.errors, self.limits.warnings);
         let mut results = Vec::new();
-        for (id, check) in self.checks.iter().enumerate().filter(|(_, check)| check.state() != State::Success) {
+        for (id, check) in self.checks.iter().enumerate().filter(|(_, check)| check.state() != CheckState::Success) {
             let mut errors = Vec::new();
             for finding in &check.findings {
                 let left = match finding.severity {
-                    State::Fail => &mut errors_left,
-                    State::Warn | State::Success => &mut warnings_left,
+                    CheckState::Fail => &mut errors_left,
+                    CheckState::Warn | CheckState::Success => &mut warnings_left,
                 };
                 if *left > 0 {
                     *left -= 1;
@@ -204,12 +204,12 @@ impl PrecheckResult {
                 extra: &check.extra,
             });
         }
-        let summary = Summary {
+        let summary = CheckSummary {
             passed: self.is_passed(),
             total: self.checks.len(),
-            successful: self.count(State::Success),
-            failed: self.count(State::Fail),
-            warning: self.count(State::Warn),
+            successful: self.count(CheckState::Success),
+            failed: self.count(CheckState::Fail),
+            warning: self.count(CheckState::Warn),
         };
         serde_json::to_string_pretty(&Listing { results, summary }).unwrap_or_else(|error| error.to_string())
     }
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn all_green_says_dms_words() {
-        let verdict = PrecheckResult::new(vec![check(Vec::new())], Limits::default());
+        let verdict = PrecheckResult::new(vec![check(Vec::new())], FindingLimits::default());
         assert!(verdict.is_passed());
         assert_eq!(verdict.text(), "pre-check is passed. ");
     }
@@ -234,7 +234,7 @@ mod tests {
     fn a_failure_is_26005_with_the_detail() {
         let verdict = PrecheckResult::new(
             vec![check(Vec::new()), check(vec![Finding::fail("no"), Finding::warn("hm")])],
-            Limits::of(1, 0),
+            FindingLimits::of(1, 0),
         );
         assert!(!verdict.is_passed());
         let text = verdict.text();
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn warnings_pass_and_are_capped() {
         let many = (0..5).map(|n| Finding::warn(n.to_string())).collect();
-        let verdict = PrecheckResult::new(vec![check(many)], Limits::of(10, 2));
+        let verdict = PrecheckResult::new(vec![check(many)], FindingLimits::of(10, 2));
         assert!(verdict.is_passed());
         assert!(verdict.text().contains("no errors but some warnings"));
         let json: serde_json::Value = serde_json::from_str(&verdict.json()).unwrap();

@@ -1,5 +1,5 @@
-//! Applies log entries. This is the only way to change the state. The result depends only on the state, the stamp and
-//! the command.
+//! Applies log entries. This is the only way to change the state. The result depends only on the state, the metadata
+//! and the command.
 //!
 //! A command that cannot be carried out gets a [`Rejection`] as its reply. Then only the applied index changes, and for
 //! a client's request the remembered answer.
@@ -20,26 +20,26 @@ use std::sync::Arc;
 
 use dm_model::{Epoch, Revision};
 
-use crate::{Applied, Rejection, Reply, Stamp, State, Touched};
+use crate::{Applied, EntryMetadata, Rejection, Reply, State, Touched};
 
-/// Makes a change as the entry at `stamp.index`. A client's request that was carried out before gets the same answer and
-/// changes nothing.
+/// Makes a change as the entry at `metadata.index`. A client's request that was carried out before gets the same answer
+/// and changes nothing.
 pub(crate) fn apply(
     state: &mut State,
-    stamp: Stamp,
-    carry_out: impl FnOnce(&mut Change<'_>) -> Result<Reply, Rejection>,
+    metadata: EntryMetadata,
+    carry_out: impl FnOnce(&mut StateUpdate<'_>) -> Result<Reply, Rejection>,
 ) -> Applied {
-    let revision = stamp.index;
+    let revision = metadata.index;
     let unchanged = |reply| Applied { revision, reply, touched: Touched::default() };
     if revision <= state.applied {
         return unchanged(Reply::Rejected(Rejection::IndexNotAbove { index: revision, applied: state.applied }));
     }
     state.applied = revision;
-    if let Some(reply) = stamp.client.as_ref().and_then(|request| state.clients.known(request)) {
+    if let Some(reply) = metadata.client.as_ref().and_then(|request| state.clients.known(request)) {
         return unchanged(reply);
     }
-    let client = stamp.client.clone();
-    let mut change = Change { state, stamp, touched: Touched::default() };
+    let client = metadata.client.clone();
+    let mut change = StateUpdate { state, metadata, touched: Touched::default() };
     let reply = carry_out(&mut change).unwrap_or_else(Reply::Rejected);
     let touched = change.touched;
     debug_assert!(reply.rejection().is_none() || touched.is_empty(), "a rejected command changes nothing");
@@ -56,23 +56,23 @@ pub(crate) trait Transition {
     fn subject(&self) -> String;
 
     /// Checks first and writes afterwards: a rejected command leaves the state as it was.
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection>;
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection>;
 }
 
 /// The state while a command is applied, and what the command has changed so far.
-pub(crate) struct Change<'a> {
+pub(crate) struct StateUpdate<'a> {
     state: &'a mut State,
-    stamp: Stamp,
+    metadata: EntryMetadata,
     touched: Touched,
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     fn index(&self) -> Revision {
-        self.stamp.index
+        self.metadata.index
     }
 
     /// The epoch that belongs to this entry.
     fn epoch(&self) -> Epoch {
-        Epoch::new(self.state.cluster.incarnation, self.stamp.index)
+        Epoch::new(self.state.cluster.incarnation, self.metadata.index)
     }
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Applied, Rejection, Reply, State,
-    apply::{self, Change, Transition},
-    entry_metadata::{ClientSeq, Stamp},
+    apply::{self, StateUpdate, Transition},
+    entry_metadata::{ClientSeq, EntryMetadata},
 };
 
 pub use crate::apply::{
@@ -50,9 +50,9 @@ impl Entry {
         Self { time, client: None, command }
     }
 
-    /// The stamp of this entry, when its index is known.
-    pub fn stamp(&self, index: Revision) -> Stamp {
-        Stamp { index, time: self.time, client: self.client.clone() }
+    /// The metadata of this entry, when its index is known.
+    pub fn metadata(&self, index: Revision) -> EntryMetadata {
+        EntryMetadata { index, time: self.time, client: self.client.clone() }
     }
 }
 
@@ -100,7 +100,7 @@ macro_rules! commands {
                 match self { $(Self::$kind(command) => format!("{} {}", self.name(), command.subject()),)* }
             }
 
-            fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+            fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
                 match self { $(Self::$kind(command) => command.apply(change),)* }
             }
         }
@@ -175,14 +175,14 @@ impl fmt::Display for Command {
     }
 }
 
-/// Carries out `command` as the entry at `stamp.index`.
+/// Carries out `command` as the entry at `metadata.index`.
 ///
 /// A client's request that was carried out before gets the same answer and changes nothing. Commands other than
 /// `Bootstrap` need a bootstrapped cluster.
-pub fn apply(state: &mut State, stamp: Stamp, command: Command) -> Applied {
+pub fn apply(state: &mut State, metadata: EntryMetadata, command: Command) -> Applied {
     let present = state.cluster.version.max(1);
     let is_bootstrapped = state.cluster.id.is_some();
-    apply::apply(state, stamp, |change| {
+    apply::apply(state, metadata, |change| {
         if command.since() > present {
             return Err(Rejection::ClusterVersionTooLow { needed: command.since(), present });
         }

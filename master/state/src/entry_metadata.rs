@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 /// The index and time at which a command is applied, and for which client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stamp {
+pub struct EntryMetadata {
     /// The entry's index in the Raft log. Must be above the last applied one.
     pub index: Revision,
     pub time: UnixMillis,
     pub client: Option<ClientSeq>,
 }
 
-impl Stamp {
+impl EntryMetadata {
     pub fn new(index: Revision, time: UnixMillis) -> Self {
         Self { index, time, client: None }
     }

@@ -8,15 +8,15 @@
 
 pub mod apply;
 pub mod command;
+pub mod entry_metadata;
 pub mod record;
 pub mod rejection;
 pub mod reply;
 pub mod scheduler;
-pub mod entry_metadata;
 pub mod state;
 
 pub use command::{Command, Entry, apply};
+pub use entry_metadata::{ClientId, ClientSeq, EntryMetadata};
 pub use rejection::Rejection;
 pub use reply::{Applied, Reply, Touched};
-pub use entry_metadata::{ClientId, ClientSeq, Stamp};
 pub use state::State;

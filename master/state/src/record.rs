@@ -8,10 +8,10 @@ pub mod source;
 pub mod task;
 pub mod worker;
 
-pub use member::{Cluster, Master, MasterAddresses};
+pub use member::{ClusterRecord, Master, MasterAddresses};
 pub use source::{ConfigText, Placement, Source};
 pub use task::{
-    Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, Ownership, ReportedProgress,
-    StartArguments, Subtask, TableAction, TableCommand, Task, Watermark,
+    Chunks, DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, OwnershipRecord, ReportedProgress,
+    StartArguments, Subtask, TableAction, TableCommand, Task, WatermarkRecord,
 };
 pub use worker::{Session, Worker};

@@ -14,6 +14,6 @@ pub use self::{
     expiry::{Expiry, Heard, Millis, Redial, Silence, Ttl, expire_decision},
     explain::{Explanation, explain},
     placement::Choice,
-    plan::{Balance, Move, Plan, Reason, Step, plan},
-    view::{Facts, Health, SessionFacts, View},
+    plan::{Balance, Move, PlacementPlan, PlacementStep, Reason, plan},
+    view::{Health, LeaderFacts, SchedulerView, SessionFacts},
 };

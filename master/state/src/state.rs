@@ -18,19 +18,19 @@ use dm_model::{MasterName, Revision, SessionId, SourceId, SubtaskId, TaskName, W
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    clients::Client,
+    clients::ClientRequests,
     digest::DIGEST_FORMAT,
     validate::{Broken, Invariant},
-    views::{Assignment, MetaValue, WorkerStage},
+    views::{MetaValue, SourceAssignment, WorkerStage},
 };
-use crate::record::{Cluster, Master, Session, Source, Subtask, Task, Worker};
+use crate::record::{ClusterRecord, Master, Session, Source, Subtask, Task, Worker};
 
 /// Everything the masters agree on. The default is the state before the first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "Parts", into = "Parts")]
 pub struct State {
     pub(crate) applied: Revision,
-    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<ClusterRecord>,
     pub(crate) masters: Arc<BTreeMap<MasterName, Master>>,
     pub(crate) retired_stores: Arc<BTreeSet<String>>,
     pub(crate) workers: Arc<BTreeMap<WorkerName, Worker>>,
@@ -49,7 +49,7 @@ pub struct State {
 pub struct Parts {
     /// Index of the last applied entry.
     pub applied: Revision,
-    pub cluster: Cluster,
+    pub cluster: ClusterRecord,
     pub masters: Vec<Master>,
     /// Store ids of retired masters.
     pub retired_stores: Vec<String>,
@@ -59,7 +59,7 @@ pub struct Parts {
     pub tasks: Vec<Task>,
     pub subtasks: Vec<Subtask>,
     pub meta: Vec<(String, MetaValue)>,
-    pub clients: Vec<Client>,
+    pub clients: Vec<ClientRequests>,
 }
 
 impl State {

@@ -16,7 +16,7 @@ use dm_state::{
     Applied, ClientId, ClientSeq, Command, Entry, Reply, State, apply,
     apply::{
         member::{Founder, RestoredTasks},
-        session::Takeover,
+        session::SessionTakeover,
     },
     command::*,
     record::*,
@@ -80,7 +80,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             instance_uuid: b.to_string(),
             addr: String::new(),
             version: String::new(),
-            takeover: if c == 0 { Takeover::EndOther } else { Takeover::Refuse },
+            takeover: if c == 0 { SessionTakeover::EndOther } else { SessionTakeover::Refuse },
             keepalive_ms: 0,
         }),
         10 => Command::CloseSession(CloseSession { session: session(a) }),
@@ -131,7 +131,10 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
                 subtask: id,
                 stage: Stage::ALL[c],
                 unit: UnitKind::Sync,
-                low_watermark: Some(Watermark { sequence_number: (a * b + c) as u64, location: Location::default() }),
+                low_watermark: Some(WatermarkRecord {
+                    sequence_number: (a * b + c) as u64,
+                    location: Location::default(),
+                }),
                 chunks: Chunks::default(),
                 finished: c == 2,
             }],
@@ -188,7 +191,7 @@ fn run(seeds: &[Seed], mut check: impl FnMut(&State, &State, &Entry, &Applied)) 
     let first =
         Entry::new(UnixMillis(0), Command::Bootstrap(Bootstrap { cluster_id: ClusterId("0".into()), founders }));
     let mut state = State::default();
-    apply(&mut state, first.stamp(Revision(1)), first.command.clone());
+    apply(&mut state, first.metadata(Revision(1)), first.command.clone());
     // a start with some records, so that short logs reach the interesting commands
     let mut log = vec![(Revision(1), first)];
     let start = (0..3usize).flat_map(|n| [(4, n, 0, 0, None), (7, n, 0, 1, None), (12, n, 1, 0, None)]);
@@ -196,7 +199,7 @@ fn run(seeds: &[Seed], mut check: impl FnMut(&State, &State, &Entry, &Applied)) 
         let index = Revision(state.applied().0 + 1 + u64::from(n % 7 == 0));
         let entry = entry(&seed, &state, n as i64);
         let before = state.clone();
-        let applied = apply(&mut state, entry.stamp(index), entry.command.clone());
+        let applied = apply(&mut state, entry.metadata(index), entry.command.clone());
         check(&before, &state, &entry, &applied);
         log.push((index, entry));
     }
@@ -205,7 +208,7 @@ fn run(seeds: &[Seed], mut check: impl FnMut(&State, &State, &Entry, &Applied)) 
 
 fn replay(mut state: State, log: &[(Revision, Entry)]) -> State {
     for (index, entry) in log {
-        apply(&mut state, entry.stamp(*index), entry.command.clone());
+        apply(&mut state, entry.metadata(*index), entry.command.clone());
     }
     state
 }

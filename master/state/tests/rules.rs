@@ -12,8 +12,8 @@ use dm_model::{
     error::Coded,
 };
 use dm_state::{
-    Applied, ClientId, ClientSeq, Command, Rejection, Reply, Stamp, State, apply,
-    apply::{member::Founder, session::Takeover},
+    Applied, ClientId, ClientSeq, Command, EntryMetadata, Rejection, Reply, State, apply,
+    apply::{member::Founder, session::SessionTakeover},
     command::*,
     record::*,
     reply::{Grant, Opened},
@@ -44,7 +44,7 @@ impl World {
 
     fn apply(&mut self, command: Command) -> Applied {
         self.index += 1;
-        apply(&mut self.state, Stamp::new(Revision(self.index), UnixMillis(0)), command)
+        apply(&mut self.state, EntryMetadata::new(Revision(self.index), UnixMillis(0)), command)
     }
 
     fn ok(&mut self, command: Command) -> Reply {
@@ -61,7 +61,7 @@ impl World {
     }
 
     fn open(&mut self, n: usize, instance: &str) -> Reply {
-        self.ok(open(n, instance, Takeover::Refuse))
+        self.ok(open(n, instance, SessionTakeover::Refuse))
     }
 
     fn epoch(&self, t: usize, s: usize) -> Option<u64> {
@@ -72,7 +72,7 @@ impl World {
 const W1: SessionId = SessionId(4);
 const W2: SessionId = SessionId(5);
 
-fn open(n: usize, instance: &str, takeover: Takeover) -> Command {
+fn open(n: usize, instance: &str, takeover: SessionTakeover) -> Command {
     Command::OpenSession(OpenSession {
         worker: worker(n),
         instance_uuid: instance.into(),
@@ -103,7 +103,7 @@ fn wanted(t: usize, wanted: DesiredStage) -> Command {
 }
 
 fn report(s: usize, epoch: u64, unit: u64, finished: bool) -> Command {
-    let low = Some(Watermark { sequence_number: unit, location: Location::default() });
+    let low = Some(WatermarkRecord { sequence_number: unit, location: Location::default() });
     Command::ReportProgress(ReportProgress {
         reports: vec![ProgressReport {
             subtask: subtask(1, s),
@@ -128,7 +128,7 @@ fn at(offset: u64) -> OperatorAt {
 #[test]
 fn nothing_is_accepted_before_bootstrap() {
     let mut state = State::default();
-    let applied = apply(&mut state, Stamp::new(Revision(1), UnixMillis(0)), put_source(1, Expect::Any));
+    let applied = apply(&mut state, EntryMetadata::new(Revision(1), UnixMillis(0)), put_source(1, Expect::Any));
     assert_eq!(applied.reply, Reply::Rejected(Rejection::NotBootstrapped));
     assert_eq!(state.applied(), Revision(1));
 }
@@ -177,7 +177,7 @@ fn an_online_worker_does_not_retire() {
     assert_eq!(world.refused(retire()).code().number, 46005);
     world.ok(Command::CloseSession(CloseSession { session: W1 }));
     world.ok(retire());
-    assert_eq!(world.refused(open(1, "i", Takeover::Refuse)).code().number, 46004);
+    assert_eq!(world.refused(open(1, "i", SessionTakeover::Refuse)).code().number, 46004);
 }
 
 #[test]
@@ -188,10 +188,10 @@ fn the_same_instance_keeps_its_session_and_another_one_must_take_over() {
     assert_eq!(world.open(1, "i"), Reply::SessionOpened { session: W1, opened: Opened::Resumed });
     assert!(world.epoch(1, 1).is_some());
     assert!(matches!(
-        world.refused(open(1, "other", Takeover::Refuse)),
+        world.refused(open(1, "other", SessionTakeover::Refuse)),
         Rejection::SessionOfOtherInstance { session: W1, .. }
     ));
-    let reply = world.ok(open(1, "other", Takeover::EndOther));
+    let reply = world.ok(open(1, "other", SessionTakeover::EndOther));
     assert_eq!(reply, Reply::SessionOpened { session: SessionId(world.index), opened: Opened::New });
     assert_eq!(world.epoch(1, 1), None);
     assert_eq!(world.state.source(&source(1)).unwrap().last_worker, Some(worker(1)));
@@ -437,7 +437,7 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
     ] {
         world.ok(command);
         let subtask = world.state.subtask(&subtask(1, 1)).unwrap();
-        assert_eq!(subtask.owner, Some(Ownership { epoch: Epoch(world.index), session: W1 }));
+        assert_eq!(subtask.owner, Some(OwnershipRecord { epoch: Epoch(world.index), session: W1 }));
         assert_eq!((subtask.unfenced, subtask.desired_revision), (Some(Epoch(before)), Revision(world.index)));
         assert_eq!((subtask.config.as_str(), subtask.wanted), ("new", DesiredStage::Running));
         before = world.index;
@@ -532,8 +532,8 @@ fn a_repeated_request_gets_its_answer_and_changes_nothing() {
     let mut request = |seq: u64, command: Command| {
         world.index += 1;
         let client = Some(ClientSeq { client: ClientId("x".into()), seq });
-        let stamp = Stamp { index: Revision(world.index), time: UnixMillis(0), client };
-        apply(&mut world.state, stamp, command)
+        let metadata = EntryMetadata { index: Revision(world.index), time: UnixMillis(0), client };
+        apply(&mut world.state, metadata, command)
     };
     let put = || put_meta();
     let first = request(2, put());
@@ -559,8 +559,8 @@ fn put_meta() -> Command {
 #[test]
 fn an_index_that_is_not_new_is_refused() {
     let mut world = World::new();
-    let stamp = Stamp::new(Revision(world.index), UnixMillis(0));
-    let applied = apply(&mut world.state, stamp, put_meta());
+    let metadata = EntryMetadata::new(Revision(world.index), UnixMillis(0));
+    let applied = apply(&mut world.state, metadata, put_meta());
     assert!(matches!(applied.reply, Reply::Rejected(Rejection::IndexNotAbove { .. })));
 }
 
@@ -606,7 +606,7 @@ fn a_token_taken_without_its_owners_word_stays_to_be_fenced() {
             world.ok(Command::ExpireAndAssign(ExpireAndAssign { sessions: vec![W1], places, reason: String::new() }));
         }),
         ("replaced by another life of its worker", |world| {
-            world.ok(open(1, "another", Takeover::EndOther));
+            world.ok(open(1, "another", SessionTakeover::EndOther));
         }),
         ("moved before it was drained", |world| {
             world.ok(assign(1, W2, Some(W1)));

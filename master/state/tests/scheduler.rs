@@ -5,11 +5,11 @@ mod names;
 
 use dm_model::{ClusterId, Revision, SessionId, UnixMillis};
 use dm_state::{
-    Command, Reply, Stamp, State, apply,
-    apply::session::Takeover,
+    Command, EntryMetadata, Reply, State, apply,
+    apply::session::SessionTakeover,
     command::*,
     record::*,
-    scheduler::{Balance, Facts, Health, Plan, SessionFacts, View, explain, plan},
+    scheduler::{Balance, Health, LeaderFacts, PlacementPlan, SchedulerView, SessionFacts, explain, plan},
 };
 use expect_test::expect;
 use names::*;
@@ -17,13 +17,13 @@ use proptest::prelude::*;
 
 struct Cluster {
     state: State,
-    facts: Facts,
+    facts: LeaderFacts,
     index: u64,
 }
 
 impl Cluster {
     fn new(n_workers: usize, n_sources: usize) -> Self {
-        let mut cluster = Self { state: State::default(), facts: Facts::default(), index: 0 };
+        let mut cluster = Self { state: State::default(), facts: LeaderFacts::default(), index: 0 };
         cluster.apply(Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: vec![] }));
         for n in 0..n_workers {
             cluster.apply(Command::RegisterWorker(RegisterWorker { name: worker(n), addr: String::new() }));
@@ -45,7 +45,7 @@ impl Cluster {
 
     fn apply(&mut self, command: Command) -> Reply {
         self.index += 1;
-        apply(&mut self.state, Stamp::new(Revision(self.index), UnixMillis(0)), command).reply
+        apply(&mut self.state, EntryMetadata::new(Revision(self.index), UnixMillis(0)), command).reply
     }
 
     fn open(&mut self, n: usize) {
@@ -54,7 +54,7 @@ impl Cluster {
             instance_uuid: self.index.to_string(),
             addr: String::new(),
             version: String::new(),
-            takeover: Takeover::EndOther,
+            takeover: SessionTakeover::EndOther,
             keepalive_ms: 0,
         }));
     }
@@ -65,12 +65,12 @@ impl Cluster {
         }
     }
 
-    fn plan(&self, balance: Balance) -> Plan {
-        plan(&View::of(&self.state, &self.facts), balance)
+    fn plan(&self, balance: Balance) -> PlacementPlan {
+        plan(&SchedulerView::of(&self.state, &self.facts), balance)
     }
 
     /// Carries out a plan. The leader may die after `n_commands`.
-    fn carry_out(&mut self, plan: &Plan, n_commands: usize) {
+    fn carry_out(&mut self, plan: &PlacementPlan, n_commands: usize) {
         for command in plan.commands().take(n_commands).collect::<Vec<_>>() {
             let text = format!("{command}");
             let reply = self.apply(command);
@@ -149,7 +149,7 @@ fn a_source_returns_to_its_last_worker() {
     cluster.settle(Balance::Never);
     cluster.set(0, Health::Lost, None);
     cluster.settle(Balance::Never);
-    let view = View::of(&cluster.state, &cluster.facts);
+    let view = SchedulerView::of(&cluster.state, &cluster.facts);
     assert_eq!(explain(&view, &source(0)).to_string(), "no worker is online");
     cluster.apply(Command::RegisterWorker(RegisterWorker { name: worker(5), addr: String::new() }));
     cluster.open(5);
@@ -207,7 +207,7 @@ fn full_workers_get_nothing_and_the_explanation_says_so() {
     cluster.set(1, Health::Suspect, None);
     cluster.settle(Balance::Never);
     assert_eq!(cluster.loads(), [1, 0]);
-    let view = View::of(&cluster.state, &cluster.facts);
+    let view = SchedulerView::of(&cluster.state, &cluster.facts);
     expect!["no worker can take it: 1 are full, 1 silent, 0 being emptied, 0 lost"]
         .assert_eq(&explain(&view, &source(2)).to_string());
 }
@@ -269,7 +269,7 @@ proptest! {
         cluster.settle(balance);
 
         // nothing is left to do: each source for which there is room has a worker, and its subtask an owner
-        let view = View::of(&cluster.state, &cluster.facts);
+        let view = SchedulerView::of(&cluster.state, &cluster.facts);
         let has_room = view.workers.iter().any(|(name, worker)| {
             let load = view.sources.values().filter(|source| {
                 source.on.as_ref() == Some(name) || source.moving_to.as_ref() == Some(name)

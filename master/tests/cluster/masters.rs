@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, net::TcpListener, sync::Arc, time::Duration};
 
-use dm_config::master::Membership;
+use dm_config::master::InitialMembership;
 use dm_master::{
-    Error, Master, Options,
+    BootOptions, Error, RunningMaster,
     authorization::{Authority, EveryoneAdmitted},
     context::Context,
 };
@@ -29,16 +29,16 @@ pub(crate) struct Masters {
 
 struct Running {
     addr: String,
-    options: Options,
+    options: BootOptions,
     context: Context,
     shutdown: Shutdown,
     done: JoinHandle<Result<(), Error>>,
 }
 
 impl Running {
-    async fn start(options: Options) -> Self {
+    async fn start(options: BootOptions) -> Self {
         let shutdown = Shutdown::new();
-        let master = Master::start(options.clone(), shutdown.clone()).await.unwrap();
+        let master = RunningMaster::start(options.clone(), shutdown.clone()).await.unwrap();
         let context = master.context().clone();
         let done = tokio::spawn(master.run());
         Self { addr: options.master_addr.clone(), options, context, shutdown, done }
@@ -69,14 +69,14 @@ impl Masters {
         let mut running = BTreeMap::new();
         for (at, (name, urls)) in (1..).zip(&peers) {
             let (api, peer) = (free_addr(), urls[0].trim_start_matches("http://").to_owned());
-            let options = Options {
+            let options = BootOptions {
                 name: name.clone(),
                 master_addr: api.clone(),
                 advertise_addr: api.clone(),
                 peer_addr: peer.clone(),
                 advertise_peer_addr: peer,
                 data_dir: folder.path().join(name.as_str()),
-                membership: Membership::Bootstrap(peers.clone()),
+                membership: InitialMembership::Bootstrap(peers.clone()),
                 // on a busy machine there must be no unwanted election
                 profile: Profile::Wan,
                 secret_key: None,
@@ -146,7 +146,7 @@ impl Masters {
 
     /// Restarts a master as a program that knows this cluster version.
     pub(crate) async fn upgrade(&mut self, name: &str, knows_version: u32) {
-        let options = Options { knows_version, ..self.running[name].options.clone() };
+        let options = BootOptions { knows_version, ..self.running[name].options.clone() };
         self.stop(name).await;
         self.running.insert(name.to_owned(), Running::start(options).await);
     }

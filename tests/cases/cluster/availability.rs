@@ -11,9 +11,9 @@ use nix::sys::signal::Signal;
 
 use super::{
     fixture::{Bench, SOON, rows},
-    runner::Cases,
     gauges::total,
     load::Load,
+    runner::Cases,
 };
 
 /// Every process must end within ten seconds.

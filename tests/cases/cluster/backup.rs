@@ -9,9 +9,9 @@ use nix::sys::signal::Signal;
 
 use super::{
     fixture::{Bench, SOON, has_code, rows},
-    runner::Cases,
     gauges::wait_gauge,
     load::Load,
+    runner::Cases,
 };
 
 /// The task that runs all the time, and what the cases remember about it.

@@ -20,8 +20,8 @@ use dm_tests::{
 
 use super::{
     fixture::{Bench, SOON},
-    runner::Cases,
     load::Load,
+    runner::Cases,
     writes::{Writes, nothing_lost},
 };
 

@@ -11,9 +11,9 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 
 use super::{
     fixture::{Bench, SOON, refused},
-    runner::Cases,
     gauges::wait_gauge,
     load::Load,
+    runner::Cases,
     writes::{Writes, nothing_lost},
 };
 

@@ -18,8 +18,8 @@ use tokio::task::JoinHandle;
 
 use super::{
     fixture::{Bench, SOON, refused},
-    runner::Cases,
     load::Load,
+    runner::Cases,
 };
 
 /// A worker must end within ten seconds.

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::{
     fixture::{Bench, SOON, refused, rows, says},
-    runner::Cases,
     gauges::wait_gauge,
+    runner::Cases,
 };
 
 const SOURCES: [&str; 2] = ["s1", "s2"];

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_mysql::fail_point::Mutant;
+use dm_mysql::fail_point::FenceMutant;
 use dm_tests::{
     Server, ServerKind,
     binlog_text::{self, ProofResult, Since, Tail},
@@ -17,15 +17,15 @@ use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
 use crate::{
-    worker_process::Life,
-    environment::{self, Stream},
     config::{self, Texts},
+    environment::{self, Stream},
+    worker_process::Life,
 };
 
 const SOON: Duration = Duration::from_secs(20);
 
 /// Runs the mutant's history twice: with the rule, and without it.
-pub(crate) async fn is_caught(stream: &Stream, mutant: Mutant) -> Result<()> {
+pub(crate) async fn is_caught(stream: &Stream, mutant: FenceMutant) -> Result<()> {
     let (verdict, difference) = history(stream, mutant, false).await.context("with the rule")?;
     ensure!(verdict.is_proven() && difference.is_none(), "not proven with the rule: {difference:?} {verdict}");
     let (verdict, difference) = history(stream, mutant, true).await.context("without the rule")?;
@@ -38,19 +38,22 @@ pub(crate) async fn is_caught(stream: &Stream, mutant: Mutant) -> Result<()> {
     );
     ensure!(!verdict.is_proven(), "the proof does not notice {}: {verdict}", mutant.as_str());
     // an old write that a later one replaces can only be found by the proof from the binlogs
-    ensure!(mutant != Mutant::NoFenceCheck || difference.is_none(), "rows were expected to be equal: {difference:?}");
+    ensure!(
+        mutant != FenceMutant::NoFenceCheck || difference.is_none(),
+        "rows were expected to be equal: {difference:?}"
+    );
     Ok(())
 }
 
-async fn history(stream: &Stream, mutant: Mutant, is_on: bool) -> Result<(ProofResult, Option<String>)> {
+async fn history(stream: &Stream, mutant: FenceMutant, is_on: bool) -> Result<(ProofResult, Option<String>)> {
     let schema = format!("{}{}", mutant.as_str().replace('-', "_"), u8::from(is_on));
     let target = stream.servers.target(ServerKind::MariaDb);
     let proxy = LossyProxy::start(target.port()).await?;
     let mut trial = Trial::begin(stream, schema, mutant, is_on, proxy.port()).await?;
     let ran = match mutant {
-        Mutant::NoFenceCheck => trial.an_owner_sleeps().await,
-        Mutant::ResumeWithoutCommittedAbove => trial.transactions_wait_above_the_watermark().await,
-        Mutant::UnknownCommitIsFailure => trial.an_answer_is_lost(&proxy).await,
+        FenceMutant::NoFenceCheck => trial.an_owner_sleeps().await,
+        FenceMutant::ResumeWithoutCommittedAbove => trial.transactions_wait_above_the_watermark().await,
+        FenceMutant::UnknownCommitIsFailure => trial.an_answer_is_lost(&proxy).await,
     };
     let logs: String = trial.lives.iter().map(Life::log_tail).collect();
     let outcome = match ran {
@@ -82,7 +85,13 @@ struct Trial<'a> {
 
 impl<'a> Trial<'a> {
     /// Creates a table with a key and one without, and starts an owner that replicates them.
-    async fn begin(stream: &'a Stream, schema: String, mutant: Mutant, is_on: bool, target_port: u16) -> Result<Self> {
+    async fn begin(
+        stream: &'a Stream,
+        schema: String,
+        mutant: FenceMutant,
+        is_on: bool,
+        target_port: u16,
+    ) -> Result<Self> {
         let kind = ServerKind::MariaDb;
         let (source, target) = (stream.servers.source(kind), stream.servers.target(kind));
         // the tables exist before the task, so if it begins too early, the target refuses nothing
@@ -107,7 +116,7 @@ impl<'a> Trial<'a> {
                 chunk_rows: 1000,
             }),
         };
-        let sleeps = mutant == Mutant::NoFenceCheck;
+        let sleeps = mutant == FenceMutant::NoFenceCheck;
         let mutant = if is_on { mutant.as_str() } else { "" };
         let mut trial =
             Self { stream, source, target, schema, source_id, meta, texts, mutant, sleeps, lives: Vec::new(), since };

@@ -16,10 +16,10 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
     cell::{Action, Cell, Scenario, Trap},
-    worker_process::Life,
-    load::{self, Load},
-    environment::{self, Stream},
     config::{self, Texts},
+    environment::{self, Stream},
+    load::{self, Load},
+    worker_process::Life,
 };
 
 const SOON: Duration = Duration::from_secs(40);

@@ -301,7 +301,7 @@ impl Group {
         Ok(Self { locks, source, report, announcements })
     }
 
-    fn call(&mut self) -> dm_shard::Answer {
+    fn call(&mut self) -> dm_shard::LockAnswer {
         self.report.version += 1;
         self.locks.on_report(&self.source, Epoch(1), self.report.clone());
         self.locks.answer(&self.source)

@@ -10,8 +10,8 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 
 use super::{
-    pair::Pair,
     cluster_fixture::Whole,
+    pair::Pair,
     writers::{Kind, Writer},
 };
 

@@ -11,8 +11,8 @@ use dm_worker::{
     assignment::{Assignment, PasswordKey},
     status::Board,
     unit::{
-        Context, Leave, Stop,
-        config::Resolved,
+        Leave, Stop, UnitContext,
+        config::ResolvedSubtask,
         ownership::{FullCopy, Ownership},
         snapshot,
     },
@@ -75,7 +75,7 @@ impl Bench {
         Ok(number.flatten().unwrap_or_default())
     }
 
-    pub(crate) fn context(&self, epoch: u64) -> Result<(Context, Resolved)> {
+    pub(crate) fn context(&self, epoch: u64) -> Result<(UnitContext, ResolvedSubtask)> {
         let port = self.server.port();
         let task_yaml = format!(
             "name: copy\ntask-mode: all\nmeta-schema: dm_meta\n\
@@ -100,9 +100,10 @@ impl Bench {
             table_commands: Vec::new(),
             take_over: false,
         };
-        let resolved = Resolved::of(&assignment, &PasswordKey::None).map_err(|report| anyhow::anyhow!("{report}"))?;
+        let resolved =
+            ResolvedSubtask::of(&assignment, &PasswordKey::None).map_err(|report| anyhow::anyhow!("{report}"))?;
         let id = SubtaskId::new(TaskName::parse("copy")?, SourceId::parse("one")?);
-        let context = Context {
+        let context = UnitContext {
             cluster_id: ClusterId("cluster-a".to_owned()),
             secret_key: PasswordKey::None,
             cell: self.board.open(id.clone(), Epoch(epoch), 1),

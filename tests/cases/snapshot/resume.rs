@@ -8,8 +8,8 @@ use dm_tests::{
 };
 
 use super::{
-    pair::Pair,
     cluster_fixture::{READER, Whole},
+    pair::Pair,
     writers::{Kind, Writer},
 };
 

@@ -9,8 +9,8 @@ use dm_worker::unit::UnitEnd;
 
 use crate::{
     fixture::Bench,
-    source_proxy::{Harm, Middleman},
     on_pairs,
+    source_proxy::{Harm, Middleman},
 };
 
 const TABLES: [&str; 3] = [

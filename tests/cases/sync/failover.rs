@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, wait};
 use mysql_async::{Row, prelude::Queryable};
 
-use crate::{fixture::Bench, source_proxy::Middleman, on_pairs};
+use crate::{fixture::Bench, on_pairs, source_proxy::Middleman};
 
 const TABLES: [&str; 3] =
     ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.bag (a INT, b INT)"];

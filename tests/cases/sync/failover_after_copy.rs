@@ -7,10 +7,10 @@ use dm_tests::{ServerKind, ServerOptions, wait};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::Bench,
     failover::{caught_up, promote, replica_of},
-    source_proxy::Middleman,
+    fixture::Bench,
     on_pairs,
+    source_proxy::Middleman,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);

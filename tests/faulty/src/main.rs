@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use dm_worker::{
     boot, fail_point,
-    flags::{self, Parsed},
+    flags::{self, WorkerInvocation},
 };
 
 fn main() -> ExitCode {
@@ -18,12 +18,12 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let (file, flags) = match flags::parse(std::env::args().collect()) {
-        Parsed::Run { file, flags } => (file, *flags),
-        Parsed::Print(text) => {
+        WorkerInvocation::Run { file, flags } => (file, *flags),
+        WorkerInvocation::Print(text) => {
             print!("{text}");
             return ExitCode::SUCCESS;
         }
-        Parsed::Refused(text) => {
+        WorkerInvocation::Refused(text) => {
             eprint!("{text}");
             return ExitCode::from(2);
         }

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use dm_fence::{
-    Acknowledged, Attempt, CommitVerdict, DdlAnswer, DdlRun, DdlStep, FenceVerdict, Intent, Mark, ProgressRow, Session,
-    StreamId,
+    Acknowledged, Attempt, CommitVerdict, ComparisonMark, DdlAnswer, DdlRun, DdlStep, FenceVerdict, Intent,
+    ProgressRow, RegisteredSession, StreamId,
 };
 use dm_model::Epoch;
 
@@ -23,9 +23,9 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Applier {
     pub row: ProgressRow,
-    pub connection: Option<Session>,
+    pub connection: Option<RegisteredSession>,
     /// Earlier connections of the applier that may be alive on the server.
-    stale: Vec<Session>,
+    stale: Vec<RegisteredSession>,
     /// How far the target's row_version is ahead of `row.row_version`.
     ahead: i64,
     pub task: Option<Task>,
@@ -33,7 +33,7 @@ pub struct Applier {
     /// The intent that is being announced.
     announced: Option<Intent>,
     /// Who had compared when COMMIT was sent.
-    mark: Mark,
+    mark: ComparisonMark,
 }
 
 impl Applier {
@@ -279,7 +279,7 @@ impl Ownership {
             target.connections.remove(&id);
             return Ok(of_fence(&rules.judge_update(&attempt, 0, row.as_ref())).unwrap_or(Went::TakeOverAgain));
         }
-        let session = Session {
+        let session = RegisteredSession {
             alias: None,
             server: target.run.clone(),
             connection: id,

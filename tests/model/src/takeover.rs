@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use dm_fence::{Answer, Claim, Ending, ProgressRow, Session, Step, StreamId, Takeover, without_ddls};
+use dm_fence::{
+    Claim, KillMethod, ProgressRow, RegisteredSession, StreamId, Takeover, TakeoverAnswer, TakeoverStep, without_ddls,
+};
 use dm_model::Epoch;
 
 use crate::{
@@ -17,7 +19,7 @@ use crate::{
 pub struct Taking {
     pub epoch: Epoch,
     pub takeover: Takeover,
-    pub session: Option<Session>,
+    pub session: Option<RegisteredSession>,
     /// What was read under the locks.
     locked: Vec<u16>,
 }
@@ -41,10 +43,10 @@ impl Taking {
     /// True when the next step waits: for a lock of someone else, or for a session that may not be killed to end by itself.
     pub fn waits(&self, scenario: &Scenario, target: &Target) -> bool {
         match self.takeover.step() {
-            Step::LockRows | Step::Claim { .. } => {
+            TakeoverStep::LockRows | TakeoverStep::Claim { .. } => {
                 target.is_locked(target.store.rows.keys().copied(), self.connection())
             }
-            Step::End(victim, Ending::Kill) => {
+            TakeoverStep::End(victim, KillMethod::Kill) => {
                 let is_there =
                     victim.server.is_same_run(&target.run) && target.connections.contains_key(&victim.connection);
                 scenario.no_kill && is_there
@@ -59,14 +61,15 @@ impl Taking {
         loop {
             let before = self.takeover.step();
             let answer = self.execute(scenario, target)?;
-            let stays = answer == Answer::StillThere;
+            let stays = answer == TakeoverAnswer::StillThere;
             self.takeover.answer(answer);
             let joins = match (before, self.takeover.step()) {
-                (_, Step::Connect | Step::Forget(_)) => true,
+                (_, TakeoverStep::Connect | TakeoverStep::Forget(_)) => true,
                 _ if scenario.fine || stays => false,
-                (Step::ReadSessions, Step::Kill(_) | Step::End(..)) | (Step::Kill(_), Step::Kill(_)) => true,
-                (Step::Forget(_), Step::End(..)) => true,
-                (Step::ReadIntents, Step::ReadRows) => true,
+                (TakeoverStep::ReadSessions, TakeoverStep::Kill(_) | TakeoverStep::End(..))
+                | (TakeoverStep::Kill(_), TakeoverStep::Kill(_)) => true,
+                (TakeoverStep::Forget(_), TakeoverStep::End(..)) => true,
+                (TakeoverStep::ReadIntents, TakeoverStep::ReadRows) => true,
                 _ => false,
             };
             if !joins || self.waits(scenario, target) {
@@ -77,7 +80,7 @@ impl Taking {
 
     /// True when a broken connection here leaves the target in a state of its own.
     pub fn may_lose(&self, scenario: &Scenario) -> bool {
-        scenario.fine || matches!(self.takeover.step(), Step::Claim { .. } | Step::ReadIntents)
+        scenario.fine || matches!(self.takeover.step(), TakeoverStep::Claim { .. } | TakeoverStep::ReadIntents)
     }
 
     /// The connection breaks at the step, which may have taken effect.
@@ -85,7 +88,7 @@ impl Taking {
         if effect {
             self.execute(scenario, target)?;
         }
-        self.takeover.answer(Answer::Lost);
+        self.takeover.answer(TakeoverAnswer::Lost);
         self.step(scenario, target)
     }
 
@@ -100,60 +103,66 @@ impl Taking {
         self.session = None;
     }
 
-    fn execute(&mut self, scenario: &Scenario, target: &mut Target) -> Result<Answer, String> {
+    fn execute(&mut self, scenario: &Scenario, target: &mut Target) -> Result<TakeoverAnswer, String> {
         let rules = scenario.rules;
         let step = self.takeover.step();
-        if step == Step::Connect {
+        if step == TakeoverStep::Connect {
             self.abandon(target);
             let connection = target.connect(self.epoch, 0);
-            let me = Session { server: target.run.clone(), connection, alias: None, epoch: self.epoch, applier: None };
+            let me = RegisteredSession {
+                server: target.run.clone(),
+                connection,
+                alias: None,
+                epoch: self.epoch,
+                applier: None,
+            };
             self.session = Some(me.clone());
-            return Ok(Answer::Connected(me));
+            return Ok(TakeoverAnswer::Connected(me));
         }
         let Some(me) = self.session.clone().filter(|me| target.is_alive(me.connection)) else {
-            return Ok(Answer::Lost);
+            return Ok(TakeoverAnswer::Lost);
         };
         Ok(match step {
-            Step::ReadSessions => {
+            TakeoverStep::ReadSessions => {
                 let sessions = target.store.sessions.iter().cloned().collect();
-                Answer::Sessions(without_ddls(sessions, &target.run, &target.executors()))
+                TakeoverAnswer::Sessions(without_ddls(sessions, &target.run, &target.executors()))
             }
-            Step::Kill(victim) => {
+            TakeoverStep::Kill(victim) => {
                 if !scenario.no_kill {
                     target.kill(&victim);
                 }
-                Answer::Killed
+                TakeoverAnswer::Killed
             }
-            Step::End(victim, Ending::Kill) => {
+            TakeoverStep::End(victim, KillMethod::Kill) => {
                 if !scenario.no_kill {
                     target.kill(&victim);
                 }
                 let stays =
                     victim.server.is_same_run(&target.run) && target.connections.contains_key(&victim.connection);
-                if stays { Answer::StillThere } else { Answer::Gone }
+                if stays { TakeoverAnswer::StillThere } else { TakeoverAnswer::Gone }
             }
-            Step::End(_, Ending::DeadAlready | Ending::WaitOut) => Answer::Gone,
-            Step::LockRows => {
+            TakeoverStep::End(_, KillMethod::DeadAlready | KillMethod::WaitOut) => TakeoverAnswer::Gone,
+            TakeoverStep::LockRows => {
                 self.locked = target.store.rows.keys().copied().collect();
                 if !rules.is(Mutant::ReadsWithoutLocks)
                     && let Some(connection) = target.connections.get_mut(&me.connection).map(Arc::make_mut)
                 {
                     connection.locks.extend(self.locked.iter().copied());
                 }
-                Answer::Rows(target.store.progress_rows())
+                TakeoverAnswer::Rows(target.store.progress_rows())
             }
-            Step::Claim { n_rows, insert } => return self.claim(scenario, target, &me, n_rows, insert),
-            Step::RollBack => {
+            TakeoverStep::Claim { n_rows, insert } => return self.claim(scenario, target, &me, n_rows, insert),
+            TakeoverStep::RollBack => {
                 self.unlock(target, &me);
-                Answer::RolledBack
+                TakeoverAnswer::RolledBack
             }
-            Step::Forget(victim) => {
+            TakeoverStep::Forget(victim) => {
                 target.commit_writes(Transaction { tag: None, writes: vec![Write::Forget(victim)] })?;
-                Answer::Deleted
+                TakeoverAnswer::Deleted
             }
-            Step::ReadIntents => {
+            TakeoverStep::ReadIntents => {
                 let low_watermark = target.store.max_low();
-                Answer::Intents(
+                TakeoverAnswer::Intents(
                     target
                         .store
                         .intents
@@ -164,15 +173,15 @@ impl Taking {
                 )
             }
             // Every DDL here is a transaction's, and is adopted.
-            Step::EndDdl(_) => return Err("a takeover ends a DDL that is to be adopted".to_owned()),
-            Step::ReadRows => {
+            TakeoverStep::EndDdl(_) => return Err("a takeover ends a DDL that is to be adopted".to_owned()),
+            TakeoverStep::ReadRows => {
                 let mut rows = target.store.progress_rows();
                 if rules.is(Mutant::ClaimsOwnAppliers) {
                     rows.iter_mut().for_each(|row| row.epoch = self.epoch);
                 }
-                Answer::Rows(rows)
+                TakeoverAnswer::Rows(rows)
             }
-            Step::Connect | Step::Finished(_) | Step::Stopped(_) => Answer::Lost,
+            TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => TakeoverAnswer::Lost,
         })
     }
 
@@ -180,13 +189,13 @@ impl Taking {
         &mut self,
         scenario: &Scenario,
         target: &mut Target,
-        me: &Session,
+        me: &RegisteredSession,
         n_rows: usize,
         insert: Vec<u16>,
-    ) -> Result<Answer, String> {
+    ) -> Result<TakeoverAnswer, String> {
         let store = &target.store;
         if store.rows.len() != n_rows || insert.iter().any(|applier| store.rows.contains_key(applier)) {
-            return Ok(Answer::Conflict);
+            return Ok(TakeoverAnswer::Conflict);
         }
         let own = self.takeover.claim().n_appliers;
         let claimed = |applier: &u16| !scenario.rules.is(Mutant::ClaimsOwnAppliers) || *applier < own;
@@ -198,10 +207,10 @@ impl Taking {
         writes.push(Write::Register(me.clone()));
         self.unlock(target, me);
         target.commit_writes(Transaction { tag: None, writes })?;
-        Ok(Answer::Claimed)
+        Ok(TakeoverAnswer::Claimed)
     }
 
-    fn unlock(&self, target: &mut Target, me: &Session) {
+    fn unlock(&self, target: &mut Target, me: &RegisteredSession) {
         if let Some(connection) = target.connections.get_mut(&me.connection).map(Arc::make_mut) {
             connection.locks.clear();
         }

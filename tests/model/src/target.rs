@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_fence::{FenceUpdate, Intent, IntentState, Observed, ProgressRow, SequenceNumber, ServerRun, Session};
+use dm_fence::{FenceUpdate, Intent, IntentState, Observed, ProgressRow, RegisteredSession, SequenceNumber, ServerRun};
 use dm_model::{ClusterId, Epoch};
 
 /// What took effect in the data, in the order of its commits.
@@ -22,7 +22,7 @@ pub enum Effect {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Store {
     pub rows: BTreeMap<u16, ProgressRow>,
-    pub sessions: BTreeSet<Session>,
+    pub sessions: BTreeSet<RegisteredSession>,
     pub intents: BTreeMap<(SequenceNumber, u32), Intent>,
     pub effects: Vec<Effect>,
 }
@@ -64,8 +64,8 @@ pub enum Write {
         epoch: Epoch,
     },
     InsertRow(ProgressRow),
-    Register(Session),
-    Forget(Session),
+    Register(RegisteredSession),
+    Forget(RegisteredSession),
     Intent(Intent),
     IntentDone(SequenceNumber, u32),
 }
@@ -170,7 +170,7 @@ impl Target {
     }
 
     /// Ends a connection of this run; what it had open is rolled back and what was under way to it is lost.
-    pub fn kill(&mut self, session: &Session) {
+    pub fn kill(&mut self, session: &RegisteredSession) {
         if session.server.is_same_run(&self.run) {
             self.connections.remove(&session.connection);
         }

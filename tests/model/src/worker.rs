@@ -10,11 +10,11 @@ use dm_fence::{
 };
 use dm_model::{BinlogPosition, Epoch};
 use dm_sync_core::{
-    appliers::{Appliers, SentBatch, Work},
+    appliers::{ApplierWork, Appliers, SentBatch},
     batch::Limit,
     engine::Reached,
-    graph::{Access, Graph, Load, Resource},
-    watermark::{Boundary, Outcome, Watermark},
+    graph::{Access, Graph, Resource, TransactionLoad},
+    watermark::{Boundary, TransactionOutcome, Watermark},
 };
 
 use crate::{
@@ -171,7 +171,7 @@ impl Ownership {
         let marks = transactions.iter().map(|transaction| (*transaction, None)).collect();
         let sent: Vec<SequenceNumber> = self.sent().collect();
         let mut progress =
-            Arc::make_mut(&mut self.appliers).start(applier, Work::Batch(batch), marks, None, &self.watermark);
+            Arc::make_mut(&mut self.appliers).start(applier, ApplierWork::Batch(batch), marks, None, &self.watermark);
         if scenario.rules.is(Mutant::ListsWhatIsSent) {
             sent.into_iter().for_each(|transaction| progress.committed_above.insert(transaction));
         }
@@ -195,15 +195,20 @@ impl Ownership {
     pub fn idle(&mut self) -> Result<(), String> {
         let Some(applier) = self.appliers.free() else { return Ok(()) };
         let batch = Arc::make_mut(&mut self.appliers).batch();
-        let progress =
-            Arc::make_mut(&mut self.appliers).start(applier, Work::Idle { batch }, Vec::new(), None, &self.watermark);
+        let progress = Arc::make_mut(&mut self.appliers).start(
+            applier,
+            ApplierWork::Idle { batch },
+            Vec::new(),
+            None,
+            &self.watermark,
+        );
         self.give(applier, |row| Ok(Task::Idle { update: row.advance(progress)? }))
     }
 
     pub fn start_ddl(&mut self, rules: Rules) -> Result<(), String> {
         let Some(applier) = self.appliers.free() else { return Ok(()) };
         let Some(transaction) = Arc::make_mut(&mut self.graph).take_solo() else { return Ok(()) };
-        let work = Work::Ddl { transaction, piece: 0 };
+        let work = ApplierWork::Ddl { transaction, piece: 0 };
         let progress =
             Arc::make_mut(&mut self.appliers).start(applier, work, vec![(transaction, None)], None, &self.watermark);
         let run = rules.adopt(self.intents.get(&(transaction, 0)).cloned());
@@ -250,13 +255,13 @@ fn read(scenario: &Scenario, resume: &Resume, watermark: &mut Watermark, graph: 
         let position = BinlogPosition::new("b", transaction.0);
         let boundary = of.ends_transaction.then_some(Boundary { position, gtid: None });
         if resume.skips(transaction) || of.kind == Kind::Filtered {
-            watermark.register(Outcome::Committed, boundary, None);
+            watermark.register(TransactionOutcome::Committed, boundary, None);
             continue;
         }
-        watermark.register(Outcome::Pending, boundary, None);
+        watermark.register(TransactionOutcome::Pending, boundary, None);
         let (load, access) = match of.kind {
-            Kind::Ddl => (Load::Solo, Access::Exclusive),
-            Kind::Rows | Kind::Filtered => (Load::Rows { n_rows: 1, n_bytes: 1 }, Access::Shared),
+            Kind::Ddl => (TransactionLoad::Solo, Access::Exclusive),
+            Kind::Rows | Kind::Filtered => (TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, Access::Shared),
         };
         graph.add(transaction, load, of.keys.to_vec(), vec![(Resource(of.table), access)]);
     }

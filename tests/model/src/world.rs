@@ -5,7 +5,7 @@
 
 use std::{fmt, sync::Arc};
 
-use dm_fence::{DdlStep, SequenceNumber, Step, StreamId};
+use dm_fence::{DdlStep, SequenceNumber, StreamId, TakeoverStep};
 use dm_model::Epoch;
 
 use crate::{
@@ -232,14 +232,16 @@ impl Scenario {
 
     fn taking_actions(&self, state: &State, w: usize, taking: &Taking, actions: &mut Vec<Action>) {
         if taking.waits(self, &state.target) {
-            if state.left.lock_timeouts > 0 && matches!(taking.takeover.step(), Step::LockRows | Step::Claim { .. }) {
+            if state.left.lock_timeouts > 0
+                && matches!(taking.takeover.step(), TakeoverStep::LockRows | TakeoverStep::Claim { .. })
+            {
                 actions.push(Action::TakeTimeout(w));
             }
         } else {
             actions.push(Action::Take(w));
             if state.left.losses > 0 && taking.may_lose(self) {
                 actions.push(Action::TakeLost(w, false));
-                if matches!(taking.takeover.step(), Step::Claim { .. }) {
+                if matches!(taking.takeover.step(), TakeoverStep::Claim { .. }) {
                     actions.push(Action::TakeLost(w, true));
                 }
             }
@@ -359,7 +361,7 @@ impl Scenario {
             (Action::Take(_), Role::Taking(taking)) => taking.step(self, target)?,
             (Action::TakeLost(_, effect), Role::Taking(taking)) => taking.lose(self, target, effect)?,
             (Action::TakeTimeout(_), Role::Taking(taking)) => {
-                taking.takeover.answer(dm_fence::Answer::LockTimeout);
+                taking.takeover.answer(dm_fence::TakeoverAnswer::LockTimeout);
             }
             (Action::Batch(_, n), Role::Running(running)) => running.batch(self, n)?,
             (Action::Idle(_), Role::Running(running)) => running.idle()?,
@@ -420,7 +422,7 @@ impl Scenario {
     fn after_takeover(&self, target: &mut Target, w: usize, worker: &mut Worker) -> Result<(), String> {
         let Role::Taking(taking) = &mut worker.role else { return Ok(()) };
         match taking.takeover.step() {
-            Step::Finished(taken) => {
+            TakeoverStep::Finished(taken) => {
                 let Some(session) = taking.session.take() else {
                     return Err("a takeover without a session".to_owned());
                 };
@@ -430,7 +432,7 @@ impl Scenario {
                 target.commit_writes(Transaction { tag: None, writes: vec![Write::Forget(session)] })?;
                 worker.role = Role::Running(Box::new(running));
             }
-            Step::Stopped(stop) => {
+            TakeoverStep::Stopped(stop) => {
                 let epoch = taking.epoch;
                 taking.abandon(target);
                 let end = match stop {

@@ -15,8 +15,8 @@ use std::{
 use dm_model::SubtaskId;
 use dm_raft::{
     codec,
-    parts::Applied,
-    types::{Answer, Entry, LogId},
+    parts::AppliedState,
+    types::{ApplyResponse, LogEntry, LogId},
 };
 use dm_state::{Reply, State};
 use openraft::EntryPayload;
@@ -322,7 +322,7 @@ pub fn tick() {
 }
 
 /// Applies an entry with production's machine and shows it to the checkers.
-pub fn applying(node: u64, applied: &Applied, entry: Entry) -> io::Result<Answer> {
+pub fn applying(node: u64, applied: &AppliedState, entry: LogEntry) -> io::Result<ApplyResponse> {
     let before = applied.state();
     let log_id = entry.log_id;
     let (command, hash) = match &entry.payload {

@@ -4,8 +4,8 @@
 //! call the same functions for decisions: timers and health of sessions, expiry, placement, assignments, and the
 //! meaning of reports.
 
-pub mod worker_stream;
 mod duties;
+pub mod worker_stream;
 
 use std::{
     collections::BTreeMap,

@@ -14,7 +14,7 @@ use std::{
 
 use dm_raft::{
     parts,
-    types::{Entry, LogId, Vote},
+    types::{LogEntry, LogId, Vote},
 };
 use openraft::{
     OptionalSend, RaftLogReader,
@@ -49,7 +49,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Facts {
-    entries: BTreeMap<u64, Entry>,
+    entries: BTreeMap<u64, LogEntry>,
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
@@ -167,7 +167,7 @@ fn answer(jobs: Vec<Job>, is_safe: bool) {
 }
 
 impl RaftLogReader<SimConfig> for LogStore {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<LogEntry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -222,7 +222,7 @@ impl RaftLogStorage<SimConfig> for LogStore {
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<SimConfig>) -> Result<(), io::Error>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut writes = Vec::new();

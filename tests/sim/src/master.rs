@@ -9,7 +9,7 @@ mod start;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use dm_raft::{node::LeaderToken, parts::Applied};
+use dm_raft::{node::LeaderToken, parts::AppliedState};
 use dm_state::State;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 
@@ -28,7 +28,7 @@ pub const WAIT_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
 pub struct Service {
     pub node: u64,
     pub raft: Raft,
-    pub applied: Arc<Applied>,
+    pub applied: Arc<AppliedState>,
     /// The applied index.
     pub revision: WatchReceiver<u64>,
     token: Mutex<Option<LeaderToken>>,

@@ -1,13 +1,13 @@
 //! The state machine as Raft uses it: production's, with snapshots on the simulated disk.
 //!
-//! It replaces `dm_raft::state_machine::Machine`; decoding, applying and the format of snapshots are production code. Every
-//! applied entry is passed to the checkers.
+//! It replaces `dm_raft::state_machine::Machine`; decoding, applying and the format of snapshots are production code.
+//! Every applied entry is passed to the checkers.
 
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use dm_raft::{
-    parts::{self, Applied},
+    parts::{self, AppliedState},
     types::{LogId, SnapshotMeta, StoredMembership},
 };
 use futures::{Stream, StreamExt};
@@ -26,15 +26,15 @@ use crate::{
 
 pub struct Machine {
     node: u64,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     /// The applied index, for those who wait in the simulation.
     revision: WatchSender<u64>,
     disk: Disk,
 }
 
 impl Machine {
-    pub fn new(node: u64, disk: Disk) -> (Self, Arc<Applied>, WatchReceiver<u64>) {
-        let applied = Arc::new(Applied::new());
+    pub fn new(node: u64, disk: Disk) -> (Self, Arc<AppliedState>, WatchReceiver<u64>) {
+        let applied = Arc::new(AppliedState::new());
         let (revision, seen) = runtime::watch_channel(0);
         (Self { node, applied: Arc::clone(&applied), revision, disk }, applied, seen)
     }
@@ -87,7 +87,7 @@ impl RaftStateMachine<SimConfig> for Machine {
 }
 
 pub struct Builder {
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     disk: Disk,
 }
 

@@ -14,7 +14,7 @@ use std::{
 
 use dm_fence::{
     ProgressRow,
-    session::{ServerRun, Session},
+    session::{RegisteredSession, ServerRun},
 };
 use dm_model::SubtaskId;
 use tokio::sync::Notify;
@@ -61,7 +61,7 @@ struct State {
     next: u64,
     open: BTreeMap<u64, Open>,
     rows: BTreeMap<ApplierKey, ProgressRow>,
-    sessions: BTreeMap<SubtaskId, Vec<Session>>,
+    sessions: BTreeMap<SubtaskId, Vec<RegisteredSession>>,
     locks: BTreeMap<ApplierKey, u64>,
 }
 
@@ -74,7 +74,7 @@ struct Open {
 struct Transaction {
     rows: BTreeMap<ApplierKey, ProgressRow>,
     transactions: Vec<(ApplierKey, u64)>,
-    session: Option<(SubtaskId, Session)>,
+    session: Option<(SubtaskId, RegisteredSession)>,
 }
 
 /// Serves until the world ends, in the present process.

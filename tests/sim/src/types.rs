@@ -1,14 +1,14 @@
 //! Raft's types: production's in everything but the runtime, so entries, votes and snapshots are the same.
 
 use bytes::Bytes;
-use dm_raft::types::{Answer, MasterNode, Proposal};
+use dm_raft::types::{ApplyResponse, MasterNode, Proposal};
 
-use crate::{state_machine::Machine, runtime::SimRuntime};
+use crate::{runtime::SimRuntime, state_machine::Machine};
 
 openraft::declare_raft_types!(
     pub SimConfig:
         D = Proposal,
-        R = Answer,
+        R = ApplyResponse,
         NodeId = u64,
         Node = MasterNode,
         AsyncRuntime = SimRuntime,

@@ -11,8 +11,8 @@ use std::{
 
 use dm_config::{TaskConfig, task::ShardMode};
 use dm_model::TaskName;
-use dm_shard::{Answer, Locks, Mode, Report};
-use dm_worker::lock_client::{self, LockClient, Question};
+use dm_shard::{LockAnswer, Locks, Mode, Report};
+use dm_worker::lock_client::{self, LockClient, LockQuestion};
 
 type Leaders = BTreeMap<(TaskName, u16), Weak<Mutex<State>>>;
 
@@ -66,12 +66,12 @@ impl Leader {
         let (client, requests) = LockClient::channel();
         let state = Arc::new(Mutex::new(State { locks: Locks::new(Mode::Pessimistic), is_reachable: true, client }));
         let weak = Arc::downgrade(&state);
-        let ask = move |question: Question| ready(weak.upgrade().and_then(|state| Self(state).answer(question)));
+        let ask = move |question: LockQuestion| ready(weak.upgrade().and_then(|state| Self(state).answer(question)));
         tokio::spawn(lock_client::serve(requests, ask));
         Self(state)
     }
 
-    fn answer(&self, Question { id, epoch, version, report }: Question) -> Option<Answer> {
+    fn answer(&self, LockQuestion { id, epoch, version, report }: LockQuestion) -> Option<LockAnswer> {
         let mut state = self.state();
         if !state.is_reachable || state.locks.has_report(&id.source, epoch, version + 1) {
             return None;

@@ -4,23 +4,23 @@ use dm_model::Flavor;
 
 /// How much memory one event may need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct DecodeLimits {
     /// Bytes of one event as sent. Servers write at most `max_allowed_packet`, which is 1 GiB at most.
     pub event_bytes: u64,
     /// Bytes of one unpacked part: rows of a compressed rows event, one inner event of a payload, one column.
     pub unpacked_bytes: u64,
 }
 
-impl Default for Limits {
+impl Default for DecodeLimits {
     fn default() -> Self {
         Self { event_bytes: 2 << 30, unpacked_bytes: 2 << 30 }
     }
 }
 
 /// What the decoder knows of the stream that an event is in.
-pub(crate) struct Context {
+pub(crate) struct DecodeContext {
     pub(crate) flavor: Flavor,
-    pub(crate) limits: Limits,
+    pub(crate) limits: DecodeLimits,
     pub(crate) table_map_short_ids: bool,
     pub(crate) rows_v1_short_ids: bool,
 }

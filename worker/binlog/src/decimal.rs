@@ -5,13 +5,13 @@
 
 use crate::{
     cursor::Cursor,
-    value::{DecimalText, Reason, SHORT},
+    value::{DecimalText, SHORT, ValueProblem},
 };
 
 const DIGITS_PER_WORD: usize = 9;
 const BYTES_OF_DIGITS: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
-pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) -> Result<DecimalText, Reason> {
+pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) -> Result<DecimalText, ValueProblem> {
     let (precision, scale) = (usize::from(precision), usize::from(scale));
     let whole = precision.checked_sub(scale).ok_or("its scale is larger than its precision")?;
     let (first_digits, whole_words) = (whole % DIGITS_PER_WORD, whole / DIGITS_PER_WORD);
@@ -21,7 +21,7 @@ pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) ->
     let negative = bytes.rest().first().is_some_and(|first| first & 0x80 == 0);
 
     let mut sign_bit = 0x80_u8;
-    let mut word = |digits: usize| -> Result<u32, Reason> {
+    let mut word = |digits: usize| -> Result<u32, ValueProblem> {
         let n = BYTES_OF_DIGITS[digits];
         let raw = bytes.get(n).ok_or(SHORT)?;
         let mut value = 0_u32;
@@ -74,9 +74,9 @@ pub(crate) fn read_decimal(cursor: &mut Cursor<'_>, precision: u8, scale: u8) ->
     }
 }
 
-const TOO_LONG: Reason = "it has too many digits";
+const TOO_LONG: ValueProblem = "it has too many digits";
 
-fn push_digits(text: &mut [u8], len: &mut usize, mut value: u32, digits: usize) -> Result<(), Reason> {
+fn push_digits(text: &mut [u8], len: &mut usize, mut value: u32, digits: usize) -> Result<(), ValueProblem> {
     let room = text.get_mut(*len..*len + digits).ok_or(TOO_LONG)?;
     for digit in room.iter_mut().rev() {
         *digit = b'0' + (value % 10) as u8;

@@ -7,7 +7,7 @@ use dm_model::Flavor;
 
 use crate::{
     Error,
-    context::{Context, Limits},
+    context::{DecodeContext, DecodeLimits},
     cursor::Cursor,
     event::{Body, Event, FormatDescription},
     frame::{self, ChecksumAlgorithm, EventType, Header},
@@ -17,13 +17,13 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Decoder {
     flavor: Flavor,
-    limits: Limits,
-    format: Option<Format>,
+    limits: DecodeLimits,
+    format: Option<EventFormat>,
 }
 
 /// What a format description defines for the events after it.
 #[derive(Debug, Clone)]
-struct Format {
+struct EventFormat {
     checksum: ChecksumAlgorithm,
     /// Very old servers use table ids of 4 bytes in rows events and table maps; a post-header of 6 bytes shows it.
     table_map_short_ids: bool,
@@ -32,14 +32,14 @@ struct Format {
 
 impl Decoder {
     pub fn new(flavor: Flavor) -> Self {
-        Self { flavor, limits: Limits::default(), format: None }
+        Self { flavor, limits: DecodeLimits::default(), format: None }
     }
 
-    pub fn with_limits(flavor: Flavor, limits: Limits) -> Self {
+    pub fn with_limits(flavor: Flavor, limits: DecodeLimits) -> Self {
         Self { flavor, limits, format: None }
     }
 
-    pub fn limits(&self) -> Limits {
+    pub fn limits(&self) -> DecodeLimits {
         self.limits
     }
 
@@ -68,7 +68,7 @@ impl Decoder {
         }
         if header.event_type == EventType::FORMAT_DESCRIPTION {
             let description = FormatDescription::read(&header, raw)?;
-            self.format = Some(Format {
+            self.format = Some(EventFormat {
                 checksum: description.checksum,
                 table_map_short_ids: description.post_header_len(EventType::TABLE_MAP) == Some(6),
                 rows_v1_short_ids: description.post_header_len(EventType::WRITE_ROWS_V1) == Some(6),
@@ -115,7 +115,7 @@ impl Decoder {
     fn body<'a>(&self, header: Header, covered: &'a [u8]) -> Result<Event<'a>, Error> {
         let mut cursor = Cursor::new(covered);
         cursor.take(Header::BYTES, "the event header")?;
-        let context = Context {
+        let context = DecodeContext {
             flavor: self.flavor,
             limits: self.limits,
             table_map_short_ids: self.format.as_ref().is_some_and(|format| format.table_map_short_ids),

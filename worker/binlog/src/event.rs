@@ -14,16 +14,16 @@ pub mod simple;
 use dm_model::Flavor;
 
 pub use format_description::FormatDescription;
-pub use gtid::Gtid;
+pub use gtid::GtidEvent;
 pub use load::{AppendBlock, ExecuteLoadQuery};
 pub use mariadb::{GtidList, MariaDbGtid, StartEncryption, XaState};
 pub use query::{CharsetTriple, Query, StatusVars};
 pub use session::{Intvar, IntvarKind, Rand, UserVar};
-pub use simple::{Heartbeat, Incident, Rotate, XaPrepare, Xid};
+pub use simple::{HeartbeatEvent, Incident, Rotate, XaPrepare, XidEvent};
 
 use crate::{
     Error,
-    context::Context,
+    context::DecodeContext,
     cursor::Cursor,
     frame::{EventType, Header},
     payload::TransactionPayload,
@@ -61,11 +61,11 @@ pub enum Body<'a> {
     /// The server closed the file for good (shutdown); the next file follows without a rotate.
     Stop,
     Query(Query<'a>),
-    Xid(Xid),
+    Xid(XidEvent),
     TableMap(TableMap<'a>),
     Rows(Rows<'a>),
     /// MySQL: GTID, anonymous and tagged GTID.
-    Gtid(Gtid),
+    Gtid(GtidEvent),
     PreviousGtids(dm_model::gtid::mysql::Set),
     MariaDbGtid(MariaDbGtid<'a>),
     GtidList(GtidList),
@@ -79,7 +79,7 @@ pub enum Body<'a> {
     StartEncryption(StartEncryption),
     TransactionPayload(TransactionPayload<'a>),
     XaPrepare(XaPrepare<'a>),
-    Heartbeat(Heartbeat<'a>),
+    Heartbeat(HeartbeatEvent<'a>),
     Incident(Incident<'a>),
     Intvar(Intvar),
     Rand(Rand),
@@ -100,7 +100,7 @@ pub enum Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    pub(crate) fn read(header: &Header, mut cursor: Cursor<'a>, context: &Context) -> Result<Self, Error> {
+    pub(crate) fn read(header: &Header, mut cursor: Cursor<'a>, context: &DecodeContext) -> Result<Self, Error> {
         const FIRST_OF_MARIADB: u8 = 160;
         let event_type = header.event_type;
         let unknown = Self::Unknown { event_type, ignorable: header.is_ignorable() };
@@ -112,7 +112,7 @@ impl<'a> Body<'a> {
             EventType::STOP => Self::Stop,
             EventType::QUERY => Self::Query(Query::read(cursor)?),
             EventType::QUERY_COMPRESSED => Self::Query(Query::read_compressed(cursor, context.limits.unpacked_bytes)?),
-            EventType::XID => Self::Xid(Xid(cursor.u64("the transaction number of an XID event")?)),
+            EventType::XID => Self::Xid(XidEvent(cursor.u64("the transaction number of an XID event")?)),
             EventType::TABLE_MAP => Self::TableMap(TableMap::read(cursor, context.table_map_short_ids)?),
             EventType::WRITE_ROWS_V1
             | EventType::UPDATE_ROWS_V1
@@ -130,9 +130,9 @@ impl<'a> Body<'a> {
                 Some(rows) => Self::Rows(rows),
                 None => unknown,
             },
-            EventType::GTID => Self::Gtid(Gtid::read(cursor, false)?),
-            EventType::ANONYMOUS_GTID => Self::Gtid(Gtid::read(cursor, true)?),
-            EventType::GTID_TAGGED => Self::Gtid(Gtid::read_tagged(cursor)?),
+            EventType::GTID => Self::Gtid(GtidEvent::read(cursor, false)?),
+            EventType::ANONYMOUS_GTID => Self::Gtid(GtidEvent::read(cursor, true)?),
+            EventType::GTID_TAGGED => Self::Gtid(GtidEvent::read_tagged(cursor)?),
             EventType::PREVIOUS_GTIDS => Self::PreviousGtids(gtid::read_previous(cursor)?),
             EventType::MARIADB_GTID => Self::MariaDbGtid(MariaDbGtid::read(header, cursor)?),
             EventType::GTID_LIST => Self::GtidList(GtidList::read(cursor)?),
@@ -145,8 +145,8 @@ impl<'a> Body<'a> {
             EventType::START_ENCRYPTION => Self::StartEncryption(StartEncryption::read(cursor)?),
             EventType::TRANSACTION_PAYLOAD => Self::TransactionPayload(TransactionPayload::read(cursor)?),
             EventType::XA_PREPARE => Self::XaPrepare(XaPrepare::read(cursor)?),
-            EventType::HEARTBEAT => Self::Heartbeat(Heartbeat::read(header, cursor, context.flavor)?),
-            EventType::HEARTBEAT_V2 => Self::Heartbeat(Heartbeat::read_v2(cursor)?),
+            EventType::HEARTBEAT => Self::Heartbeat(HeartbeatEvent::read(header, cursor, context.flavor)?),
+            EventType::HEARTBEAT_V2 => Self::Heartbeat(HeartbeatEvent::read_v2(cursor)?),
             EventType::INCIDENT => Self::Incident(Incident::read(cursor)?),
             EventType::INTVAR => Self::Intvar(Intvar::read(cursor)?),
             EventType::RAND => Self::Rand(Rand::read(cursor)?),

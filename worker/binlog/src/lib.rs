@@ -2,10 +2,10 @@
 //! values, MySQL's binary JSON to text.
 //!
 //! There is no I/O. The input is what a server sends (or a binlog file contains) and is never trusted: truncated or
-//! corrupt bytes are an [`Error`], never a panic, and never need more memory than [`Limits`] allows.
+//! corrupt bytes are an [`Error`], never a panic, and never need more memory than [`DecodeLimits`] allows.
 //!
 //! [`Decoder::decode`] returns an [`Event`]. A table map is given to [`Tables::learn`], which compiles a
-//! [`rows::Plan`]. With this plan, a rows event is read. A transaction payload contains further events.
+//! [`rows::DecodePlan`]. With this plan, a rows event is read. A transaction payload contains further events.
 
 mod context;
 mod cursor;
@@ -23,12 +23,12 @@ pub mod table_map;
 pub mod tables;
 pub mod value;
 
-pub use context::Limits;
+pub use context::DecodeLimits;
 pub use decoder::Decoder;
 pub use error::Error;
 pub use event::{Body, Event};
 pub use frame::{EventType, Header};
-pub use rows::{Plan, Rows, RowsKind};
+pub use rows::{DecodePlan, Rows, RowsKind};
 pub use table_map::TableMap;
-pub use tables::{Table, Tables};
+pub use tables::{MappedTable, Tables};
 pub use value::Value;

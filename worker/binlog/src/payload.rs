@@ -8,7 +8,7 @@ use std::{
     ops::Range,
 };
 
-use crate::{Error, Limits, cursor::Cursor, frame::Header};
+use crate::{DecodeLimits, Error, cursor::Cursor, frame::Header};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
@@ -63,28 +63,28 @@ impl<'a> TransactionPayload<'a> {
     }
 
     /// Reads the inner events one by one, in order.
-    pub fn events(&self, limits: Limits) -> Result<InnerEvents<'a>, Error> {
+    pub fn events(&self, limits: DecodeLimits) -> Result<InnerEvents<'a>, Error> {
         InnerEvents::new(self.compression, Packed::Borrowed(self.data), limits)
     }
 
     /// Where in the event `raw`, from which this was decoded, the packed bytes stand.
-    pub fn place(&self, raw: &[u8]) -> Option<Place> {
+    pub fn place(&self, raw: &[u8]) -> Option<PayloadRange> {
         let start = (self.data.as_ptr() as usize).checked_sub(raw.as_ptr() as usize)?;
         let range = start..start.checked_add(self.data.len())?;
-        (range.end <= raw.len()).then_some(Place { compression: self.compression, range })
+        (range.end <= raw.len()).then_some(PayloadRange { compression: self.compression, range })
     }
 }
 
 /// Compressed events within the bytes of an event, when the decoded event itself does not exist any more.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct PayloadRange {
     compression: Compression,
     range: Range<usize>,
 }
 
-impl Place {
+impl PayloadRange {
     /// As [`TransactionPayload::events`], but it takes the event's own bytes, so that the payload is not copied.
-    pub fn events(self, mut raw: Vec<u8>, limits: Limits) -> Result<InnerEvents<'static>, Error> {
+    pub fn events(self, mut raw: Vec<u8>, limits: DecodeLimits) -> Result<InnerEvents<'static>, Error> {
         raw.truncate(self.range.end);
         let mut packed = io::Cursor::new(raw);
         packed.set_position(self.range.start as u64);
@@ -94,7 +94,7 @@ impl Place {
 
 const PAYLOAD: &str = "a transaction payload";
 
-enum Source<'a> {
+enum PayloadSource<'a> {
     Plain(Packed<'a>),
     Zstd(Box<zstd::stream::read::Decoder<'static, Packed<'a>>>),
 }
@@ -132,7 +132,7 @@ impl BufRead for Packed<'_> {
 
 /// The raw inner events; each is to be given to [`crate::Decoder::decode_inner`].
 pub struct InnerEvents<'a> {
-    source: Source<'a>,
+    source: PayloadSource<'a>,
     raw: Vec<u8>,
     limit: u64,
 }
@@ -144,19 +144,19 @@ impl std::fmt::Debug for InnerEvents<'_> {
 }
 
 impl<'a> InnerEvents<'a> {
-    fn new(compression: Compression, packed: Packed<'a>, limits: Limits) -> Result<Self, Error> {
+    fn new(compression: Compression, packed: Packed<'a>, limits: DecodeLimits) -> Result<Self, Error> {
         let source = match compression {
-            Compression::None => Source::Plain(packed),
+            Compression::None => PayloadSource::Plain(packed),
             Compression::Zstd => {
                 let decoder = zstd::stream::read::Decoder::with_buffer(packed);
-                Source::Zstd(Box::new(decoder.map_err(|source| Error::Decompress { what: PAYLOAD, source })?))
+                PayloadSource::Zstd(Box::new(decoder.map_err(|source| Error::Decompress { what: PAYLOAD, source })?))
             }
         };
         Ok(Self { source, raw: Vec::new(), limit: limits.unpacked_bytes })
     }
 
     /// Events that are not packed, as [`crate::Decoder::push_inner`] puts them together.
-    pub fn plain(events: Vec<u8>, limits: Limits) -> Result<InnerEvents<'static>, Error> {
+    pub fn plain(events: Vec<u8>, limits: DecodeLimits) -> Result<InnerEvents<'static>, Error> {
         InnerEvents::new(Compression::None, Packed::Owned(io::Cursor::new(events)), limits)
     }
 
@@ -182,8 +182,8 @@ impl<'a> InnerEvents<'a> {
     /// Appends up to `n` bytes. The memory depends on what really exists, not on the length in a header.
     fn fill(&mut self, n: u64) -> Result<u64, Error> {
         let result = match &mut self.source {
-            Source::Plain(data) => data.by_ref().take(n).read_to_end(&mut self.raw),
-            Source::Zstd(decoder) => decoder.take(n).read_to_end(&mut self.raw),
+            PayloadSource::Plain(data) => data.by_ref().take(n).read_to_end(&mut self.raw),
+            PayloadSource::Zstd(decoder) => decoder.take(n).read_to_end(&mut self.raw),
         };
         result.map(|n| n as u64).map_err(|source| Error::Decompress { what: PAYLOAD, source })
     }

@@ -14,10 +14,10 @@ mod temporal;
 use std::borrow::Cow;
 
 pub use owned::KeptRow;
-pub use plan::Plan;
+pub use plan::DecodePlan;
 pub use reader::RowReader;
 
-use crate::{Error, context::Context, cursor::Cursor, frame::EventType, payload};
+use crate::{Error, context::DecodeContext, cursor::Cursor, frame::EventType, payload};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowsKind {
@@ -79,7 +79,7 @@ impl<'a> Rows<'a> {
     pub(crate) fn read(
         event_type: EventType,
         mut cursor: Cursor<'a>,
-        context: &Context,
+        context: &DecodeContext,
     ) -> Result<Option<Self>, Error> {
         use RowsKind::{Delete, Insert, Update};
         let what = "a rows event";
@@ -156,7 +156,7 @@ impl<'a> Rows<'a> {
     /// Starts to read the rows by the plan of the table map with this event's table id.
     ///
     /// Fails if the widths differ or an image lacks columns ([`Error::PartialImage`]).
-    pub fn reader<'r>(&'r self, plan: &'r Plan) -> Result<RowReader<'r>, Error> {
+    pub fn reader<'r>(&'r self, plan: &'r DecodePlan) -> Result<RowReader<'r>, Error> {
         self.reader_without(plan, |_| false)
     }
 
@@ -164,7 +164,7 @@ impl<'a> Rows<'a> {
     /// generated columns out of updates and deletes.
     pub fn reader_without<'r>(
         &'r self,
-        plan: &'r Plan,
+        plan: &'r DecodePlan,
         is_spare: impl Fn(usize) -> bool,
     ) -> Result<RowReader<'r>, Error> {
         if self.n_columns != plan.n_columns() {

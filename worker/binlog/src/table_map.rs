@@ -7,7 +7,7 @@ mod column_type;
 mod metadata;
 
 pub use column_type::ColumnType;
-pub use metadata::{Metadata, PrimaryKeyPart};
+pub use metadata::{OptionalMetadata, PrimaryKeyPart};
 
 use crate::{
     Error,
@@ -80,8 +80,8 @@ impl<'a> TableMap<'a> {
     }
 
     /// What the server adds by `binlog_row_metadata` (MySQL 8, MariaDB 10.5); all absent for older servers.
-    pub fn metadata(&self, columns: &[ColumnType]) -> Result<Metadata, Error> {
-        Metadata::read(self.optional, columns)
+    pub fn metadata(&self, columns: &[ColumnType]) -> Result<OptionalMetadata, Error> {
+        OptionalMetadata::read(self.optional, columns)
     }
 
     fn column_label(&self, index: usize) -> String {

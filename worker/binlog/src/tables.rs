@@ -6,26 +6,26 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    Error, Plan, TableMap,
-    table_map::{ColumnType, Metadata},
+    DecodePlan, Error, TableMap,
+    table_map::{ColumnType, OptionalMetadata},
 };
 
 /// A table as its table map describes it.
 #[derive(Debug)]
-pub struct Table {
+pub struct MappedTable {
     pub schema: String,
     pub name: String,
     pub columns: Vec<ColumnType>,
     pub nullable: Vec<bool>,
-    pub metadata: Metadata,
-    pub plan: Plan,
+    pub metadata: OptionalMetadata,
+    pub plan: DecodePlan,
     content: Vec<u8>,
 }
 
 /// Tables by id. Ids are only unique until the end of a statement, so a newer map replaces an older one.
 #[derive(Debug, Clone, Default)]
 pub struct Tables {
-    by_id: BTreeMap<u64, Arc<Table>>,
+    by_id: BTreeMap<u64, Arc<MappedTable>>,
 }
 
 impl Tables {
@@ -38,19 +38,19 @@ impl Tables {
     }
 
     /// Stores a table map and returns the table. It is the same `Arc` as long as the map does not change.
-    pub fn learn(&mut self, map: &TableMap<'_>) -> Result<Arc<Table>, Error> {
+    pub fn learn(&mut self, map: &TableMap<'_>) -> Result<Arc<MappedTable>, Error> {
         if let Some(table) = self.by_id.get(&map.table_id)
             && table.content == map.content
         {
             return Ok(Arc::clone(table));
         }
         let columns = map.columns()?;
-        let table = Arc::new(Table {
+        let table = Arc::new(MappedTable {
             schema: map.schema.to_owned(),
             name: map.table.to_owned(),
             nullable: (0..columns.len()).map(|column| map.is_nullable(column)).collect(),
             metadata: map.metadata(&columns)?,
-            plan: Plan::new(columns.clone()),
+            plan: DecodePlan::new(columns.clone()),
             columns,
             content: map.content.to_vec(),
         });
@@ -58,7 +58,7 @@ impl Tables {
         Ok(table)
     }
 
-    pub fn get(&self, table_id: u64) -> Result<&Arc<Table>, Error> {
+    pub fn get(&self, table_id: u64) -> Result<&Arc<MappedTable>, Error> {
         self.by_id.get(&table_id).ok_or(Error::UnknownTable { table_id })
     }
 

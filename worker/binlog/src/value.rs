@@ -2,9 +2,9 @@
 //! from the event.
 
 /// Why a value cannot be read.
-pub(crate) type Reason = &'static str;
+pub(crate) type ValueProblem = &'static str;
 
-pub(crate) const SHORT: Reason = "the event ends within it";
+pub(crate) const SHORT: ValueProblem = "the event ends within it";
 
 /// A value as it was sent. The event does not contain (or only optionally) the signedness of integers, charsets, the
 /// members of ENUM and the length of BINARY: whoever renders a value uses the tracked structure for them.

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
 
-use dm_binlog::{Body, Decoder, Event, Header, Limits, RowsKind, Table, Tables, Value, json};
+use dm_binlog::{Body, DecodeLimits, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, json};
 use dm_model::Flavor;
 
 fn testdata(name: &str) -> Vec<u8> {
@@ -33,7 +33,7 @@ fn decode_all(flavor: Flavor, file: &[u8], mut each: impl FnMut(&Event<'_>)) {
         let event = decoder.decode(frame).unwrap();
         each(&event);
         if let Body::TransactionPayload(payload) = &event.body {
-            let mut inner = payload.events(Limits::default()).unwrap();
+            let mut inner = payload.events(DecodeLimits::default()).unwrap();
             let mut bytes = 0;
             while let Some(raw) = inner.next_raw().unwrap() {
                 bytes += raw.len() as u64;
@@ -117,7 +117,7 @@ fn replay(flavor: Flavor, file: &[u8], table_name: &str) -> (Shown, Vec<String>)
     (rows_by_id, names)
 }
 
-fn apply(rows: &dm_binlog::Rows<'_>, table: &Table, rows_by_id: &mut Shown) {
+fn apply(rows: &dm_binlog::Rows<'_>, table: &MappedTable, rows_by_id: &mut Shown) {
     let unsigned = |column: usize| {
         let known = table.metadata.unsigned.as_ref().expect("recorded with full metadata");
         known[column].unwrap_or(false)

@@ -7,11 +7,11 @@ mod exhaust;
 
 use std::path::PathBuf;
 
-use dm_binlog::{Decoder, EventType, Header, Limits, Tables, json};
+use dm_binlog::{DecodeLimits, Decoder, EventType, Header, Tables, json};
 use dm_model::Flavor;
 use proptest::prelude::*;
 
-const LIMITS: Limits = Limits { event_bytes: 16 << 20, unpacked_bytes: 16 << 20 };
+const LIMITS: DecodeLimits = DecodeLimits { event_bytes: 16 << 20, unpacked_bytes: 16 << 20 };
 
 fn exhaust(decoder: &mut Decoder, tables: &mut Tables, raw: &[u8]) {
     exhaust::exhaust(decoder, tables, raw, LIMITS);

@@ -19,7 +19,7 @@ impl Buckets {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum SeriesKind {
     Gauge,
     Counter,
     Histogram(Buckets),
@@ -27,7 +27,7 @@ pub(crate) enum Kind {
 
 /// Who has chosen a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Names {
+pub(crate) enum NameOrigin {
     /// Printed with the prefix `dm_`.
     OfDm,
     /// Printed as they are.
@@ -36,10 +36,10 @@ pub(crate) enum Names {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Series {
-    pub(crate) names: Names,
+    pub(crate) names: NameOrigin,
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: SeriesKind,
     /// In the order in which they are printed.
     pub(crate) labels: &'static [&'static str],
     /// Of counted series: label values that are shown before anything was counted.
@@ -51,17 +51,17 @@ impl Series {
     pub(crate) const fn new(
         name: &'static str,
         help: &'static str,
-        kind: Kind,
+        kind: SeriesKind,
         labels: &'static [&'static str],
     ) -> Self {
-        Self { names: Names::OfDm, name, help, kind, labels, from_start: NONE }
+        Self { names: NameOrigin::OfDm, name, help, kind, labels, from_start: NONE }
     }
 }
 
 /// Times of work, from 5 µs.
-const TIMES: Kind = Kind::Histogram(Buckets::Exponential(0.000_005, 2.0, 25));
-const SIZES: Kind = Kind::Histogram(Buckets::Exponential(16.0, 2.0, 20));
-const BATCHES: Kind = Kind::Histogram(Buckets::Linear(1.0, 50.0, 21));
+const TIMES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(0.000_005, 2.0, 25));
+const SIZES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(16.0, 2.0, 20));
+const BATCHES: SeriesKind = SeriesKind::Histogram(Buckets::Linear(1.0, 50.0, 21));
 const PLAIN: &[&[&str]] = &[&[]];
 const NONE: &[&[&str]] = &[];
 pub(crate) const TSW: &[&str] = &["task", "source_id", "worker"];
@@ -84,7 +84,7 @@ const JOB_LABELS: &[&str] = &["type", "task", "queueNo", "source_id", "worker", 
 const fn counted(
     name: &'static str,
     help: &'static str,
-    kind: Kind,
+    kind: SeriesKind,
     labels: &'static [&'static str],
     from_start: &'static [&'static [&'static str]],
 ) -> Series {
@@ -92,29 +92,29 @@ const fn counted(
 }
 
 const fn of_tools(series: Series) -> Series {
-    Series { names: Names::OfTools, ..series }
+    Series { names: NameOrigin::OfTools, ..series }
 }
 
 pub(crate) const TAKEOVERS: Series =
-    counted("fence_takeovers_total", "times the target was taken over", Kind::Counter, TSW, PLAIN);
+    counted("fence_takeovers_total", "times the target was taken over", SeriesKind::Counter, TSW, PLAIN);
 pub(crate) const TAKEOVER_SECONDS: Series = counted(
     "fence_takeover_seconds",
     "time to take the target over, waiting for earlier owners included",
-    Kind::Histogram(Buckets::Exponential(0.005, 2.0, 15)),
+    SeriesKind::Histogram(Buckets::Exponential(0.005, 2.0, 15)),
     TSW,
     PLAIN,
 );
 pub(crate) const SESSIONS_KILLED: Series = counted(
     "fence_sessions_killed_total",
     "connections of earlier owners that a takeover ended",
-    Kind::Counter,
+    SeriesKind::Counter,
     TSW,
     PLAIN,
 );
 pub(crate) const LOST_COMMITS: Series = counted(
     "fence_lost_commits_total",
     "COMMITs that were not answered, by what was found",
-    Kind::Counter,
+    SeriesKind::Counter,
     &["task", "source_id", "worker", "outcome"],
     &[&["committed"], &["not_committed"], &["unresolved"]],
 );
@@ -124,14 +124,14 @@ pub(crate) const COUNTED: &[Series] = &[
     counted(
         "dumpling_exit_with_error_count",
         "runs of the full copy that trouble with the source has ended",
-        Kind::Counter,
+        SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,
     ),
     counted(
         "loader_exit_with_error_count",
         "runs of the full copy that trouble with the target has ended",
-        Kind::Counter,
+        SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,
     ),
@@ -169,24 +169,24 @@ pub(crate) const COUNTED: &[Series] = &[
     counted(
         "syncer_skip_binlog_duration",
         "time for events that rules leave out",
-        Kind::Histogram(Buckets::Exponential(0.000_000_5, 2.0, 25)),
+        SeriesKind::Histogram(Buckets::Exponential(0.000_000_5, 2.0, 25)),
         &["type", "task", "source_id"],
         &[&["rows"], &["query"]],
     ),
-    counted("syncer_added_jobs_total", "changes handed to appliers", Kind::Counter, JOB_LABELS, JOBS),
-    counted("syncer_finished_jobs_total", "changes committed", Kind::Counter, JOB_LABELS, JOBS),
-    counted("syncer_ideal_qps", "rows per second if all appliers were busy", Kind::Gauge, TWS, PLAIN),
+    counted("syncer_added_jobs_total", "changes handed to appliers", SeriesKind::Counter, JOB_LABELS, JOBS),
+    counted("syncer_finished_jobs_total", "changes committed", SeriesKind::Counter, JOB_LABELS, JOBS),
+    counted("syncer_ideal_qps", "rows per second if all appliers were busy", SeriesKind::Gauge, TWS, PLAIN),
     counted(
         "syncer_queue_size",
         "transactions that an applier has taken and not answered",
-        Kind::Gauge,
+        SeriesKind::Gauge,
         &["task", "queue_id", "source_id"],
         &[&["q_0"]],
     ),
     counted(
         "syncer_binlog_event_row",
         "rows of a binlog event",
-        Kind::Histogram(Buckets::Linear(0.0, 100.0, 101)),
+        SeriesKind::Histogram(Buckets::Linear(0.0, 100.0, 101)),
         &["worker", "task", "source_id"],
         PLAIN,
     ),
@@ -202,18 +202,18 @@ pub(crate) const COUNTED: &[Series] = &[
     counted(
         "syncer_exit_with_error_count",
         "runs of replication that an error has ended",
-        Kind::Counter,
+        SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,
     ),
     counted(
         "syncer_replication_lag",
         "samples of syncer_replication_lag_gauge",
-        Kind::Histogram(Buckets::Exponential(0.5, 2.0, 12)),
+        SeriesKind::Histogram(Buckets::Exponential(0.5, 2.0, 12)),
         TSW,
         PLAIN,
     ),
-    counted("syncer_finished_transaction_total", "target transactions committed", Kind::Counter, TWS, PLAIN),
+    counted("syncer_finished_transaction_total", "target transactions committed", SeriesKind::Counter, TWS, PLAIN),
     counted(
         "syncer_replication_transaction_batch",
         "what is in a target transaction",
@@ -232,19 +232,19 @@ pub(crate) const COUNTED: &[Series] = &[
     TAKEOVER_SECONDS,
     SESSIONS_KILLED,
     LOST_COMMITS,
-    counted("syncer_finished_rows_total", "row changes committed", Kind::Counter, TSW, PLAIN),
+    counted("syncer_finished_rows_total", "row changes committed", SeriesKind::Counter, TSW, PLAIN),
     counted(
         "syncer_diverged_rows_total",
         "rows that the target did not have as the source's changes expected them",
-        Kind::Counter,
+        SeriesKind::Counter,
         TSW,
         PLAIN,
     ),
-    counted("syncer_read_bytes_total", "bytes of binlog read", Kind::Counter, TSW, PLAIN),
+    counted("syncer_read_bytes_total", "bytes of binlog read", SeriesKind::Counter, TSW, PLAIN),
     of_tools(counted(
         "dumpling_dump_error_count",
         "runs of the full copy that trouble with the source has ended",
-        Kind::Counter,
+        SeriesKind::Counter,
         TS,
         PLAIN,
     )),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::{Epoch, SubtaskId};
 use dm_proto::session::{LockRequest, session_client::SessionClient};
-use dm_shard::{Answer, Report};
+use dm_shard::{LockAnswer, Report};
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::{oneshot, watch},
@@ -14,7 +14,7 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 use tracing::warn;
 
-use super::{Request, Requests};
+use super::{QueuedRequest, Requests};
 
 /// For one call. It ends earlier when the session loses its leader.
 const CALL_LIMIT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ const IDLE_LIMIT: Duration = Duration::from_secs(120);
 
 /// What the leader is asked.
 #[derive(Debug, Clone)]
-pub struct Question {
+pub struct LockQuestion {
     pub id: SubtaskId,
     pub epoch: Epoch,
     /// Replaces the report's own version. An epoch outlives a unit that is paused, but never this process.
@@ -34,38 +34,38 @@ pub struct Question {
 }
 
 /// The newest request of a subtask.
-struct Asked {
-    question: Question,
+struct NewestRequest {
+    question: LockQuestion,
     at: Instant,
     /// `Some` while a call of this subtask is under way, perhaps for an older question.
-    reply: Option<oneshot::Sender<Answer>>,
+    reply: Option<oneshot::Sender<LockAnswer>>,
 }
 
 /// Answers requests with `ask`, until all clients are dropped.
-pub async fn serve<F: Future<Output = Option<Answer>>>(mut requests: Requests, ask: impl Fn(Question) -> F) {
-    let call = move |question: Question| ask(question.clone()).map(move |answer| (question, answer));
+pub async fn serve<F: Future<Output = Option<LockAnswer>>>(mut requests: Requests, ask: impl Fn(LockQuestion) -> F) {
+    let call = move |question: LockQuestion| ask(question.clone()).map(move |answer| (question, answer));
     let mut calls = FuturesUnordered::new();
-    let mut subtasks: BTreeMap<SubtaskId, Asked> = BTreeMap::new();
+    let mut subtasks: BTreeMap<SubtaskId, NewestRequest> = BTreeMap::new();
     let mut last_version = 0;
     loop {
         tokio::select! {
             biased;
             request = requests.0.recv() => {
-                let Some(Request { id, epoch, report, reply }) = request else { return };
+                let Some(QueuedRequest { id, epoch, report, reply }) = request else { return };
                 let before = subtasks.remove(&id);
                 let is_calling = before.as_ref().is_some_and(|before| before.reply.is_some());
                 let same = before.map(|it| it.question).filter(|it| it.epoch == epoch && it.report == report);
                 let question = same.unwrap_or_else(|| {
                     subtasks.retain(|_, asked| asked.at.elapsed() < IDLE_LIMIT);
                     last_version += 1;
-                    Question { id: id.clone(), epoch, version: last_version, report }
+                    LockQuestion { id: id.clone(), epoch, version: last_version, report }
                 });
                 if !is_calling {
                     calls.push(call(question.clone()));
                 }
-                subtasks.insert(id, Asked { question, at: Instant::now(), reply: Some(reply) });
+                subtasks.insert(id, NewestRequest { question, at: Instant::now(), reply: Some(reply) });
             }
-            Some((Question { id, version, .. }, answer)) = calls.next() => {
+            Some((LockQuestion { id, version, .. }, answer)) = calls.next() => {
                 let Some(asked) = subtasks.get_mut(&id) else { continue };
                 if asked.question.version != version {
                     calls.push(call(asked.question.clone()));
@@ -78,7 +78,7 @@ pub async fn serve<F: Future<Output = Option<Answer>>>(mut requests: Requests, a
 }
 
 /// Asks the leader that the session has at present.
-pub async fn ask_leader(mut leader: watch::Receiver<Option<Channel>>, question: Question) -> Option<Answer> {
+pub async fn ask_leader(mut leader: watch::Receiver<Option<Channel>>, question: LockQuestion) -> Option<LockAnswer> {
     let channel = leader.borrow_and_update().clone()?;
     let asked = async {
         let status = match timeout(CALL_LIMIT, call(channel, &question)).await {
@@ -97,7 +97,7 @@ pub async fn ask_leader(mut leader: watch::Receiver<Option<Channel>>, question: 
     }
 }
 
-async fn call(channel: Channel, question: &Question) -> Result<Option<Answer>, Status> {
+async fn call(channel: Channel, question: &LockQuestion) -> Result<Option<LockAnswer>, Status> {
     let mut client = SessionClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let mut request = LockRequest {
         task: question.id.task.to_string(),

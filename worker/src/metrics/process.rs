@@ -7,7 +7,7 @@ use std::{
 
 use dm_runtime::metrics::CpuUsage;
 
-use crate::counters::Value;
+use crate::counters::MetricValue;
 
 /// Operations on a subtask, under DM's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,9 +75,9 @@ impl ProcessMetrics {
         *lock(&self.failed).entry(operation).or_default() += 1;
     }
 
-    pub(super) fn operate_errors(&self) -> Vec<(Vec<String>, Value)> {
+    pub(super) fn operate_errors(&self) -> Vec<(Vec<String>, MetricValue)> {
         let failed = lock(&self.failed);
-        failed.iter().map(|(operation, n)| (vec![operation.as_str().to_owned()], Value::Counter(*n))).collect()
+        failed.iter().map(|(operation, n)| (vec![operation.as_str().to_owned()], MetricValue::Counter(*n))).collect()
     }
 
     pub(super) fn cpu_percent(&self) -> f64 {

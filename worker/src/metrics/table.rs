@@ -9,10 +9,10 @@ use dm_model::UnixMillis;
 use super::{lag_seconds, process::ProcessMetrics};
 use crate::{
     counters::{
-        Value,
-        series::{Kind, Names, Series, TS, TSW},
+        MetricValue,
+        series::{NameOrigin, Series, SeriesKind, TS, TSW},
     },
-    status::{AwayState, LoadView, SyncView, View},
+    status::{AwayState, LoadView, StatusView, SyncView},
 };
 
 /// Values of the labels beside `task`, `source_id` and `worker`, and the value.
@@ -20,42 +20,42 @@ type Samples<T> = Vec<(Vec<String>, T)>;
 
 /// Where the values of a series come from.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Read {
-    View(fn(&View, UnixMillis) -> Samples<f64>),
-    Process(fn(&ProcessMetrics) -> Samples<Value>),
+pub(super) enum SeriesSource {
+    View(fn(&StatusView, UnixMillis) -> Samples<f64>),
+    Process(fn(&ProcessMetrics) -> Samples<MetricValue>),
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadSeries {
     pub(super) series: Series,
-    pub(super) read: Read,
+    pub(super) read: SeriesSource,
 }
 
 const fn view(
     name: &'static str,
     help: &'static str,
     labels: &'static [&'static str],
-    read: fn(&View, UnixMillis) -> Samples<f64>,
+    read: fn(&StatusView, UnixMillis) -> Samples<f64>,
 ) -> ReadSeries {
-    ReadSeries { series: Series::new(name, help, Kind::Gauge, labels), read: Read::View(read) }
+    ReadSeries { series: Series::new(name, help, SeriesKind::Gauge, labels), read: SeriesSource::View(read) }
 }
 
 const fn process(
     name: &'static str,
     help: &'static str,
-    kind: Kind,
+    kind: SeriesKind,
     labels: &'static [&'static str],
-    read: fn(&ProcessMetrics) -> Samples<Value>,
+    read: fn(&ProcessMetrics) -> Samples<MetricValue>,
 ) -> ReadSeries {
-    ReadSeries { series: Series::new(name, help, kind, labels), read: Read::Process(read) }
+    ReadSeries { series: Series::new(name, help, kind, labels), read: SeriesSource::Process(read) }
 }
 
 const fn of_tools(read: ReadSeries) -> ReadSeries {
-    ReadSeries { series: Series { names: Names::OfTools, ..read.series }, ..read }
+    ReadSeries { series: Series { names: NameOrigin::OfTools, ..read.series }, ..read }
 }
 
 /// Nothing unless the subtask is in its full copy.
-fn of_copy(view: &View, read: fn(&LoadView) -> Samples<f64>) -> Samples<f64> {
+fn of_copy(view: &StatusView, read: fn(&LoadView) -> Samples<f64>) -> Samples<f64> {
     view.load().map_or_else(Vec::new, read)
 }
 
@@ -76,7 +76,7 @@ fn nodes(master: f64, syncer: f64) -> Samples<f64> {
     vec![(vec!["master".to_owned()], master), (vec!["syncer".to_owned()], syncer)]
 }
 
-fn positions(view: &View, of: fn(&dm_model::BinlogPosition) -> f64) -> Samples<f64> {
+fn positions(view: &StatusView, of: fn(&dm_model::BinlogPosition) -> f64) -> Samples<f64> {
     match view.sync() {
         Some(sync) => nodes(of(&sync.source.position), of(&sync.synced.position)),
         None => nodes(0.0, of(&view.progress.location.position)),
@@ -88,7 +88,7 @@ fn file_number(position: &dm_model::BinlogPosition) -> f64 {
     position.file.rsplit('.').next().and_then(|number| number.parse().ok()).unwrap_or(0.0)
 }
 
-fn of_sync(view: &View, read: fn(&SyncView) -> f64) -> Samples<f64> {
+fn of_sync(view: &StatusView, read: fn(&SyncView) -> f64) -> Samples<f64> {
     one(view.sync().map_or(0.0, read))
 }
 
@@ -102,16 +102,16 @@ pub(super) const READ: &[ReadSeries] = &[
     process(
         "worker_operate_error",
         "operations on subtasks that failed",
-        Kind::Counter,
+        SeriesKind::Counter,
         &["worker", "type"],
         ProcessMetrics::operate_errors,
     ),
     process(
         "worker_cpu_usage",
         "the share of one CPU that this worker uses, in percent",
-        Kind::Gauge,
+        SeriesKind::Gauge,
         &[],
-        |process| vec![(Vec::new(), Value::Gauge(process.cpu_percent()))],
+        |process| vec![(Vec::new(), MetricValue::Gauge(process.cpu_percent()))],
     ),
     view("syncer_binlog_pos", "offset in the binlog file", &["node", "task", "source_id"], |view, _| {
         positions(view, |position| position.offset as f64)

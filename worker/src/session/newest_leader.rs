@@ -15,24 +15,24 @@ const MEMORY: Duration = Duration::from_secs(10);
 /// One leadership; a later one is greater. Openraft allows several leaders in one term; each has a higher node id than
 /// the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Leader {
+pub(super) struct LeaderTerm {
     pub(super) term: u64,
     pub(super) node: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Newest {
-    confirmed: Option<(Leader, Instant)>,
+    confirmed: Option<(LeaderTerm, Instant)>,
 }
 
 impl Newest {
     /// Whether this leader is believed.
-    pub(super) fn takes(&self, leader: Leader, now: Instant) -> bool {
+    pub(super) fn takes(&self, leader: LeaderTerm, now: Instant) -> bool {
         self.confirmed.is_none_or(|(newest, at)| leader >= newest || now.duration_since(at) > MEMORY)
     }
 
     /// The leader is believed and has a majority.
-    pub(super) fn confirmed(&mut self, leader: Leader, now: Instant) {
+    pub(super) fn confirmed(&mut self, leader: LeaderTerm, now: Instant) {
         self.confirmed = Some((leader, now));
     }
 }
@@ -41,8 +41,8 @@ impl Newest {
 mod tests {
     use super::*;
 
-    fn leader(term: u64, node: u64) -> Leader {
-        Leader { term, node }
+    fn leader(term: u64, node: u64) -> LeaderTerm {
+        LeaderTerm { term, node }
     }
 
     #[test]

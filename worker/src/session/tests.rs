@@ -5,15 +5,15 @@ use super::*;
 const OURS: &str = "ours";
 
 /// A worker that is known to a cluster of two masters, or that was never welcomed.
-fn service(is_welcomed: bool) -> Service {
-    let identity = Identity {
+fn service(is_welcomed: bool) -> SessionService {
+    let identity = WorkerIdentity {
         name: WorkerName::parse("w").unwrap(),
         instance_uuid: "i".into(),
         advertise_addr: "h:1".into(),
         keepalive_ttl: Duration::from_secs(5),
     };
     let join = vec!["old:1".to_owned(), "a:1".to_owned()];
-    let mut service = Service::new(identity, join, None, Board::new(), Arc::default(), None, None);
+    let mut service = SessionService::new(identity, join, None, Board::new(), Arc::default(), None, None);
     if is_welcomed {
         service.on_welcome(wire::Welcome {
             session_id: 7,
@@ -35,7 +35,7 @@ fn rejected(reason: Reason, cluster_id: &str) -> wire::Rejected {
     }
 }
 
-fn addresses(service: &Service) -> Vec<String> {
+fn addresses(service: &SessionService) -> Vec<String> {
     service.candidates().into_iter().map(|(addr, _)| addr).collect()
 }
 

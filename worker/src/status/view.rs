@@ -142,7 +142,7 @@ pub struct ProgressView {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct View {
+pub struct StatusView {
     pub epoch: Epoch,
     /// The desired state to which this status belongs.
     pub desired_revision: u64,
@@ -171,7 +171,7 @@ pub struct View {
     pub n_rows_diverged: u64,
 }
 
-impl View {
+impl StatusView {
     pub(super) fn new(epoch: Epoch, desired_revision: u64) -> Self {
         Self {
             epoch,

@@ -8,12 +8,12 @@ use dm_proto::{
     pb, session,
 };
 
-use super::view::{LoadView, Pause, SyncView, TableView, UnitView, View};
+use super::view::{LoadView, Pause, StatusView, SyncView, TableView, UnitView};
 
 /// Only this many tables are named, because the report is part of every heartbeat.
 const MAX_TABLES: usize = 20;
 
-pub(super) fn report(id: &SubtaskId, view: &View, now: UnixMillis) -> session::SubtaskReport {
+pub(super) fn report(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> session::SubtaskReport {
     session::SubtaskReport {
         task: id.task.to_string(),
         source: id.source.to_string(),
@@ -37,7 +37,7 @@ pub(super) fn report(id: &SubtaskId, view: &View, now: UnixMillis) -> session::S
     }
 }
 
-fn status(id: &SubtaskId, view: &View, now: UnixMillis) -> pb::SubTaskStatus {
+fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStatus {
     let (result, resumes_in_seconds) = match &view.pause {
         None if view.stage == Stage::Finished => (Some(pb::ProcessResult::default()), 0),
         None => (None, 0),
@@ -74,11 +74,11 @@ fn status(id: &SubtaskId, view: &View, now: UnixMillis) -> pb::SubTaskStatus {
 }
 
 /// Rates of a unit count only while the subtask runs.
-fn moves(view: &View) -> bool {
+fn moves(view: &StatusView) -> bool {
     matches!(view.stage, Stage::Running)
 }
 
-fn load(view: &View, load: &LoadView) -> pb::LoadStatus {
+fn load(view: &StatusView, load: &LoadView) -> pb::LoadStatus {
     let moves = moves(view);
     // nothing planned yet does not mean that all is done
     let is_done = load.chunks_done == load.chunks_total && (load.chunks_total > 0 || view.stage == Stage::Finished);
@@ -126,7 +126,7 @@ fn share(done: u64, total: u64, is_complete: bool) -> String {
     format!("{percent:.2} %")
 }
 
-fn sync(view: &View, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
+fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let moves = moves(view);
     let recent = if moves { to_i64(sync.recent_rps) } else { 0 };
     let unknown = |n: Option<u64>| n.map_or(-1, to_i64);

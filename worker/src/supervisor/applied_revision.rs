@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 /// Cheap to clone; all clones share one value.
 #[derive(Debug, Clone, Default)]
-pub struct Acted {
+pub struct AppliedRevision {
     shared: Arc<Shared>,
 }
 
@@ -23,7 +23,7 @@ struct Shared {
     news: Notify,
 }
 
-impl Acted {
+impl AppliedRevision {
     /// Every step of this revision's assignments was taken.
     pub fn on(&self, revision: u64) {
         self.shared.revision.store(revision, Ordering::SeqCst);

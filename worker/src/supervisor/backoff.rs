@@ -11,7 +11,7 @@ use dm_model::error::{Report, Retry};
 
 /// `checker` of source.yaml.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Rules {
+pub struct BackoffRules {
     pub enabled: bool,
     pub min: Duration,
     pub max: Duration,
@@ -21,7 +21,7 @@ pub struct Rules {
     pub jitter: bool,
 }
 
-impl Default for Rules {
+impl Default for BackoffRules {
     fn default() -> Self {
         Self {
             enabled: true,
@@ -34,7 +34,7 @@ impl Default for Rules {
     }
 }
 
-impl Rules {
+impl BackoffRules {
     /// As the source file says; the defaults when its text does not parse, for then the subtask pauses by itself.
     pub fn of(source_yaml: &str) -> Self {
         let Ok((source, _)) = SourceConfig::parse(source_yaml) else { return Self::default() };
@@ -57,7 +57,7 @@ const UNRESUMABLE_CODES: [u32; 7] = [36008, 32004, 36027, 11129, 34020, 34021, 1
 /// What is remembered of one subtask's failures.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backoff {
-    rules: Rules,
+    rules: BackoffRules,
     /// How many steps the wait is above the shortest one.
     steps: u32,
     /// Since when it runs without an error, in monotonic milliseconds.
@@ -72,7 +72,7 @@ pub enum RetryDecision {
 }
 
 impl Backoff {
-    pub fn new(rules: Rules) -> Self {
+    pub fn new(rules: BackoffRules) -> Self {
         Self { rules, steps: 0, healthy_since_ms: None }
     }
 
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_longest_and_shrink_with_health() {
-        let mut backoff = Backoff::new(Rules { jitter: false, ..Rules::default() });
+        let mut backoff = Backoff::new(BackoffRules { jitter: false, ..BackoffRules::default() });
         let lost = report(10002, Retry::Backoff);
         let waits: Vec<u64> = (0..11).map(|_| seconds(backoff.on_error(0, &lost, 0.0))).collect();
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
@@ -142,17 +142,17 @@ mod tests {
 
     #[test]
     fn what_a_person_must_mend_stays_paused() {
-        let mut backoff = Backoff::new(Rules::default());
+        let mut backoff = Backoff::new(BackoffRules::default());
         assert_eq!(backoff.on_error(0, &report(36067, Retry::Never), 0.5), RetryDecision::LeavePaused);
         assert_eq!(backoff.on_error(0, &report(36027, Retry::Backoff), 0.5), RetryDecision::LeavePaused);
-        let mut off = Backoff::new(Rules { enabled: false, ..Rules::default() });
+        let mut off = Backoff::new(BackoffRules { enabled: false, ..BackoffRules::default() });
         assert_eq!(off.on_error(0, &report(10002, Retry::Backoff), 0.5), RetryDecision::LeavePaused);
     }
 
     #[test]
     fn jitter_stays_between_half_and_full() {
         for dice in [0.0, 0.3, 1.0] {
-            let mut backoff = Backoff::new(Rules { min: Duration::from_secs(10), ..Rules::default() });
+            let mut backoff = Backoff::new(BackoffRules { min: Duration::from_secs(10), ..BackoffRules::default() });
             let wait = seconds(backoff.on_error(0, &report(10002, Retry::Backoff), dice));
             assert!((5..=10).contains(&wait), "{wait}");
         }

@@ -28,7 +28,7 @@ pub struct Want {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum SupervisorStep {
     /// It must run and does not.
     Start(SubtaskId),
     /// It runs under the right epoch, but it was told an older desired state or other operators.
@@ -39,20 +39,20 @@ pub enum Step {
 }
 
 /// The order is fixed: `End` comes first, so that appliers are closed before their successors open connections.
-pub fn plan(have: &BTreeMap<SubtaskId, Have>, want: &BTreeMap<SubtaskId, Want>) -> Vec<Step> {
+pub fn plan(have: &BTreeMap<SubtaskId, Have>, want: &BTreeMap<SubtaskId, Want>) -> Vec<SupervisorStep> {
     let mut ends = Vec::new();
     let mut rest = Vec::new();
     for (id, have) in have {
         let ours = want.get(id).is_some_and(|want| want.epoch <= have.epoch);
         if !ours && !have.ending {
-            ends.push(Step::End(id.clone()));
+            ends.push(SupervisorStep::End(id.clone()));
         }
     }
     for (id, want) in want {
         match have.get(id) {
-            None => rest.push(Step::Start(id.clone())),
+            None => rest.push(SupervisorStep::Start(id.clone())),
             Some(have) if !have.ending && have.epoch == want.epoch && is_news(have, want) => {
-                rest.push(Step::Tell(id.clone()));
+                rest.push(SupervisorStep::Tell(id.clone()));
             }
             // it is ending already, or the instruction is old, or it was told before
             Some(_) => {}
@@ -89,7 +89,7 @@ mod tests {
         let one = |have: Have, want: Want| plan(&[(id(1), have)].into(), &[(id(1), want)].into());
         for operators in [vec![], vec![7, 9]] {
             let want = |epoch, revision| Want { operators: operators.clone(), ..want(epoch, revision) };
-            assert_eq!(one(have(5, 1, false), want(5, 1)), [Step::Tell(id(1))]);
+            assert_eq!(one(have(5, 1, false), want(5, 1)), [SupervisorStep::Tell(id(1))]);
             assert_eq!(one(have(5, 2, false), want(5, 1)), [], "an older assignment has older operators");
             assert_eq!(one(have(5, 1, true), want(5, 1)), []);
         }
@@ -107,13 +107,17 @@ mod tests {
             plan(&have, &want)
         };
         assert_eq!(one(None, None), []);
-        assert_eq!(one(None, Some((5, 1))), [Step::Start(id(1))]);
-        assert_eq!(one(Some((5, 1, false)), None), [Step::End(id(1))]);
+        assert_eq!(one(None, Some((5, 1))), [SupervisorStep::Start(id(1))]);
+        assert_eq!(one(Some((5, 1, false)), None), [SupervisorStep::End(id(1))]);
         assert_eq!(one(Some((5, 1, true)), None), []);
         assert_eq!(one(Some((5, 1, false)), Some((5, 1))), []);
-        assert_eq!(one(Some((5, 1, false)), Some((5, 2))), [Step::Tell(id(1))]);
+        assert_eq!(one(Some((5, 1, false)), Some((5, 2))), [SupervisorStep::Tell(id(1))]);
         assert_eq!(one(Some((5, 2, false)), Some((5, 1))), [], "an older assignment changes nothing");
-        assert_eq!(one(Some((5, 1, false)), Some((6, 1))), [Step::End(id(1))], "another epoch is another life");
+        assert_eq!(
+            one(Some((5, 1, false)), Some((6, 1))),
+            [SupervisorStep::End(id(1))],
+            "another epoch is another life"
+        );
         assert_eq!(one(Some((5, 1, true)), Some((6, 1))), [], "wait until the old life has ended");
         assert_eq!(one(Some((6, 1, false)), Some((5, 9))), [], "a stale epoch is refused");
     }
@@ -125,12 +129,12 @@ mod tests {
         for _ in 0..4 {
             for step in plan(&have, &want) {
                 match step {
-                    Step::Start(id) => {
+                    SupervisorStep::Start(id) => {
                         let want = &want[&id];
                         have.insert(id, self::have(want.epoch.0, want.revision, false));
                     }
-                    Step::Tell(id) => have.get_mut(&id).unwrap().revision = want[&id].revision,
-                    Step::End(id) => {
+                    SupervisorStep::Tell(id) => have.get_mut(&id).unwrap().revision = want[&id].revision,
+                    SupervisorStep::End(id) => {
                         have.remove(&id);
                     }
                 }

@@ -25,8 +25,8 @@ use crate::{
     assignment::{Assignment, Assignments, PasswordKey},
     lock_client::LockClient,
     metrics::{Operation, ProcessMetrics},
-    status::{Cell, Pause},
-    unit::{self, Context, Failure, Stop, UnitEnd},
+    status::{Pause, StatusCell},
+    unit::{self, Failure, Stop, UnitContext, UnitEnd},
 };
 
 /// How long a pause or an end waits for the transactions in flight before it interrupts them. DM waits as long.
@@ -60,14 +60,14 @@ impl Mailbox {
 
 /// The task of the subtask.
 #[derive(Debug)]
-pub struct Life {
+pub struct SubtaskRunner {
     id: SubtaskId,
     cluster_id: ClusterId,
     secret_key: PasswordKey,
     desired: watch::Receiver<Assignment>,
     end: CancellationToken,
     kill: CancellationToken,
-    cell: Cell,
+    cell: StatusCell,
     metrics: Arc<ProcessMetrics>,
     locks: LockClient,
     backoff: Backoff,
@@ -76,23 +76,23 @@ pub struct Life {
 }
 
 /// What comes next.
-enum Next {
+enum NextState {
     Run,
     /// Wait for a newer desired state, or until it is time for the next try.
     Rest(Option<Duration>),
     End,
 }
 
-impl Life {
+impl SubtaskRunner {
     pub fn new(
         id: SubtaskId,
         desired: &Assignments,
         assignment: Assignment,
-        cell: Cell,
+        cell: StatusCell,
         metrics: Arc<ProcessMetrics>,
         locks: LockClient,
     ) -> (Self, Mailbox) {
-        let rules = backoff::Rules::of(&assignment.source_yaml);
+        let rules = backoff::BackoffRules::of(&assignment.source_yaml);
         let (tx, rx) = watch::channel(assignment);
         let (end, kill) = (CancellationToken::new(), CancellationToken::new());
         let mailbox = Mailbox { desired: tx, end: end.clone(), kill: kill.clone() };
@@ -120,9 +120,9 @@ impl Life {
             let mut next = self.first();
             loop {
                 next = match next {
-                    Next::Run => self.attempt().await,
-                    Next::Rest(wait) => self.rest(wait).await,
-                    Next::End => break,
+                    NextState::Run => self.attempt().await,
+                    NextState::Rest(wait) => self.rest(wait).await,
+                    NextState::End => break,
                 };
             }
         }
@@ -130,23 +130,23 @@ impl Life {
         .await;
     }
 
-    fn first(&mut self) -> Next {
+    fn first(&mut self) -> NextState {
         match self.desired.borrow_and_update().desired_stage {
-            Stage::Running => Next::Run,
+            Stage::Running => NextState::Run,
             Stage::Paused | Stage::Stopped => {
                 self.cell.announce(|view| {
                     view.stage = Stage::Paused;
                     view.pause = Some(Pause::Operator);
                 });
-                Next::Rest(None)
+                NextState::Rest(None)
             }
             // an assignment cannot have any other stage
-            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => Next::Rest(None),
+            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => NextState::Rest(None),
         }
     }
 
     /// Runs the units once, from the takeover to their end.
-    async fn attempt(&mut self) -> Next {
+    async fn attempt(&mut self) -> NextState {
         let assignment = self.desired.borrow_and_update().clone();
         self.cell.announce(|view| {
             // the units report `Running` after the takeover; before it, the target may turn out to belong to another
@@ -158,7 +158,7 @@ impl Life {
         });
         self.backoff.on_running(clock::monotonic_ms());
         let stop = Stop { drain: CancellationToken::new(), kill: self.kill.child_token() };
-        let context = Context {
+        let context = UnitContext {
             id: self.id.clone(),
             cluster_id: self.cluster_id.clone(),
             secret_key: self.secret_key.clone(),
@@ -178,11 +178,11 @@ impl Life {
                     if drain(&stop, &mut units).await.1 {
                         self.metrics.failed(Operation::Stop);
                     }
-                    return Next::End;
+                    return NextState::End;
                 }
                 changed = self.desired.changed() => {
                     if changed.is_err() {
-                        return Next::End;
+                        return NextState::End;
                     }
                     let (stage, revision) = {
                         let desired = self.desired.borrow_and_update();
@@ -204,27 +204,27 @@ impl Life {
         }
     }
 
-    fn on_paused(&mut self, ended: UnitEnd) -> Next {
+    fn on_paused(&mut self, ended: UnitEnd) -> NextState {
         match ended {
             UnitEnd::Drained | UnitEnd::Failed(_) => {
                 self.cell.announce(|view| {
                     view.stage = Stage::Paused;
                     view.pause = Some(Pause::Operator);
                 });
-                Next::Rest(None)
+                NextState::Rest(None)
             }
             UnitEnd::Finished | UnitEnd::Fenced => self.on_unit_end(ended),
         }
     }
 
-    fn on_unit_end(&mut self, ended: UnitEnd) -> Next {
+    fn on_unit_end(&mut self, ended: UnitEnd) -> NextState {
         match ended {
             UnitEnd::Finished => {
                 info!("subtask finished");
                 self.cell.announce(|view| view.stage = Stage::Finished);
-                Next::Rest(None)
+                NextState::Rest(None)
             }
-            UnitEnd::Drained => Next::Rest(None),
+            UnitEnd::Drained => NextState::Rest(None),
             UnitEnd::Fenced => {
                 warn!("another owner holds the target, ending");
                 self.cell.announce(|view| {
@@ -232,7 +232,7 @@ impl Life {
                     view.stage = Stage::Stopped;
                 });
                 // wait until the leader tells it to end, so that the leader gets the report
-                Next::Rest(None)
+                NextState::Rest(None)
             }
             UnitEnd::Failed(Failure { report, ddl_at }) => {
                 let report = workaround::complete(report);
@@ -252,8 +252,8 @@ impl Life {
                     view.error_at = ddl_at;
                 });
                 match verdict {
-                    RetryDecision::ResumeAfter(wait) => Next::Rest(Some(wait)),
-                    RetryDecision::LeavePaused => Next::Rest(None),
+                    RetryDecision::ResumeAfter(wait) => NextState::Rest(Some(wait)),
+                    RetryDecision::LeavePaused => NextState::Rest(None),
                 }
             }
         }
@@ -278,7 +278,7 @@ impl Life {
         }
     }
 
-    async fn rest(&mut self, wait: Option<Duration>) -> Next {
+    async fn rest(&mut self, wait: Option<Duration>) -> NextState {
         let until = wait.map(|wait| Instant::now() + wait);
         let assignment = self.desired.borrow().clone();
         let mut following =
@@ -292,10 +292,10 @@ impl Life {
             };
             tokio::select! {
                 biased;
-                () = self.end.cancelled() => return Next::End,
+                () = self.end.cancelled() => return NextState::End,
                 changed = self.desired.changed() => {
                     if changed.is_err() {
-                        return Next::End;
+                        return NextState::End;
                     }
                     let desired = self.desired.borrow_and_update().clone();
                     // other operators are for the next run, and no reason to begin one
@@ -306,7 +306,7 @@ impl Life {
                 never = &mut following => match never {},
                 () = waited => {
                     self.reason = Operation::AutoResume;
-                    return Next::Run;
+                    return NextState::Run;
                 }
             }
         }
@@ -314,17 +314,17 @@ impl Life {
 
     /// A new desired state arrives while nothing runs. A resume starts a run at once. A pause turns a pause by an error
     /// into a pause by an operator.
-    fn on_desired(&mut self, desired: &Assignment) -> Next {
+    fn on_desired(&mut self, desired: &Assignment) -> NextState {
         let view = self.cell.read();
         if view.fenced || view.stage == Stage::Finished {
             self.cell.announce(|view| view.desired_revision = desired.desired_revision);
-            return Next::Rest(None);
+            return NextState::Rest(None);
         }
         match desired.desired_stage {
             // do not report the new revision now: together with the old error it would look like a failed resume
             Stage::Running => {
                 self.reason = Operation::Resume;
-                Next::Run
+                NextState::Run
             }
             Stage::Paused | Stage::Stopped => {
                 self.cell.announce(|view| {
@@ -332,9 +332,9 @@ impl Life {
                     view.stage = Stage::Paused;
                     view.pause = Some(Pause::Operator);
                 });
-                Next::Rest(None)
+                NextState::Rest(None)
             }
-            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => Next::Rest(None),
+            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => NextState::Rest(None),
         }
     }
 }

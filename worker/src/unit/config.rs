@@ -20,7 +20,7 @@ const BAD_PATTERN: Code = Code::new(
 
 /// Everything that a task and a source say about one subtask, checked.
 #[derive(Debug, Clone)]
-pub struct Resolved {
+pub struct ResolvedSubtask {
     pub config: SubtaskConfig,
     pub rules: Rules,
     /// The tables of online schema change tools; `None` when the task does not handle such tools.
@@ -29,7 +29,7 @@ pub struct Resolved {
     pub others: OtherSources,
 }
 
-impl Resolved {
+impl ResolvedSubtask {
     /// Refuses what this version does not support, because the leader may be of a newer version.
     pub fn of(assignment: &Assignment, key: &PasswordKey) -> Result<Self, Report> {
         let fail = |error: dm_config::Error| Report::of(&error as &dyn Coded, Retry::Never);
@@ -65,7 +65,7 @@ fn refuse_encrypted(config: &SubtaskConfig) -> Result<(), dm_config::Error> {
     Ok(())
 }
 
-fn online_ddl(rules: &task::OnlineDdl) -> Result<Option<OnlineDdl>, Report> {
+fn online_ddl(rules: &task::OnlineDdlPatterns) -> Result<Option<OnlineDdl>, Report> {
     if !rules.enabled {
         return Ok(None);
     }

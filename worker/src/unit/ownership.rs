@@ -14,7 +14,9 @@ use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{KnownFault, Location, Pauses, error::Retry};
 use dm_mysql::{
     Connector, Purpose, capabilities, facts,
-    fence::{Applier, Contents, FenceTarget, TakeoverOptions, TakeoverReport, appliers_present, task_fact, take_over},
+    fence::{
+        Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over, task_fact,
+    },
 };
 use dm_rules::OtherSources;
 use dm_rules::online_ddl::OnlineDdl;
@@ -22,8 +24,8 @@ use dm_sync_core::overlap_filter::Copied;
 use tracing::info;
 
 use super::{
-    Context,
-    config::{Resolved, checks_foreign_keys, n_appliers},
+    UnitContext,
+    config::{ResolvedSubtask, checks_foreign_keys, n_appliers},
     end::{Failure, Leave},
     source::Source,
     target::{missing_applier, writer::Writer},
@@ -32,7 +34,7 @@ use super::{
 /// What all units of one run use.
 #[derive(Debug)]
 pub struct Ownership {
-    pub context: Context,
+    pub context: UnitContext,
     pub config: SubtaskConfig,
     pub rules: Rules,
     pub online_ddl: Option<OnlineDdl>,
@@ -63,7 +65,7 @@ pub struct FullCopy {
 
 impl Ownership {
     /// Connects to both sides and takes the target over. It waits as long as an earlier owner holds its locks.
-    pub async fn begin(context: &Context, resolved: &Resolved) -> Result<Self, Leave> {
+    pub async fn begin(context: &UnitContext, resolved: &ResolvedSubtask) -> Result<Self, Leave> {
         let config = &resolved.config;
         let source = Source::connect(config, &context.cluster_id).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
@@ -84,7 +86,7 @@ impl Ownership {
             n_appliers: n_appliers(config),
             slicing: Slicing::FIRST,
             from_foreign_cluster: context.assignment.take_over,
-            contents: Contents::Trusted,
+            contents: RowColumns::Trusted,
         };
         let since = Instant::now();
         let mut takeover = take_over(&target, options).await?;
@@ -92,7 +94,7 @@ impl Ownership {
         takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
         context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
         info!(resume = ?takeover.taken.resume, n_killed = takeover.taken.n_killed, "target taken over");
-        let Resolved { config, rules, online_ddl, others } = resolved.clone();
+        let ResolvedSubtask { config, rules, online_ddl, others } = resolved.clone();
         let context = context.clone();
         Ok(Self {
             context,

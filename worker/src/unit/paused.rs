@@ -6,22 +6,22 @@ use dm_model::{Location, Stage};
 use dm_mysql::{Connector, Purpose, facts, schema};
 use tokio::time::{sleep, timeout};
 
-use super::config::Resolved;
+use super::config::ResolvedSubtask;
 use crate::{
     assignment::{Assignment, PasswordKey},
-    status::{Cell, UnitView},
+    status::{StatusCell, UnitView},
 };
 
 const PERIOD: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped. A source that fails is not asked again: repeated logins with a wrong password may lock the account.
-pub async fn follow_source(assignment: Assignment, key: PasswordKey, cell: Cell) -> Infallible {
+pub async fn follow_source(assignment: Assignment, key: PasswordKey, cell: StatusCell) -> Infallible {
     sleep(PERIOD).await;
     let view = cell.read();
     if view.stage == Stage::Paused
         && view.sync().is_some()
-        && let Ok(resolved) = Resolved::of(&assignment, &key)
+        && let Ok(resolved) = ResolvedSubtask::of(&assignment, &key)
     {
         let source = Connector::new(&resolved.config.from, Purpose::Check);
         while let Ok(Ok(end)) = timeout(LIMIT, ask(&source)).await {
@@ -42,7 +42,7 @@ async fn ask(source: &Connector) -> dm_mysql::Result<Location> {
     Ok(end?.unwrap_or_default())
 }
 
-fn show(cell: &Cell, end: Location) {
+fn show(cell: &StatusCell, end: Location) {
     cell.update(|view| {
         if let UnitView::Sync(sync) = &mut view.unit_view {
             sync.source = end;

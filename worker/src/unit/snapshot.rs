@@ -1,23 +1,23 @@
 //! The full copy: copies all tables of the source, as of one snapshot position, into the target (exactly-once.md).
 //!
-//! Read in this order: [`options`] (what the task asks for), [`read_view`] (a consistent view of the source), [`source`] and
-//! [`target`] (tables), [`plan`] (what is left to do), [`copy`] (rows), [`round`] (one pass over everything). The plan
-//! and its progress are in `dm_snapshot_chunk`, written under the fence together with the rows, so that a new owner
-//! continues from there. The rules about chunks, texts and skipped changes are in dm-sync-core.
+//! Read in this order: [`options`] (what the task asks for), [`read_view`] (a consistent view of the source),
+//! [`source`] and [`target`] (tables), [`plan`] (what is left to do), [`copy`] (rows), [`round`] (one pass over
+//! everything). The plan and its progress are in `dm_snapshot_chunk`, written under the fence together with the rows,
+//! so that a new owner continues from there. The rules about chunks, texts and skipped changes are in dm-sync-core.
 
 mod copy;
 pub mod error;
 mod identity;
-mod planned_table;
 mod options;
 mod plan;
+mod planned_table;
 mod prepared_xa;
 mod progress;
+mod read_view;
 mod round;
 mod single_tables;
 mod source;
 mod target;
-mod read_view;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,14 +32,14 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
-    fence::{chunk, task_fact, outcome::OWNERSHIP_ENDED, structure, table_stream},
+    fence::{chunk, outcome::OWNERSHIP_ENDED, structure, table_stream, task_fact},
 };
 use dm_sync_core::{
     chunk::{
-        ledger::{Corrupt, Ledger},
+        ledger::{CorruptPlan, Ledger},
         snapshot_positions::{self, CopiedChunks},
         table_filter::TableFilter,
-        timeline::{Place, Rank, SnapshotPosition, Timeline},
+        timeline::{ChangePosition, Rank, SnapshotPosition, Timeline},
     },
     overlap_filter,
 };
@@ -48,12 +48,14 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 pub use self::single_tables::SingleTables;
-use self::{copy::locked, error::Error, planned_table::PlannedTable, options::Options, progress::Meter, round::RoundEnd};
+use self::{
+    copy::locked, error::Error, options::CopyOptions, planned_table::PlannedTable, progress::CopyMeter, round::RoundEnd,
+};
 use super::{
     config::checks_foreign_keys,
     end::{Failure, Leave, Stop, UnitEnd},
     ownership::{FullCopy, Ownership},
-    target::writer::{Refusal, Writer},
+    target::writer::{WriteRefusal, Writer},
 };
 use crate::status::{LoadView, UnitView};
 
@@ -71,7 +73,7 @@ pub async fn run(ownership: &mut Ownership, stop: &Stop) -> Result<(), Leave> {
     let (copy, rows) = tokio::select! {
         biased;
         () = stop.kill.cancelled() => return Err(Leave::End(UnitEnd::Drained)),
-        copy = Snapshot::new(ownership, stop)?.run() => copy?,
+        copy = SnapshotRun::new(ownership, stop)?.run() => copy?,
     };
     ownership.know_rows(&rows);
     ownership.copy = Some(copy);
@@ -79,10 +81,10 @@ pub async fn run(ownership: &mut Ownership, stop: &Stop) -> Result<(), Leave> {
 }
 
 /// A running copy.
-struct Snapshot<'a> {
+struct SnapshotRun<'a> {
     ownership: &'a Ownership,
     stop: &'a Stop,
-    options: Options,
+    options: CopyOptions,
     ledger: Arc<Mutex<Ledger>>,
     estimated: Arc<Mutex<Estimated>>,
     /// The structures of the planned tables.
@@ -107,9 +109,9 @@ struct Estimated {
     view: SnapshotPosition,
 }
 
-impl<'a> Snapshot<'a> {
+impl<'a> SnapshotRun<'a> {
     fn new(ownership: &'a Ownership, stop: &'a Stop) -> Result<Self, Leave> {
-        let options = Options::of(&ownership.config)?;
+        let options = CopyOptions::of(&ownership.config)?;
         if !options.ignored.is_empty() {
             warn!(options = ?options.ignored, "extra-args that only concern files are ignored: the copy writes none");
         }
@@ -230,14 +232,18 @@ impl<'a> Snapshot<'a> {
             };
             let advanced = writer.advance(progress, &[]).await;
             self.park(writer).await;
-            advanced.map_err(Refusal::into_leave)?;
+            advanced.map_err(WriteRefusal::into_leave)?;
         }
         let is_fresh = resume.location.is_empty();
-        let next =
-            Place { server: &resume.source_uuid, read: &resume.location, end: &resume.location.position, gtid: None };
+        let next = ChangePosition {
+            server: &resume.source_uuid,
+            read: &resume.location,
+            end: &resume.location.position,
+            gtid: None,
+        };
         let is_passed = !is_fresh && !self.has_away_tables && timeline.is_passed(&next);
         let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
-        let view = Meter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
+        let view = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
         self.show(view);
         if self.is_doubtful {
             // The applier's progress row may have a newer version than we counted; a takeover reads it.
@@ -264,7 +270,7 @@ impl<'a> Snapshot<'a> {
             let mut copied = Vec::with_capacity(shards.len());
             for table in &shards {
                 let Some(PlannedTable { structure, .. }) = self.known.get(table) else {
-                    return Err(Corrupt { table: table.clone() }.into());
+                    return Err(CorruptPlan { table: table.clone() }.into());
                 };
                 copied.push(CopiedChunks { structure, chunks: ledger.copied(table, timeline)? });
             }
@@ -319,7 +325,7 @@ impl<'a> Snapshot<'a> {
         let cell = self.ownership.context.cell.clone();
         async move {
             let begin = Instant::now();
-            let mut meter = Meter::default();
+            let mut meter = CopyMeter::default();
             let mut ticks = tokio::time::interval(REPORT_EVERY);
             loop {
                 ticks.tick().await;
@@ -346,7 +352,7 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-fn show(cell: &crate::status::Cell, load: LoadView) {
+fn show(cell: &crate::status::StatusCell, load: LoadView) {
     cell.update(|view| {
         view.progress.chunks_done = load.chunks_done;
         view.progress.chunks_total = load.chunks_total;

@@ -96,13 +96,13 @@ impl Source {
     }
 
     /// The request to replicate from `location`. `above`: GTIDs that the target has beyond that location.
-    pub fn replicate_from(&self, location: Location, above: Vec<GtidSet>) -> log::Request {
-        log::Request { location, by_gtid: self.by_gtid, above, ..self.request() }
+    pub fn replicate_from(&self, location: Location, above: Vec<GtidSet>) -> log::BinlogRequest {
+        log::BinlogRequest { location, by_gtid: self.by_gtid, above, ..self.request() }
     }
 
     /// The request to read what comes after `location` while the replicated stream goes on. It asks by GTID where that is possible.
-    pub fn look_ahead_from(&self, location: Location) -> log::Request {
-        log::Request {
+    pub fn look_ahead_from(&self, location: Location) -> log::BinlogRequest {
+        log::BinlogRequest {
             by_gtid: self.by_gtid,
             location,
             server_id: self.second_server_id,
@@ -112,13 +112,13 @@ impl Source {
     }
 
     /// The request to read a binlog file from its beginning.
-    pub fn read_file(&self, file: &str) -> log::Request {
+    pub fn read_file(&self, file: &str) -> log::BinlogRequest {
         let location = Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), None);
-        log::Request { location, ..self.request() }
+        log::BinlogRequest { location, ..self.request() }
     }
 
-    fn request(&self) -> log::Request {
-        log::Request {
+    fn request(&self) -> log::BinlogRequest {
+        log::BinlogRequest {
             source: self.connector.clone(),
             flavor: self.flavor,
             location: Location::default(),

@@ -6,7 +6,6 @@
 //! rows, tables, DDL or positions is decided here.
 
 mod applier;
-mod xa_archive;
 mod cascade;
 mod config;
 mod divergence;
@@ -21,6 +20,7 @@ mod streams;
 mod structures;
 mod table_copy;
 mod trailing_copy;
+mod xa_archive;
 
 use dm_model::{Stage, UnitKind};
 use tracing::info;

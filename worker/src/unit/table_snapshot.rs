@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::{fence::SqlWrite, schema::TableEntry};
-use dm_rules::route::Target;
+use dm_rules::route::RouteTarget;
 use dm_sync_core::chunk::{copy::Copy, timeline::SnapshotPosition};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -32,8 +32,11 @@ pub trait TableSnapshot: Send {
     fn position(&self) -> SnapshotPosition;
 
     /// The target's structure. Its schema and the table are created if they are missing.
-    fn ensure_target<'a>(&'a mut self, table: &'a TableName, target: &'a Target)
-    -> BoxFuture<'a, Result<Table, Leave>>;
+    fn ensure_target<'a>(
+        &'a mut self,
+        table: &'a TableName,
+        target: &'a RouteTarget,
+    ) -> BoxFuture<'a, Result<Table, Leave>>;
 
     /// Sends all rows. Fails if the table was altered since the snapshot.
     fn read(&mut self, request: RowRequest) -> BoxFuture<'_, Result<(), Leave>>;

@@ -17,7 +17,7 @@ use crate::{
 
 /// What an applier is doing.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Work {
+pub enum ApplierWork {
     Opening,
     Free,
     Batch(SentBatch),
@@ -38,8 +38,8 @@ pub struct SentBatch {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Applier {
-    work: Work,
+struct ApplierState {
+    work: ApplierWork,
     /// What its row will contain when the current transaction is acknowledged.
     promised: Option<Reached>,
     /// GTIDs of the transactions that it is committing, those that have one.
@@ -55,7 +55,7 @@ struct Inherited {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Appliers {
-    appliers: Vec<Applier>,
+    appliers: Vec<ApplierState>,
     n_max: u16,
     inherited: Option<Inherited>,
     /// Rows name this server until the watermark has reached the last number that was counted in its log.
@@ -118,26 +118,26 @@ impl Appliers {
     }
 
     pub fn n_open(&self) -> usize {
-        self.appliers.iter().filter(|applier| applier.work != Work::Opening).count()
+        self.appliers.iter().filter(|applier| applier.work != ApplierWork::Opening).count()
     }
 
     pub fn n_busy(&self) -> usize {
-        self.appliers.iter().filter(|applier| !matches!(applier.work, Work::Opening | Work::Free)).count()
+        self.appliers.iter().filter(|applier| !matches!(applier.work, ApplierWork::Opening | ApplierWork::Free)).count()
     }
 
     /// Appliers busy with batches.
     pub fn n_with_batches(&self) -> usize {
-        self.appliers.iter().filter(|applier| matches!(applier.work, Work::Batch(_))).count()
+        self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Batch(_))).count()
     }
 
     /// DDLs may occupy half of the appliers, so that waiting DDLs leave some for rows.
     pub fn has_room_for_ddl(&self) -> bool {
-        let n_ddls = self.appliers.iter().filter(|applier| matches!(applier.work, Work::Ddl { .. })).count();
+        let n_ddls = self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count();
         n_ddls < usize::from(self.n_max / 2).max(1)
     }
 
     pub fn is_opening(&self) -> bool {
-        self.appliers.iter().any(|applier| applier.work == Work::Opening)
+        self.appliers.iter().any(|applier| applier.work == ApplierWork::Opening)
     }
 
     pub fn is_idle(&self) -> bool {
@@ -146,21 +146,21 @@ impl Appliers {
 
     /// The free applier with the lowest number.
     pub fn free(&self) -> Option<u16> {
-        self.appliers.iter().position(|applier| applier.work == Work::Free).map(|idx| idx as u16)
+        self.appliers.iter().position(|applier| applier.work == ApplierWork::Free).map(|idx| idx as u16)
     }
 
     /// Asks for one more applier, unless there are enough.
     pub fn open(&mut self) -> Option<u16> {
         let applier = u16::try_from(self.appliers.len()).ok().filter(|applier| *applier < self.n_max)?;
-        self.appliers.push(Applier { work: Work::Opening, promised: None, gtids: Vec::new() });
+        self.appliers.push(ApplierState { work: ApplierWork::Opening, promised: None, gtids: Vec::new() });
         Some(applier)
     }
 
     pub fn opened(&mut self, applier: u16) {
         if let Some(applier) =
-            self.appliers.get_mut(usize::from(applier)).filter(|applier| applier.work == Work::Opening)
+            self.appliers.get_mut(usize::from(applier)).filter(|applier| applier.work == ApplierWork::Opening)
         {
-            applier.work = Work::Free;
+            applier.work = ApplierWork::Free;
         }
     }
 
@@ -169,7 +169,7 @@ impl Appliers {
         BatchId(self.next_batch)
     }
 
-    pub fn work(&self, applier: u16) -> Option<&Work> {
+    pub fn work(&self, applier: u16) -> Option<&ApplierWork> {
         self.appliers.get(usize::from(applier)).map(|applier| &applier.work)
     }
 
@@ -178,7 +178,7 @@ impl Appliers {
     pub fn start(
         &mut self,
         applier: u16,
-        work: Work,
+        work: ApplierWork,
         transactions: Vec<(SequenceNumber, Option<Gtid>)>,
         src_ts: Option<UnixMillis>,
         watermark: &Watermark,
@@ -199,7 +199,7 @@ impl Appliers {
         });
         if let Some(state) = self.appliers.get_mut(usize::from(applier)) {
             let reached = Reached { low_watermark, location: location.clone(), src_ts: watermark.src_ts() };
-            *state = Applier { work, promised: Some(reached.clone()), gtids };
+            *state = ApplierState { work, promised: Some(reached.clone()), gtids };
             self.sent = Some(reached);
         }
         let former = self.former_server.as_ref().filter(|(_, last)| *last > low_watermark);
@@ -217,7 +217,7 @@ impl Appliers {
     /// The applier's transaction is committed: its row contains what was planned, and the applier is free.
     pub fn finish(&mut self, applier: u16) {
         let Some(state) = self.appliers.get_mut(usize::from(applier)) else { return };
-        state.work = Work::Free;
+        state.work = ApplierWork::Free;
         if let Some(reached) =
             state.promised.take().filter(|reached| reached.low_watermark >= self.reached.low_watermark)
         {
@@ -239,8 +239,7 @@ impl Appliers {
 
     /// The applier whose DDL is `transaction`.
     pub fn applier_of_ddl(&self, transaction: SequenceNumber) -> Option<u16> {
-        let is_it =
-            |applier: &Applier| matches!(applier.work, Work::Ddl { transaction: its, .. } if its == transaction);
+        let is_it = |applier: &ApplierState| matches!(applier.work, ApplierWork::Ddl { transaction: its, .. } if its == transaction);
         self.appliers.iter().position(is_it).map(|idx| idx as u16)
     }
 
@@ -249,9 +248,9 @@ impl Appliers {
         let mut seen = BTreeSet::new();
         for applier in &self.appliers {
             let transactions = match &applier.work {
-                Work::Batch(batch) => batch.transactions.as_slice(),
-                Work::Ddl { transaction, .. } => std::slice::from_ref(transaction),
-                Work::Opening | Work::Free | Work::Idle { .. } => &[],
+                ApplierWork::Batch(batch) => batch.transactions.as_slice(),
+                ApplierWork::Ddl { transaction, .. } => std::slice::from_ref(transaction),
+                ApplierWork::Opening | ApplierWork::Free | ApplierWork::Idle { .. } => &[],
             };
             for transaction in transactions {
                 if !seen.insert(*transaction) {

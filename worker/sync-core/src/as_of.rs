@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dm_ddl::{
     Piece, StatementKind,
-    alter::{Change, PartitionChange, Place},
+    alter::{Change, ColumnPosition, PartitionChange},
     statement::{Body, TableRole},
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
@@ -23,8 +23,8 @@ use crate::{
 };
 
 pub(crate) mod foreign_keys;
-pub(crate) mod lineage;
 mod from_target;
+pub(crate) mod lineage;
 #[cfg(test)]
 mod tests;
 mod undone;
@@ -74,7 +74,7 @@ pub(crate) enum Since {
 pub(crate) struct TableFacts<'a> {
     pub(crate) table: &'a TableName,
     /// The table map of the rows, and the kind of server that wrote it. `None` at a DDL.
-    pub(crate) rows: Option<(&'a dm_binlog::Table, Flavor)>,
+    pub(crate) rows: Option<(&'a dm_binlog::MappedTable, Flavor)>,
     pub(crate) lineage: &'a Lineage,
     /// What the source has now.
     pub(crate) now: Option<&'a Table>,
@@ -82,7 +82,7 @@ pub(crate) struct TableFacts<'a> {
 }
 
 impl<'a> TableFacts<'a> {
-    fn map(&self) -> Option<&'a dm_binlog::Table> {
+    fn map(&self) -> Option<&'a dm_binlog::MappedTable> {
         self.rows.map(|(map, _)| map)
     }
 
@@ -354,7 +354,7 @@ fn is_told(piece: &Piece, table: &Table, known: TableFacts<'_>) -> bool {
         Change::ModifyColumn { def, place, .. } | Change::ChangeColumn { def, place, .. } => {
             let Some((idx, column)) = table.column(&def.column.name) else { return false };
             let says_charset = def.column.charset.is_some() || def.column.collation.is_some();
-            (*place == Place::Same || has_one_place(table, idx, known))
+            (*place == ColumnPosition::Same || has_one_place(table, idx, known))
                 && (!says_charset || is_utf8mb4(column, idx, known))
                 && (!has_members(column) || known.map().is_some_and(|map| map.metadata.members.is_some()))
         }

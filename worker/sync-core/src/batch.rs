@@ -16,7 +16,7 @@ pub use self::pick::{Limit, MAX_GROWTH};
 pub use crate::ddl_session::DdlSession;
 use crate::{
     change::RowChange,
-    sqlgen::{self, Dml, Mode},
+    sqlgen::{self, Dml, WriteMode},
     table_stream::TableStream,
     xa::{ArchivedEvents, StoredEvents},
 };
@@ -79,13 +79,13 @@ pub struct Batch {
 /// Changes of consecutive transactions of a batch that are written in the same way.
 #[derive(Debug, Clone)]
 pub struct Run {
-    pub mode: Mode,
+    pub mode: WriteMode,
     pub changes: Vec<RowChange>,
 }
 
 impl Run {
     /// Changes that bring others with them stay where they are; those between them are written as the mode says.
-    fn statements(&self, mode: Mode) -> Vec<Dml> {
+    fn statements(&self, mode: WriteMode) -> Vec<Dml> {
         let stand_together = |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
         let mut statements = Vec::new();
         for changes in self.changes.chunk_by(stand_together) {
@@ -109,13 +109,16 @@ impl Batch {
     /// The same effect with one statement for each change, in the source's order, for a target that refused the
     /// combined statements.
     pub fn single_statements(&self) -> Vec<Dml> {
-        self.runs.iter().flat_map(|run| run.statements(Mode { safe: run.mode.safe, ..Mode::SINGLE })).collect()
+        self.runs
+            .iter()
+            .flat_map(|run| run.statements(WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE }))
+            .collect()
     }
 
     /// The source table whose change has become this one of the [single statements](Self::single_statements).
     pub fn source_of(&self, sql: &[u8]) -> Option<&TableName> {
         self.runs.iter().find_map(|run| {
-            let mode = Mode { safe: run.mode.safe, ..Mode::SINGLE };
+            let mode = WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE };
             let is_it = |change: &&RowChange| {
                 Run { mode, changes: vec![(*change).clone()] }.statements(mode).iter().any(|it| it.sql == sql)
             };

@@ -12,11 +12,11 @@ use dm_model::BinlogPosition;
 pub struct Operator {
     /// Start of the query event, as the error message's `startLocation` shows it, or start of its transaction.
     pub position: BinlogPosition,
-    pub action: Action,
+    pub action: BinlogAction,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum BinlogAction {
     /// Execute nothing; the event still changes the source's structures.
     Skip,
     /// Execute these statements instead of the event.
@@ -52,13 +52,13 @@ impl Operators {
         let mut all = Self::default();
         for Operator { position, action } in operators {
             match action {
-                Action::Skip => {
+                BinlogAction::Skip => {
                     all.instead.insert(position, Instead::Nothing);
                 }
-                Action::Replace(statements) => {
+                BinlogAction::Replace(statements) => {
                     all.instead.insert(position, Instead::Statements(statements));
                 }
-                Action::Inject(statements) => {
+                BinlogAction::Inject(statements) => {
                     all.before.insert(position, statements);
                 }
             }
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn an_operator_matches_the_event_or_its_transaction_and_nothing_else() {
-        let operators = Operators::new(vec![Operator { position: at(100), action: Action::Skip }]);
+        let operators = Operators::new(vec![Operator { position: at(100), action: BinlogAction::Skip }]);
         assert_eq!(operators.at(&at(100), &at(50)).instead, Some(&Instead::Nothing));
         assert_eq!(operators.at(&at(180), &at(100)).instead, Some(&Instead::Nothing));
         assert_eq!(operators.at(&at(101), &at(101)), OperatorMatch::default());
@@ -92,10 +92,10 @@ mod tests {
 
     #[test]
     fn inject_and_replace_at_one_position_both_hold_and_the_later_replace_wins() {
-        let replace = |text: &str| Action::Replace(vec![text.to_owned()]);
+        let replace = |text: &str| BinlogAction::Replace(vec![text.to_owned()]);
         let operators = Operators::new(vec![
             Operator { position: at(4), action: replace("first") },
-            Operator { position: at(4), action: Action::Inject(vec!["before".into()]) },
+            Operator { position: at(4), action: BinlogAction::Inject(vec!["before".into()]) },
             Operator { position: at(4), action: replace("second") },
         ]);
         let verdict = operators.at(&at(4), &at(4));

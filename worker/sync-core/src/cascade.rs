@@ -20,8 +20,8 @@ use std::{
 use dm_model::TableName;
 
 pub use self::{
-    link::{Action, Link, Literal},
-    walk::{Step, Walk},
+    link::{CascadeAction, Link, Literal},
+    walk::{CascadeStep, Walk},
 };
 
 /// The foreign keys of the source that change rows, by parent table.
@@ -78,8 +78,8 @@ impl Cascades {
     pub fn followers<'a>(
         &'a self,
         parent: &TableName,
-        action: &'a Action,
-    ) -> impl Iterator<Item = (&'a Arc<Link>, Action)> + use<'a> {
+        action: &'a CascadeAction,
+    ) -> impl Iterator<Item = (&'a Arc<Link>, CascadeAction)> + use<'a> {
         self.links(parent).iter().filter_map(move |link| Some((link, link.action(action)?)))
     }
 
@@ -90,7 +90,7 @@ impl Cascades {
     pub fn reach(
         &self,
         parent: &TableName,
-        action: &Action,
+        action: &CascadeAction,
         copied: impl Fn(&Link) -> CopyTime,
     ) -> Result<Reach, Undecidable> {
         let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());

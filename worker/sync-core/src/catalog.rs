@@ -59,7 +59,7 @@ pub struct Catalog {
     stale: BTreeSet<TableName>,
     mappings: BTreeMap<TableName, Compiled>,
     /// Structures of source tables whose rows are postponed, until they change.
-    structures: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::Table>)>,
+    structures: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::MappedTable>)>,
     /// Targets that the shard-DDL lock knows as merged.
     merged: BTreeSet<TableName>,
     resources: BTreeMap<(String, Option<String>), Resource>,
@@ -69,7 +69,7 @@ pub struct Catalog {
 #[derive(Debug, Clone)]
 pub struct Compiled {
     pub mapping: Arc<Mapping>,
-    pub map: Arc<dm_binlog::Table>,
+    pub map: Arc<dm_binlog::MappedTable>,
 }
 
 impl Catalog {
@@ -177,12 +177,12 @@ impl Catalog {
     }
 
     /// The structure that was kept for rows with this table map.
-    pub fn structure(&self, source: &TableName, map: &Arc<dm_binlog::Table>) -> Option<&Arc<Table>> {
+    pub fn structure(&self, source: &TableName, map: &Arc<dm_binlog::MappedTable>) -> Option<&Arc<Table>> {
         self.structures.get(source).filter(|(_, kept)| Arc::ptr_eq(kept, map)).map(|(structure, _)| structure)
     }
 
     /// Keeps a structure while rows of its table are postponed.
-    pub fn keep_structure(&mut self, source: &TableName, structure: Arc<Table>, map: Arc<dm_binlog::Table>) {
+    pub fn keep_structure(&mut self, source: &TableName, structure: Arc<Table>, map: Arc<dm_binlog::MappedTable>) {
         self.structures.insert(source.clone(), (structure, map));
     }
 
@@ -196,7 +196,7 @@ impl Catalog {
         routed: &Routed,
         source: &Table,
         target: &Table,
-        map: Arc<dm_binlog::Table>,
+        map: Arc<dm_binlog::MappedTable>,
     ) -> Result<Arc<Mapping>, Error> {
         let mapping = match self.needs_only_keys {
             true => Mapping::of_keys(&spec(config, routed, source, target)),

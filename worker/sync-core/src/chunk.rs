@@ -8,7 +8,6 @@
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
 //! exactly one chunk. The last one only contains rows that were added after planning.
 
-mod text_protocol;
 pub mod bound;
 pub mod copy;
 pub mod family;
@@ -19,6 +18,7 @@ pub mod revision;
 pub mod select;
 pub mod snapshot_positions;
 pub mod table_filter;
+mod text_protocol;
 pub mod timeline;
 
 use std::collections::BTreeSet;

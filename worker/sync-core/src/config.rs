@@ -14,9 +14,9 @@ use dm_rules::{
 };
 
 use crate::{
-    batch::StoredStructure, chunk::timeline::SnapshotPosition, binlog_operator::Operator,
-    expression_filter::ExpressionFilters, literal::Dialect, overlap_filter::Copied, safe_mode::Holder, sqlgen::Mode,
-    table_stream::TableStream, views::Views, xa::Xid,
+    batch::StoredStructure, binlog_operator::Operator, chunk::timeline::SnapshotPosition,
+    expression_filter::ExpressionFilters, literal::Dialect, overlap_filter::Copied, safe_mode::SafeModeReason,
+    sqlgen::WriteMode, table_stream::TableStream, views::Views, xa::Xid,
 };
 
 /// The rules of a subtask.
@@ -45,8 +45,8 @@ pub struct Config {
     /// Neither does the source log what foreign keys change, nor does the target do it.
     pub cascades: bool,
     /// How rows are written outside safe mode.
-    pub mode: Mode,
-    pub safe_mode: Vec<Holder>,
+    pub mode: WriteMode,
+    pub safe_mode: Vec<SafeModeReason>,
     /// Changes that DM may have written before the task came here.
     pub replay: Option<Replay>,
     /// Must equal the value in the progress rows (`Resume::slicing`); otherwise the driver changes them first.

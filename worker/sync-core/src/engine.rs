@@ -36,11 +36,11 @@ use self::{
 };
 pub use crate::{
     config::{BeforeCopy, Config, Limits, Merges, SourceCharsets, Start, StreamRole},
-    stop::{Error, RunError, Span},
+    stop::{Error, EventSpan, RunError},
     views::Views,
     watermark::Reached,
 };
-use crate::{name_case::Spelling, schema_versions::Stored};
+use crate::{name_case::Spelling, schema_versions::SchemaVersions};
 
 /// See the module.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
     pub fn new(mut config: Config, mut start: Start) -> Self {
         // By the names under which the target has them.
-        let stored = Stored::new(&start.structures);
+        let stored = SchemaVersions::new(&start.structures);
         Spelling::new(&config).correct_start(&mut start);
         if start.role.combines {
             config.limits = Limits { batch_rows: usize::MAX, batch_bytes: usize::MAX, n_appliers: 1, ..config.limits };

@@ -7,7 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dm_binlog::RowsKind;
 use dm_ddl::table::{Column, DataType, Table};
-use dm_expression::{Change, DateTime, Decimal, Expression, FOLDED_COLLATIONS, Filter, Predicate, TimeZone, Value};
+use dm_expression::{
+    DateTime, Decimal, Expression, FOLDED_COLLATIONS, Filter, FilteredChange, Predicate, SqlValue, TimeZone,
+};
 use dm_model::{Flavor, TableName};
 
 use crate::{
@@ -40,7 +42,7 @@ pub struct ExpressionFilters {
 pub(crate) struct RowFilter {
     structure: Table,
     /// With the predicates for the old and the new row.
-    filters: Vec<(Change, [Option<Predicate>; 2])>,
+    filters: Vec<(FilteredChange, [Option<Predicate>; 2])>,
     folds: [Fold; FOLDED_COLLATIONS.len()],
 }
 
@@ -84,9 +86,9 @@ impl RowFilter {
 
     fn of(&self, kind: RowsKind) -> impl Iterator<Item = &[Option<Predicate>; 2]> {
         let wanted = match kind {
-            RowsKind::Insert => Change::Insert,
-            RowsKind::Update => Change::Update,
-            RowsKind::Delete => Change::Delete,
+            RowsKind::Insert => FilteredChange::Insert,
+            RowsKind::Update => FilteredChange::Update,
+            RowsKind::Delete => FilteredChange::Delete,
         };
         self.filters.iter().filter(move |(change, _)| *change == wanted).map(|(_, predicates)| predicates)
     }
@@ -111,9 +113,9 @@ impl RowFilter {
 }
 
 /// `None` for a value that the column cannot have.
-fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Option<Value> {
+fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Option<SqlValue> {
     use dm_binlog::Value as Logged;
-    let exact = |number: i128| Value::Exact(number.into());
+    let exact = |number: i128| SqlValue::Exact(number.into());
     let members = match &column.data_type {
         DataType::Enum { members } | DataType::Set { members } => members.as_slice(),
         _ => &[],
@@ -125,30 +127,30 @@ fn convert(table: &Table, column: &Column, value: &dm_binlog::Value<'_>) -> Opti
         Logged::Int { value, .. } => exact(value.into()),
         Logged::Bit(bytes) => exact(bytes.iter().fold(0, |number, byte| (number << 8) | i128::from(*byte))),
         Logged::Year(year) => exact(year.into()),
-        Logged::Decimal(text) => Value::Exact(Decimal::parse(text.as_str())?),
-        Logged::Float(number) => Value::Double(number.into()),
-        Logged::Double(number) => Value::Double(number),
-        Logged::Date { year, month, day } => Value::DateTime(DateTime { year, month, day, ..DateTime::default() }),
+        Logged::Decimal(text) => SqlValue::Exact(Decimal::parse(text.as_str())?),
+        Logged::Float(number) => SqlValue::Double(number.into()),
+        Logged::Double(number) => SqlValue::Double(number),
+        Logged::Date { year, month, day } => SqlValue::DateTime(DateTime { year, month, day, ..DateTime::default() }),
         Logged::DateTime { year, month, day, hour, minute, second, micros, .. } => {
-            Value::DateTime(DateTime { year, month, day, hour, minute, second, micros })
+            SqlValue::DateTime(DateTime { year, month, day, hour, minute, second, micros })
         }
         Logged::Timestamp { seconds, micros, .. } => {
-            Value::Timestamp(i64::from(seconds) * 1_000_000 + i64::from(micros))
+            SqlValue::Timestamp(i64::from(seconds) * 1_000_000 + i64::from(micros))
         }
         Logged::Time { negative, hours, minutes, seconds, micros, .. } => {
             let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60 + i64::from(seconds);
-            Value::Time((seconds * 1_000_000 + i64::from(micros)) * if negative { -1 } else { 1 })
+            SqlValue::Time((seconds * 1_000_000 + i64::from(micros)) * if negative { -1 } else { 1 })
         }
-        Logged::Enum(0) => Value::String(Vec::new()),
-        Logged::Enum(number) => Value::String(members.get(usize::from(number) - 1)?.clone().into_bytes()),
+        Logged::Enum(0) => SqlValue::String(Vec::new()),
+        Logged::Enum(number) => SqlValue::String(members.get(usize::from(number) - 1)?.clone().into_bytes()),
         Logged::Set(bits) => {
             let chosen =
                 (0..64).zip(members).filter(|(bit, _)| (bits >> bit) & 1 == 1).map(|(_, member)| member.as_str());
-            Value::String(chosen.collect::<Vec<_>>().join(",").into_bytes())
+            SqlValue::String(chosen.collect::<Vec<_>>().join(",").into_bytes())
         }
-        Logged::Bytes(bytes) => Value::String(string(table, column, bytes)?),
-        Logged::OwnedBytes(ref bytes) => Value::String(string(table, column, bytes)?),
-        Logged::Json(_) | Logged::OwnedJsonText(_) | Logged::Geometry(_) | Logged::Vector(_) => Value::Other,
+        Logged::Bytes(bytes) => SqlValue::String(string(table, column, bytes)?),
+        Logged::OwnedBytes(ref bytes) => SqlValue::String(string(table, column, bytes)?),
+        Logged::Json(_) | Logged::OwnedJsonText(_) | Logged::Geometry(_) | Logged::Vector(_) => SqlValue::Other,
         Logged::Null => return None,
     })
 }

@@ -24,7 +24,7 @@ pub enum Access {
 
 /// What a transaction contains, for choosing among ready ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Load {
+pub enum TransactionLoad {
     /// Row changes, which may share a target transaction with others.
     Rows { n_rows: usize, n_bytes: usize },
     /// Row changes that are not computed yet, see [`Graph::complete`].
@@ -44,8 +44,8 @@ pub struct Relaxed {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Node {
-    pub(crate) load: Load,
+pub(crate) struct GraphNode {
+    pub(crate) load: TransactionLoad,
     /// Uncommitted predecessors.
     pub(crate) n_waiting: usize,
     pub(crate) successors: Vec<SequenceNumber>,
@@ -63,7 +63,7 @@ struct Holders {
 /// Transactions that are read and not yet committed, with their order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Graph {
-    pub(crate) nodes: BTreeMap<SequenceNumber, Node>,
+    pub(crate) nodes: BTreeMap<SequenceNumber, GraphNode>,
     last_writer: BTreeMap<u64, SequenceNumber>,
     /// Keys with the transactions that only insert under them, since the key's last other writer.
     inserters: BTreeSet<(u64, SequenceNumber)>,
@@ -81,7 +81,13 @@ impl Graph {
     ///
     /// Solo transactions also wait for the solo transaction before them: DDLs keep their order, since one may depend on
     /// another (a foreign key's parent, a schema) without naming it as its own table.
-    pub fn add(&mut self, transaction: SequenceNumber, load: Load, keys: Vec<u64>, uses: Vec<(Resource, Access)>) {
+    pub fn add(
+        &mut self,
+        transaction: SequenceNumber,
+        load: TransactionLoad,
+        keys: Vec<u64>,
+        uses: Vec<(Resource, Access)>,
+    ) {
         self.add_relaxed(transaction, load, keys, uses, &Relaxed::default());
     }
 
@@ -89,7 +95,7 @@ impl Graph {
     pub fn add_relaxed(
         &mut self,
         transaction: SequenceNumber,
-        load: Load,
+        load: TransactionLoad,
         keys: Vec<u64>,
         uses: Vec<(Resource, Access)>,
         relaxed: &Relaxed,
@@ -126,14 +132,14 @@ impl Graph {
         if relaxed.is_independent_ddl {
             before.extend(self.last_solo);
             self.independent_ddls.insert(transaction);
-        } else if load == Load::Solo {
+        } else if load == TransactionLoad::Solo {
             before.extend(std::mem::take(&mut self.independent_ddls));
             before.extend(self.last_solo.replace(transaction));
         }
         before.sort_unstable();
         before.dedup();
         let n_waiting = self.put_behind(transaction, before);
-        self.nodes.insert(transaction, Node { load, n_waiting, successors: Vec::new(), taken: false, keys, uses });
+        self.nodes.insert(transaction, GraphNode { load, n_waiting, successors: Vec::new(), taken: false, keys, uses });
         if n_waiting == 0 {
             self.make_ready(transaction, load);
         }
@@ -144,8 +150,8 @@ impl Graph {
     ///
     /// Transactions with a common key must be completed in ascending order, and none with such a key may be added
     /// before. If a later transaction has the same key nevertheless, its hash is equal by chance.
-    pub fn complete(&mut self, transaction: SequenceNumber, load: Load, keys: Vec<u64>) {
-        if self.nodes.get(&transaction).is_none_or(|node| node.load != Load::Postponed) {
+    pub fn complete(&mut self, transaction: SequenceNumber, load: TransactionLoad, keys: Vec<u64>) {
+        if self.nodes.get(&transaction).is_none_or(|node| node.load != TransactionLoad::Postponed) {
             return;
         }
         #[cfg(test)]
@@ -214,7 +220,7 @@ impl Graph {
         if let Some(node) = self.nodes.get_mut(&transaction) {
             node.taken = true;
             if self.ready.remove(&transaction)
-                && let Load::Rows { n_rows, .. } = node.load
+                && let TransactionLoad::Rows { n_rows, .. } = node.load
             {
                 self.n_ready_rows = self.n_ready_rows.saturating_sub(n_rows);
             }
@@ -291,24 +297,24 @@ impl Graph {
                 ));
             }
             let is_ready = self.ready.contains(transaction) || self.ready_solo.contains(transaction);
-            if is_ready != (node.n_waiting == 0 && !node.taken && node.load != Load::Postponed) {
+            if is_ready != (node.n_waiting == 0 && !node.taken && node.load != TransactionLoad::Postponed) {
                 return Err(format!("transaction {transaction} is ready or not against its predecessors"));
             }
         }
         Ok(())
     }
 
-    fn make_ready(&mut self, transaction: SequenceNumber, load: Load) {
+    fn make_ready(&mut self, transaction: SequenceNumber, load: TransactionLoad) {
         match load {
-            Load::Rows { n_rows, .. } => {
+            TransactionLoad::Rows { n_rows, .. } => {
                 if self.ready.insert(transaction) {
                     self.n_ready_rows += n_rows;
                 }
             }
-            Load::Solo => {
+            TransactionLoad::Solo => {
                 self.ready_solo.insert(transaction);
             }
-            Load::Postponed => {}
+            TransactionLoad::Postponed => {}
         }
     }
 }
@@ -317,7 +323,7 @@ impl Graph {
 mod tests {
     use super::*;
 
-    const ONE_ROW: Load = Load::Rows { n_rows: 1, n_bytes: 10 };
+    const ONE_ROW: TransactionLoad = TransactionLoad::Rows { n_rows: 1, n_bytes: 10 };
 
     fn transaction(number: u64) -> SequenceNumber {
         SequenceNumber(number)
@@ -343,7 +349,7 @@ mod tests {
         let (a, b) = (Resource(0), Resource(1));
         graph.add(transaction(1), ONE_ROW, vec![1], vec![(a, Access::Shared)]);
         graph.add(transaction(2), ONE_ROW, vec![2], vec![(b, Access::Shared)]);
-        graph.add(transaction(3), Load::Solo, vec![], vec![(a, Access::Exclusive)]);
+        graph.add(transaction(3), TransactionLoad::Solo, vec![], vec![(a, Access::Exclusive)]);
         graph.add(transaction(4), ONE_ROW, vec![4], vec![(a, Access::Shared)]);
         graph.add(transaction(5), ONE_ROW, vec![5], vec![(b, Access::Shared)]);
         assert_eq!(graph.ready, BTreeSet::from([transaction(1), transaction(2), transaction(5)]));
@@ -360,8 +366,8 @@ mod tests {
     #[test]
     fn structure_changes_keep_their_order_also_on_different_tables() {
         let mut graph = Graph::default();
-        graph.add(transaction(1), Load::Solo, vec![], vec![(Resource(0), Access::Exclusive)]);
-        graph.add(transaction(2), Load::Solo, vec![], vec![(Resource(1), Access::Exclusive)]);
+        graph.add(transaction(1), TransactionLoad::Solo, vec![], vec![(Resource(0), Access::Exclusive)]);
+        graph.add(transaction(2), TransactionLoad::Solo, vec![], vec![(Resource(1), Access::Exclusive)]);
         assert_eq!(graph.take_solo(), Some(transaction(1)));
         assert_eq!(graph.take_solo(), None);
         graph.commit(transaction(1));

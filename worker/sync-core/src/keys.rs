@@ -23,7 +23,7 @@ use self::{
     hash::Hasher,
 };
 use crate::{
-    literal::{Error, Plan, charset::Charset},
+    literal::{Error, LiteralPlan, charset::Charset},
     mapping_spec::{Spec, index_columns},
 };
 
@@ -37,19 +37,19 @@ pub(crate) struct RowKeys {
 #[derive(Debug)]
 struct Key {
     seed: Hasher,
-    parts: Vec<Part>,
+    parts: Vec<KeyComponent>,
 }
 
 #[derive(Debug)]
-struct Part {
-    from: From,
+struct KeyComponent {
+    from: KeyOrigin,
     normal: Normal,
     prefix: Option<usize>,
 }
 
 #[derive(Debug)]
-enum From {
-    Row { column: usize, plan: Plan },
+enum KeyOrigin {
+    Row { column: usize, plan: LiteralPlan },
     Constant(String),
 }
 
@@ -110,14 +110,14 @@ impl RowKeys {
             for part in &key.parts {
                 scratch.clear();
                 match &part.from {
-                    From::Row { column, plan } => {
+                    KeyOrigin::Row { column, plan } => {
                         let value = row.get(*column).unwrap_or(&Value::Null);
                         if *value == Value::Null {
                             continue 'keys;
                         }
                         part.normalise(value, plan, scratch).map_err(|error| (*column, error))?;
                     }
-                    From::Constant(text) => part.normalise_text(text, scratch),
+                    KeyOrigin::Constant(text) => part.normalise_text(text, scratch),
                 }
                 hasher.write(scratch);
             }
@@ -127,8 +127,8 @@ impl RowKeys {
     }
 }
 
-impl Part {
-    fn normalise(&self, value: &Value<'_>, plan: &Plan, out: &mut Vec<u8>) -> Result<(), Error> {
+impl KeyComponent {
+    fn normalise(&self, value: &Value<'_>, plan: &LiteralPlan, out: &mut Vec<u8>) -> Result<(), Error> {
         let bytes = match value {
             Value::Bytes(bytes) => Some(*bytes),
             Value::OwnedBytes(bytes) => Some(bytes.as_slice()),
@@ -226,27 +226,27 @@ fn key(
     Key { seed: seed(table, &names), parts }
 }
 
-fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<Part> {
+fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyComponent> {
     let (_, target) = spec.target_structure.column(name)?;
     if let Some((_, text)) = spec.extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)) {
         let normal = Normal::Text(fold_of(spec.target_structure, target, spec.dialect));
-        return Some(Part { from: From::Constant(text.clone()), normal, prefix });
+        return Some(KeyComponent { from: KeyOrigin::Constant(text.clone()), normal, prefix });
     }
     let (column, source) = spec.source_structure.column(name)?;
     // Some images lack the value: rows that agree in the other parts of the key count as equal.
     if source.generated.is_some() && !spec.logs_generated {
         return None;
     }
-    let plan = Plan::new(spec.source_structure, source, target, spec.dialect);
+    let plan = LiteralPlan::new(spec.source_structure, source, target, spec.dialect);
     // Text in a charset that cannot be decoded here is only comparable with itself, but other shards may use another
     // charset.
     let unreadable = matches!(plan.charset(), Some(Charset::Other { decode: None, .. }));
     let normal = if unreadable { Normal::Uncertain } else { normal(spec, source, target) };
-    Some(Part { from: From::Row { column, plan }, normal, prefix })
+    Some(KeyComponent { from: KeyOrigin::Row { column, plan }, normal, prefix })
 }
 
 fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
-    let (from, to) = (Class::of(&source.data_type), Class::of(&target.data_type));
+    let (from, to) = (KeyClass::of(&source.data_type), KeyClass::of(&target.data_type));
     let exact = match (&source.data_type, &target.data_type) {
         (DataType::Decimal { scale: from, .. }, DataType::Decimal { scale: to, .. }) => from <= to,
         (DataType::Decimal { scale, .. }, _) => *scale == 0,
@@ -259,18 +259,22 @@ fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
         _ => true,
     };
     match to {
-        Class::Text => Normal::Text(fold_of(spec.target_structure, target, spec.dialect)),
+        KeyClass::Text => Normal::Text(fold_of(spec.target_structure, target, spec.dialect)),
         _ if from != to || !exact => Normal::Uncertain,
-        Class::Bytes => Normal::Bytes,
-        Class::Number | Class::Real | Class::Date | Class::Time | Class::DateTime | Class::Member | Class::Address => {
-            Normal::Literal
-        }
-        Class::Unknown => Normal::Uncertain,
+        KeyClass::Bytes => Normal::Bytes,
+        KeyClass::Number
+        | KeyClass::Real
+        | KeyClass::Date
+        | KeyClass::Time
+        | KeyClass::DateTime
+        | KeyClass::Member
+        | KeyClass::Address => Normal::Literal,
+        KeyClass::Unknown => Normal::Uncertain,
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Class {
+enum KeyClass {
     Number,
     Real,
     Date,
@@ -283,7 +287,7 @@ enum Class {
     Unknown,
 }
 
-impl Class {
+impl KeyClass {
     fn of(data_type: &DataType) -> Self {
         match data_type {
             DataType::TinyInt

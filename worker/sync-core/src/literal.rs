@@ -54,12 +54,12 @@ pub enum Error {
 
 /// How the values of one column are rendered; compiled from its types in source and target.
 #[derive(Debug, Clone)]
-pub struct Plan {
-    kind: Kind,
+pub struct LiteralPlan {
+    kind: LiteralKind,
 }
 
 #[derive(Debug, Clone)]
-enum Kind {
+enum LiteralKind {
     Integer {
         unsigned: bool,
     },
@@ -98,55 +98,55 @@ enum Kind {
     Opaque,
 }
 
-impl Plan {
+impl LiteralPlan {
     /// `source` is a column of `table`, whose default charset it may inherit; `target` is the column that gets its
     /// values.
     pub fn new(table: &Table, source: &Column, target: &Column, dialect: Dialect) -> Self {
         let kind = match &source.data_type {
             DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt => {
-                Kind::Integer { unsigned: source.unsigned || source.zerofill }
+                LiteralKind::Integer { unsigned: source.unsigned || source.zerofill }
             }
-            DataType::Float | DataType::Double => Kind::Real,
-            DataType::Decimal { .. } => Kind::Decimal,
-            DataType::Bit { .. } => Kind::Bit,
-            DataType::Year => Kind::Year,
-            DataType::Date => Kind::Date,
-            DataType::Time { .. } => Kind::Time,
-            DataType::DateTime { .. } => Kind::DateTime,
-            DataType::Timestamp { .. } => Kind::Timestamp { range: TimestampRange::of(target, dialect) },
+            DataType::Float | DataType::Double => LiteralKind::Real,
+            DataType::Decimal { .. } => LiteralKind::Decimal,
+            DataType::Bit { .. } => LiteralKind::Bit,
+            DataType::Year => LiteralKind::Year,
+            DataType::Date => LiteralKind::Date,
+            DataType::Time { .. } => LiteralKind::Time,
+            DataType::DateTime { .. } => LiteralKind::DateTime,
+            DataType::Timestamp { .. } => LiteralKind::Timestamp { range: TimestampRange::of(target, dialect) },
             DataType::Char { .. }
             | DataType::VarChar { .. }
             | DataType::TinyText
             | DataType::Text
             | DataType::MediumText
             | DataType::LongText => match Charset::of_column(table, source, dialect) {
-                Charset::Binary => Kind::Binary { pad_to: 0 },
-                charset => Kind::Text(charset),
+                Charset::Binary => LiteralKind::Binary { pad_to: 0 },
+                charset => LiteralKind::Text(charset),
             },
-            DataType::Binary { n_bytes } => Kind::Binary { pad_to: *n_bytes as usize },
+            DataType::Binary { n_bytes } => LiteralKind::Binary { pad_to: *n_bytes as usize },
             DataType::VarBinary { .. }
             | DataType::TinyBlob
             | DataType::Blob
             | DataType::MediumBlob
-            | DataType::LongBlob => Kind::Binary { pad_to: 0 },
+            | DataType::LongBlob => LiteralKind::Binary { pad_to: 0 },
             DataType::Enum { members } => enum_kind(members, &target.data_type),
             DataType::Set { members } => set_kind(members, &target.data_type),
-            DataType::Json => Kind::Json,
-            DataType::Geometry { .. } => Kind::Geometry,
-            DataType::Vector { .. } => Kind::Vector {
+            DataType::Json => LiteralKind::Json,
+            DataType::Geometry { .. } => LiteralKind::Geometry,
+            DataType::Vector { .. } => LiteralKind::Vector {
                 as_text: dialect == Dialect::TiDb && matches!(target.data_type, DataType::Vector { .. }),
             },
-            DataType::Uuid => Kind::Uuid,
-            DataType::Inet4 => Kind::Inet4,
-            DataType::Inet6 => Kind::Inet6,
-            DataType::Other { .. } => Kind::Opaque,
+            DataType::Uuid => LiteralKind::Uuid,
+            DataType::Inet4 => LiteralKind::Inet4,
+            DataType::Inet6 => LiteralKind::Inet6,
+            DataType::Other { .. } => LiteralKind::Opaque,
         };
         Self { kind }
     }
 
     /// For a target whose TIMESTAMP ends in January 2038. The dialect does not tell that of a MariaDB.
     pub(crate) fn ending_in_2038(mut self) -> Self {
-        if let Kind::Timestamp { range: range @ TimestampRange::MariaDb } = &mut self.kind {
+        if let LiteralKind::Timestamp { range: range @ TimestampRange::MariaDb } = &mut self.kind {
             *range = TimestampRange::MariaDbToYear2038;
         }
         self
@@ -156,7 +156,7 @@ impl Plan {
     pub fn of_source(table: &Table, column: &Column) -> Self {
         let plan = Self::new(table, column, column, Dialect::MySql);
         match plan.kind {
-            Kind::Timestamp { .. } => Self { kind: Kind::Timestamp { range: TimestampRange::Any } },
+            LiteralKind::Timestamp { .. } => Self { kind: LiteralKind::Timestamp { range: TimestampRange::Any } },
             _ => plan,
         }
     }
@@ -165,35 +165,37 @@ impl Plan {
     pub fn write(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
         match (&self.kind, value) {
             (_, Value::Null) => out.extend_from_slice(b"NULL"),
-            (Kind::Integer { unsigned }, Value::Int { value, width }) => plain::integer(*value, *width, *unsigned, out),
-            (Kind::Real, Value::Float(value)) => plain::real(f64::from(*value), out),
-            (Kind::Real, Value::Double(value)) => plain::real(*value, out),
-            (Kind::Decimal, Value::Decimal(text)) => out.extend_from_slice(text.as_bytes()),
-            (Kind::Bit, Value::Bit(bytes)) => plain::bits(bytes, out)?,
-            (Kind::Year, Value::Year(year)) => write_to(out, format_args!("{year}")),
-            (Kind::Date, Value::Date { year, month, day }) => {
+            (LiteralKind::Integer { unsigned }, Value::Int { value, width }) => {
+                plain::integer(*value, *width, *unsigned, out)
+            }
+            (LiteralKind::Real, Value::Float(value)) => plain::real(f64::from(*value), out),
+            (LiteralKind::Real, Value::Double(value)) => plain::real(*value, out),
+            (LiteralKind::Decimal, Value::Decimal(text)) => out.extend_from_slice(text.as_bytes()),
+            (LiteralKind::Bit, Value::Bit(bytes)) => plain::bits(bytes, out)?,
+            (LiteralKind::Year, Value::Year(year)) => write_to(out, format_args!("{year}")),
+            (LiteralKind::Date, Value::Date { year, month, day }) => {
                 write_to(out, format_args!("'{year:04}-{month:02}-{day:02}'"));
             }
-            (Kind::Time, Value::Time { negative, hours, minutes, seconds, micros, fsp }) => {
+            (LiteralKind::Time, Value::Time { negative, hours, minutes, seconds, micros, fsp }) => {
                 let sign = if *negative { "-" } else { "" };
                 write_to(out, format_args!("'{sign}{hours:02}:{minutes:02}:{seconds:02}"));
                 plain::fraction(*micros, *fsp, out);
                 out.push(b'\'');
             }
-            (Kind::DateTime, Value::DateTime { year, month, day, hour, minute, second, micros, fsp }) => {
+            (LiteralKind::DateTime, Value::DateTime { year, month, day, hour, minute, second, micros, fsp }) => {
                 write_to(out, format_args!("'{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"));
                 plain::fraction(*micros, *fsp, out);
                 out.push(b'\'');
             }
-            (Kind::Timestamp { range }, Value::Timestamp { seconds, micros, fsp }) => {
+            (LiteralKind::Timestamp { range }, Value::Timestamp { seconds, micros, fsp }) => {
                 range.check(*seconds, *micros)?;
                 plain::timestamp(*seconds, *micros, *fsp, out);
             }
-            (Kind::Text(charset), Value::Bytes(bytes)) => charset.write(bytes, out),
-            (Kind::Text(charset), Value::OwnedBytes(bytes)) => charset.write(bytes, out),
-            (Kind::Binary { pad_to }, Value::Bytes(bytes)) => push_binary(out, bytes, *pad_to),
-            (Kind::Binary { pad_to }, Value::OwnedBytes(bytes)) => push_binary(out, bytes, *pad_to),
-            (Kind::Enum { literals, n_members }, Value::Enum(number)) => {
+            (LiteralKind::Text(charset), Value::Bytes(bytes)) => charset.write(bytes, out),
+            (LiteralKind::Text(charset), Value::OwnedBytes(bytes)) => charset.write(bytes, out),
+            (LiteralKind::Binary { pad_to }, Value::Bytes(bytes)) => push_binary(out, bytes, *pad_to),
+            (LiteralKind::Binary { pad_to }, Value::OwnedBytes(bytes)) => push_binary(out, bytes, *pad_to),
+            (LiteralKind::Enum { literals, n_members }, Value::Enum(number)) => {
                 let number = usize::from(*number);
                 if number > *n_members {
                     return Err(Error::Member { number: number as u64, n_members: *n_members });
@@ -203,20 +205,26 @@ impl Plan {
                     None => write_to(out, format_args!("{number}")),
                 }
             }
-            (Kind::Set { members }, Value::Set(bits)) if members.is_empty() => write_to(out, format_args!("{bits}")),
-            (Kind::Set { members }, Value::Set(bits)) => push_members(members, *bits, out)?,
-            (Kind::Json, Value::Json(binary)) => push_quoted(out, &json_text(binary)?),
-            (Kind::Json | Kind::Text(_), Value::OwnedJsonText(text)) => push_quoted(out, text),
-            (Kind::Json, Value::Bytes(bytes)) => Charset::Utf8.write(bytes, out),
-            (Kind::Json, Value::OwnedBytes(bytes)) => Charset::Utf8.write(bytes, out),
-            (Kind::Geometry, Value::Geometry(bytes) | Value::Bytes(bytes)) => push_binary(out, bytes, 0),
-            (Kind::Vector { as_text: false }, Value::Vector(bytes) | Value::Bytes(bytes)) => push_binary(out, bytes, 0),
-            (Kind::Vector { as_text: true }, Value::Vector(bytes) | Value::Bytes(bytes)) => plain::vector(bytes, out)?,
-            (Kind::Uuid, Value::Bytes(bytes)) => plain::uuid(bytes, out)?,
-            (Kind::Inet4, Value::Bytes(bytes)) => plain::inet4(bytes, out)?,
-            (Kind::Inet6, Value::Bytes(bytes)) => plain::inet6(bytes, out)?,
-            (Kind::Opaque, Value::Bytes(bytes)) => push_binary(out, bytes, 0),
-            (Kind::Opaque, Value::OwnedBytes(bytes)) => push_binary(out, bytes, 0),
+            (LiteralKind::Set { members }, Value::Set(bits)) if members.is_empty() => {
+                write_to(out, format_args!("{bits}"))
+            }
+            (LiteralKind::Set { members }, Value::Set(bits)) => push_members(members, *bits, out)?,
+            (LiteralKind::Json, Value::Json(binary)) => push_quoted(out, &json_text(binary)?),
+            (LiteralKind::Json | LiteralKind::Text(_), Value::OwnedJsonText(text)) => push_quoted(out, text),
+            (LiteralKind::Json, Value::Bytes(bytes)) => Charset::Utf8.write(bytes, out),
+            (LiteralKind::Json, Value::OwnedBytes(bytes)) => Charset::Utf8.write(bytes, out),
+            (LiteralKind::Geometry, Value::Geometry(bytes) | Value::Bytes(bytes)) => push_binary(out, bytes, 0),
+            (LiteralKind::Vector { as_text: false }, Value::Vector(bytes) | Value::Bytes(bytes)) => {
+                push_binary(out, bytes, 0)
+            }
+            (LiteralKind::Vector { as_text: true }, Value::Vector(bytes) | Value::Bytes(bytes)) => {
+                plain::vector(bytes, out)?
+            }
+            (LiteralKind::Uuid, Value::Bytes(bytes)) => plain::uuid(bytes, out)?,
+            (LiteralKind::Inet4, Value::Bytes(bytes)) => plain::inet4(bytes, out)?,
+            (LiteralKind::Inet6, Value::Bytes(bytes)) => plain::inet6(bytes, out)?,
+            (LiteralKind::Opaque, Value::Bytes(bytes)) => push_binary(out, bytes, 0),
+            (LiteralKind::Opaque, Value::OwnedBytes(bytes)) => push_binary(out, bytes, 0),
             (
                 kind,
                 Value::Int { .. }
@@ -245,7 +253,7 @@ impl Plan {
     /// Whether the target's column can hold a date or time that a source in UTC has written as text.
     pub(crate) fn check_text(&self, text: &str) -> Result<(), Error> {
         match &self.kind {
-            Kind::Timestamp { range } => range.check_text(text),
+            LiteralKind::Timestamp { range } => range.check_text(text),
             _ => Ok(()),
         }
     }
@@ -253,31 +261,31 @@ impl Plan {
     /// The charset of character data, for comparing values as the target does.
     pub(crate) fn charset(&self) -> Option<Charset> {
         match &self.kind {
-            Kind::Text(charset) => Some(*charset),
-            Kind::Integer { .. }
-            | Kind::Real
-            | Kind::Decimal
-            | Kind::Bit
-            | Kind::Year
-            | Kind::Date
-            | Kind::Time
-            | Kind::DateTime
-            | Kind::Timestamp { .. }
-            | Kind::Binary { .. }
-            | Kind::Enum { .. }
-            | Kind::Set { .. }
-            | Kind::Json
-            | Kind::Geometry
-            | Kind::Vector { .. }
-            | Kind::Uuid
-            | Kind::Inet4
-            | Kind::Inet6
-            | Kind::Opaque => None,
+            LiteralKind::Text(charset) => Some(*charset),
+            LiteralKind::Integer { .. }
+            | LiteralKind::Real
+            | LiteralKind::Decimal
+            | LiteralKind::Bit
+            | LiteralKind::Year
+            | LiteralKind::Date
+            | LiteralKind::Time
+            | LiteralKind::DateTime
+            | LiteralKind::Timestamp { .. }
+            | LiteralKind::Binary { .. }
+            | LiteralKind::Enum { .. }
+            | LiteralKind::Set { .. }
+            | LiteralKind::Json
+            | LiteralKind::Geometry
+            | LiteralKind::Vector { .. }
+            | LiteralKind::Uuid
+            | LiteralKind::Inet4
+            | LiteralKind::Inet6
+            | LiteralKind::Opaque => None,
         }
     }
 }
 
-impl Kind {
+impl LiteralKind {
     fn name(&self) -> &'static str {
         match self {
             Self::Integer { .. } => "integer",
@@ -335,7 +343,7 @@ pub(crate) fn same_members(written: &[String], shown: &[String]) -> bool {
     written.len() == shown.len() && written.iter().zip(shown).all(is_shown_as)
 }
 
-fn enum_kind(members: &[String], target: &DataType) -> Kind {
+fn enum_kind(members: &[String], target: &DataType) -> LiteralKind {
     let literals = match target {
         DataType::Enum { members: theirs } if same_members(members, theirs) => Vec::new(),
         DataType::Enum { members: theirs } => {
@@ -348,15 +356,15 @@ fn enum_kind(members: &[String], target: &DataType) -> Kind {
         _ if is_text(target) => std::iter::once(b"''".to_vec()).chain(members.iter().map(|m| quoted(m))).collect(),
         _ => Vec::new(),
     };
-    Kind::Enum { literals, n_members: members.len() }
+    LiteralKind::Enum { literals, n_members: members.len() }
 }
 
-fn set_kind(members: &[String], target: &DataType) -> Kind {
+fn set_kind(members: &[String], target: &DataType) -> LiteralKind {
     let same_bits = match target {
         DataType::Set { members: theirs } => theirs.starts_with(members) || same_members(members, theirs),
         _ => !is_text(target),
     };
-    Kind::Set { members: if same_bits { Vec::new() } else { members.to_vec() } }
+    LiteralKind::Set { members: if same_bits { Vec::new() } else { members.to_vec() } }
 }
 
 fn is_text(data_type: &DataType) -> bool {

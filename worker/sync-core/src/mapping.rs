@@ -21,16 +21,16 @@ pub use crate::mapping_spec::Spec;
 pub(crate) use crate::mapping_spec::index_columns;
 use crate::{
     keys::RowKeys,
-    literal::{Dialect, Plan, text::push_quoted},
+    literal::{Dialect, LiteralPlan, text::push_quoted},
     literal_row::{Edit, Identity, LiteralRow, RowKey},
 };
 
 /// A column that is written.
 #[derive(Debug, Clone)]
-pub(crate) struct Column {
+pub(crate) struct MappedColumn {
     /// Its name in the target, quoted.
     pub(crate) quoted: String,
-    pub(crate) from: From,
+    pub(crate) from: ValueOrigin,
     /// Comparing with `=` in WHERE needs a cast on this target.
     pub(crate) json: bool,
     /// Text that the target does not compare by its bytes: finding a row by all columns needs more than `<=>`.
@@ -39,8 +39,8 @@ pub(crate) struct Column {
 
 /// Where a value comes from.
 #[derive(Debug, Clone)]
-pub(crate) enum From {
-    Row { column: usize, plan: Plan },
+pub(crate) enum ValueOrigin {
+    Row { column: usize, plan: LiteralPlan },
     Constant { literal: Vec<u8> },
 }
 
@@ -62,7 +62,7 @@ pub struct Mapping {
     source_columns: Vec<String>,
     /// Source columns whose values are not used: the source computes them, and so does the target, or has none.
     spare: Vec<bool>,
-    columns: Vec<Column>,
+    columns: Vec<MappedColumn>,
     unique_keys: Vec<UniqueKey>,
     keys: RowKeys,
     /// Source columns whose change also changes some unique key; `None` when this is not known.
@@ -93,11 +93,11 @@ impl Mapping {
             if target.generated.is_some() {
                 continue;
             }
-            let plan = Plan::new(spec.source_structure, source, target, spec.dialect);
+            let plan = LiteralPlan::new(spec.source_structure, source, target, spec.dialect);
             let plan = if spec.ends_in_2038 { plan.ending_in_2038() } else { plan };
-            columns.push(Column {
+            columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
-                from: From::Row { column: index, plan },
+                from: ValueOrigin::Row { column: index, plan },
                 json: target.data_type == DataType::Json && spec.dialect != Dialect::MariaDb,
                 collated: plan::is_collated(spec.target_structure, target, spec.dialect),
             });
@@ -109,9 +109,9 @@ impl Mapping {
             };
             let mut literal = Vec::new();
             push_quoted(&mut literal, text);
-            columns.push(Column {
+            columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
-                from: From::Constant { literal },
+                from: ValueOrigin::Constant { literal },
                 json: false,
                 collated: plan::is_collated(spec.target_structure, target, spec.dialect),
             });
@@ -178,7 +178,7 @@ impl Mapping {
         self.columns.iter().map(|column| column.quoted.as_str())
     }
 
-    pub(crate) fn column(&self, index: usize) -> Option<&Column> {
+    pub(crate) fn column(&self, index: usize) -> Option<&MappedColumn> {
         self.columns.get(index)
     }
 
@@ -256,8 +256,8 @@ impl Mapping {
 
     fn identity(&self, row: &[Value<'_>]) -> Identity {
         let has_value = |column: &usize| match self.columns.get(*column).map(|column| &column.from) {
-            Some(From::Row { column, .. }) => row.get(*column).is_some_and(|value| *value != Value::Null),
-            Some(From::Constant { .. }) => true,
+            Some(ValueOrigin::Row { column, .. }) => row.get(*column).is_some_and(|value| *value != Value::Null),
+            Some(ValueOrigin::Constant { .. }) => true,
             None => false,
         };
         let found = self.unique_keys.iter().position(|key| key.columns.iter().all(has_value));
@@ -288,11 +288,11 @@ impl Mapping {
         let mut literals = LiteralRow::with_capacity(columns.len(), columns.len() * 12);
         for column in columns.filter_map(|column| self.columns.get(column)) {
             match &column.from {
-                From::Row { column, plan } => {
+                ValueOrigin::Row { column, plan } => {
                     let value = row.get(*column).unwrap_or(&Value::Null);
                     literals.push(|out| plan.write(value, out)).map_err(|error| self.value_error(*column, error))?;
                 }
-                From::Constant { literal, .. } => literals.push_literal(literal),
+                ValueOrigin::Constant { literal, .. } => literals.push_literal(literal),
             }
         }
         literals.trim();

@@ -20,7 +20,7 @@ use dm_rules::{
     online_ddl::{OnlineDdl, TableKind},
 };
 
-pub(crate) use self::derived::Structures as SwapStructures;
+pub(crate) use self::derived::SwapStructures;
 pub use self::problem::Problem;
 use crate::{
     changed_tables::changed_tables,

@@ -16,7 +16,7 @@ use crate::mutants::{self, Mutant};
 use crate::{
     chunk::{
         table_filter::{Applies, TableFilter},
-        timeline::{Place, Rank, Timeline, Unordered},
+        timeline::{ChangePosition, Rank, Timeline, Unordered},
     },
     literal,
 };
@@ -116,7 +116,7 @@ impl OverlapFilter {
 
     /// Sets the position of the next change and returns its rank. Drops the filters when they skip nothing from here
     /// on.
-    pub fn enter(&mut self, change: &Place<'_>) -> Result<Rank, Unordered> {
+    pub fn enter(&mut self, change: &ChangePosition<'_>) -> Result<Rank, Unordered> {
         if !self.is_empty() && self.timeline.is_passed(change) {
             self.filters.clear();
             self.uncopied.clear();
@@ -227,7 +227,7 @@ mod tests {
 
     fn enter(overlap: &mut OverlapFilter, offset: u64) -> Rank {
         let read = place(offset);
-        overlap.enter(&Place { server: "a", read: &read, end: &read.position, gtid: None }).unwrap()
+        overlap.enter(&ChangePosition { server: "a", read: &read, end: &read.position, gtid: None }).unwrap()
     }
 
     /// The results for changes at 5, 6, 9 and 10: `-` skipped, `s` applied in safe mode, `+` applied, `!` refused.

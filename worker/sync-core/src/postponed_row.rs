@@ -17,7 +17,7 @@ pub struct PostponedRow {
     /// The number of other changes of its transaction before it.
     pub at: usize,
     pub row: KeptRow,
-    pub map: Arc<dm_binlog::Table>,
+    pub map: Arc<dm_binlog::MappedTable>,
     pub routed: Arc<Routed>,
     /// The source's structure as of the row.
     pub structure: Arc<Table>,

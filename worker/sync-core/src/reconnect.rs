@@ -9,7 +9,7 @@ use dm_model::{Location, Pauses, error::Retry};
 
 /// Why a stream broke.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum DisconnectCause {
     /// The connection, or the server.
     Connection,
     /// The contents of the log: transactions are missing, for example on a replica that is still catching up, or an event cannot be read.
@@ -18,7 +18,7 @@ pub enum Cause {
 
 /// What to do after a stream broke.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum ReconnectStep {
     OpenAfter(Duration),
     GiveUp,
 }
@@ -52,7 +52,7 @@ impl Reconnects {
     }
 
     /// The stream broke; `at` is where the next one would begin.
-    pub fn broke(&mut self, now_ms: u64, at: &Location, cause: Cause, retry: Retry) -> Next {
+    pub fn broke(&mut self, now_ms: u64, at: &Location, cause: DisconnectCause, retry: Retry) -> ReconnectStep {
         if *at != self.broken_at || now_ms.saturating_sub(self.opened_ms) > Self::STEADY_MS {
             self.n_broken = 0;
             self.pauses.reset();
@@ -60,13 +60,13 @@ impl Reconnects {
         self.broken_at.clone_from(at);
         self.n_broken += 1;
         let max = match cause {
-            Cause::Connection => Self::MAX_BROKEN,
-            Cause::Contents => Self::MAX_BROKEN_BY_CONTENTS,
+            DisconnectCause::Connection => Self::MAX_BROKEN,
+            DisconnectCause::Contents => Self::MAX_BROKEN_BY_CONTENTS,
         };
         if retry == Retry::Never || self.n_broken > max {
-            return Next::GiveUp;
+            return ReconnectStep::GiveUp;
         }
-        Next::OpenAfter(self.pauses.after_failure())
+        ReconnectStep::OpenAfter(self.pauses.after_failure())
     }
 }
 
@@ -81,25 +81,28 @@ mod tests {
     }
 
     /// How often a stream is opened again.
-    fn n_opened(reconnects: &mut Reconnects, now_ms: u64, at: &Location, cause: Cause) -> usize {
-        (0..100).take_while(|_| reconnects.broke(now_ms, at, cause, Retry::Backoff) != Next::GiveUp).count()
+    fn n_opened(reconnects: &mut Reconnects, now_ms: u64, at: &Location, cause: DisconnectCause) -> usize {
+        (0..100).take_while(|_| reconnects.broke(now_ms, at, cause, Retry::Backoff) != ReconnectStep::GiveUp).count()
     }
 
     #[test]
     fn a_stream_that_breaks_at_one_place_is_given_up() {
-        assert_eq!(n_opened(&mut Reconnects::default(), 0, &at(4), Cause::Connection), 20);
-        assert_eq!(n_opened(&mut Reconnects::default(), 0, &at(4), Cause::Contents), 4);
-        assert_eq!(Reconnects::default().broke(0, &at(4), Cause::Connection, Retry::Never), Next::GiveUp);
+        assert_eq!(n_opened(&mut Reconnects::default(), 0, &at(4), DisconnectCause::Connection), 20);
+        assert_eq!(n_opened(&mut Reconnects::default(), 0, &at(4), DisconnectCause::Contents), 4);
+        assert_eq!(
+            Reconnects::default().broke(0, &at(4), DisconnectCause::Connection, Retry::Never),
+            ReconnectStep::GiveUp
+        );
     }
 
     #[test]
     fn progress_or_a_long_life_begins_the_count_anew() {
         let mut reconnects = Reconnects::default();
-        assert_eq!(n_opened(&mut reconnects, 0, &at(4), Cause::Contents), 4);
-        assert_eq!(n_opened(&mut reconnects, 0, &at(5), Cause::Contents), 4, "it is further on");
+        assert_eq!(n_opened(&mut reconnects, 0, &at(4), DisconnectCause::Contents), 4);
+        assert_eq!(n_opened(&mut reconnects, 0, &at(5), DisconnectCause::Contents), 4, "it is further on");
         reconnects.opened(1_000);
-        assert_eq!(reconnects.broke(61_000, &at(5), Cause::Contents, Retry::Backoff), Next::GiveUp);
-        let next = reconnects.broke(61_001, &at(5), Cause::Contents, Retry::Backoff);
-        assert_eq!(next, Next::OpenAfter(Duration::from_millis(200)), "it lived for more than a minute");
+        assert_eq!(reconnects.broke(61_000, &at(5), DisconnectCause::Contents, Retry::Backoff), ReconnectStep::GiveUp);
+        let next = reconnects.broke(61_001, &at(5), DisconnectCause::Contents, Retry::Backoff);
+        assert_eq!(next, ReconnectStep::OpenAfter(Duration::from_millis(200)), "it lived for more than a minute");
     }
 }

@@ -9,7 +9,7 @@ use dm_model::{BinlogPosition, UnixMillis};
 
 /// A reason for safe mode, and its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Holder {
+pub enum SafeModeReason {
     /// `safe-mode: true`, or an at-least-once target.
     Task,
     /// Up to and with this transaction.
@@ -25,28 +25,28 @@ pub enum Holder {
 /// The reasons that still apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SafeMode {
-    holders: Vec<Holder>,
+    holders: Vec<SafeModeReason>,
 }
 
 impl SafeMode {
-    pub fn new(holders: Vec<Holder>) -> Self {
+    pub fn new(holders: Vec<SafeModeReason>) -> Self {
         Self { holders }
     }
 
     /// Whether a transaction is written in safe mode. Removes reasons whose end has passed.
     pub fn covers(&mut self, transaction: SequenceNumber, end: &BinlogPosition, src_ts: Option<UnixMillis>) -> bool {
         self.holders.retain(|holder| match holder {
-            Holder::Task | Holder::UntilTime(_) => true,
-            Holder::UntilTransaction(last) => transaction <= *last,
-            Holder::UntilPosition(last) => end <= last,
-            Holder::UntilSourceTime(last) => src_ts.is_none_or(|at| at <= *last),
+            SafeModeReason::Task | SafeModeReason::UntilTime(_) => true,
+            SafeModeReason::UntilTransaction(last) => transaction <= *last,
+            SafeModeReason::UntilPosition(last) => end <= last,
+            SafeModeReason::UntilSourceTime(last) => src_ts.is_none_or(|at| at <= *last),
         });
         self.is_on()
     }
 
     /// Removes reasons whose time is over.
     pub fn on_time(&mut self, now: UnixMillis) {
-        self.holders.retain(|holder| !matches!(holder, Holder::UntilTime(last) if now > *last));
+        self.holders.retain(|holder| !matches!(holder, SafeModeReason::UntilTime(last) if now > *last));
     }
 
     pub fn is_on(&self) -> bool {
@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn it_ends_only_when_every_holder_is_passed() {
-        let until = Holder::UntilPosition(BinlogPosition::new("b.000001", 300));
-        let mut mode = SafeMode::new(vec![Holder::UntilTransaction(SequenceNumber(2)), until]);
+        let until = SafeModeReason::UntilPosition(BinlogPosition::new("b.000001", 300));
+        let mut mode = SafeMode::new(vec![SafeModeReason::UntilTransaction(SequenceNumber(2)), until]);
         assert!(covers(&mut mode, 2, 200));
         assert!(covers(&mut mode, 3, 300));
         assert!(!covers(&mut mode, 4, 301));
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn the_task_switch_never_ends_and_no_holder_means_off() {
-        assert!(covers(&mut SafeMode::new(vec![Holder::Task]), u64::MAX, u64::MAX));
+        assert!(covers(&mut SafeMode::new(vec![SafeModeReason::Task]), u64::MAX, u64::MAX));
         assert!(!SafeMode::default().is_on());
     }
 }

@@ -22,7 +22,7 @@ enum Presence {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct Stored {
+pub struct SchemaVersions {
     /// Without the copy's.
     rows: BTreeMap<TableName, BTreeMap<SequenceNumber, Presence>>,
     /// Tables with rows that are not needed, or will not be when the watermark has passed them.
@@ -34,7 +34,7 @@ pub struct Stored {
     sent: BTreeMap<u16, Vec<StoredStructure>>,
 }
 
-impl Stored {
+impl SchemaVersions {
     /// The maximum of tables whose rows one transaction deletes: there may be thousands after an update from a version
     /// that deleted none, or after one DROP DATABASE.
     const AT_ONCE: usize = 100;
@@ -146,14 +146,14 @@ mod tests {
     }
 
     /// `t<5`: rows of `t` before transaction 5.
-    fn take(stored: &mut Stored, low_watermark: u64) -> String {
+    fn take(stored: &mut SchemaVersions, low_watermark: u64) -> String {
         let obsolete = stored.take_obsolete(SequenceNumber(low_watermark));
         obsolete.iter().map(|it| format!("{}<{}", it.table.table, it.before)).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn of_a_table_the_newest_structure_that_is_passed_stays() {
-        let mut stored = Stored::new(&[here("t", 3), here("t", 5), here("t", 9), here("u", 4)]);
+        let mut stored = SchemaVersions::new(&[here("t", 3), here("t", 5), here("t", 9), here("u", 4)]);
         assert_eq!(take(&mut stored, 4), "");
         assert_eq!(take(&mut stored, 8), "t<5");
         assert_eq!(take(&mut stored, 8), "", "once");
@@ -163,18 +163,18 @@ mod tests {
 
     #[test]
     fn of_a_table_that_is_gone_nothing_stays() {
-        let mut stored = Stored::new(&[here("t", 3), gone("t", 5)]);
+        let mut stored = SchemaVersions::new(&[here("t", 3), gone("t", 5)]);
         assert_eq!(take(&mut stored, 4), "");
         assert_eq!(take(&mut stored, 5), "t<6");
         assert!(stored.rows.is_empty());
-        let mut again = Stored::new(&[here("t", 3), gone("t", 5), here("t", 7)]);
+        let mut again = SchemaVersions::new(&[here("t", 3), gone("t", 5), here("t", 7)]);
         assert_eq!(take(&mut again, 6), "t<6");
         assert_eq!(take(&mut again, 9), "", "it came again");
     }
 
     #[test]
     fn what_the_copy_stored_stays_and_does_not_count_again() {
-        let mut stored = Stored::new(&[here("T", 0), here("t", 3), gone("t", 5), here("u", 0), here("u", 2)]);
+        let mut stored = SchemaVersions::new(&[here("T", 0), here("t", 3), gone("t", 5), here("u", 0), here("u", 2)]);
         assert_eq!(take(&mut stored, 9), "t<5");
         assert_eq!(take(&mut stored, 9), "");
         stored.send(0, &[here("t", 12)]);
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn what_is_on_its_way_counts_when_it_is_committed() {
-        let mut stored = Stored::new(&[here("t", 3)]);
+        let mut stored = SchemaVersions::new(&[here("t", 3)]);
         stored.send(1, &[gone("t", 5)]);
         assert_eq!(take(&mut stored, 9), "");
         stored.committed(1);
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn one_transaction_does_not_delete_everything() {
         let rows: Vec<StoredStructure> = (0..250).map(|n| gone(&format!("t{n}"), 1)).collect();
-        let mut stored = Stored::new(&rows);
+        let mut stored = SchemaVersions::new(&rows);
         let n_deleted = [0; 4].map(|_| stored.take_obsolete(SequenceNumber(1)).len());
         assert_eq!(n_deleted, [100, 100, 50, 0]);
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::TableName;
-use dm_rules::{OtherSources, route::Way};
+use dm_rules::{OtherSources, route::Reachability};
 
 /// What a DDL changes in the target.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,15 +26,15 @@ impl Sharing {
     /// Whether other sources have something that goes there. Not known yet: they may.
     pub fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
         match way(others, object) {
-            Way::None => false,
-            Way::SameName => self.answers.get(object).copied().unwrap_or(true),
-            Way::Route => true,
+            Reachability::None => false,
+            Reachability::SameName => self.answers.get(object).copied().unwrap_or(true),
+            Reachability::Route => true,
         }
     }
 
     /// Whether only an answer tells, and none has come.
     pub fn is_unknown(&self, others: &OtherSources, object: &TargetObject) -> bool {
-        way(others, object) == Way::SameName && !self.answers.contains_key(object)
+        way(others, object) == Reachability::SameName && !self.answers.contains_key(object)
     }
 
     /// Notes that somebody is asked. False when that was so already.
@@ -59,7 +59,7 @@ impl Sharing {
     }
 }
 
-fn way(others: &OtherSources, object: &TargetObject) -> Way {
+fn way(others: &OtherSources, object: &TargetObject) -> Reachability {
     match object {
         TargetObject::Schema(schema) => others.way_to_schema(schema),
         TargetObject::Table(table) => others.way_to(table),

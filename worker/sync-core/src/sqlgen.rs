@@ -13,7 +13,7 @@ use crate::{cascade::Walk, change::RowChange};
 
 /// How changes become statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mode {
+pub struct WriteMode {
     /// DM's safe mode: every statement can be repeated on a target that already contains its changes. Switches
     /// compaction off.
     pub safe: bool,
@@ -23,7 +23,7 @@ pub struct Mode {
     pub multi_row: bool,
 }
 
-impl Mode {
+impl WriteMode {
     /// What exactly-once replication uses.
     pub const NORMAL: Self = Self { safe: false, compact: true, multi_row: true };
     /// At-least-once targets and the other cases of safe mode.
@@ -67,7 +67,7 @@ pub struct Dml {
 
 /// Converts changes, in the order in which they must take effect, to statements for one transaction. The effect equals
 /// that of one statement per change; changes without a common key may be reordered.
-pub fn statements(changes: &[&RowChange], mode: Mode) -> Vec<Dml> {
+pub fn statements(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
     let steps = compact::compact(changes, mode.compact && !mode.safe);
     group::group(&steps, mode).iter().flat_map(|group| text::write(group, mode)).collect()
 }

@@ -29,7 +29,7 @@ pub struct RunError {
 
 /// The location of an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Span {
+pub struct EventSpan {
     pub start: Location,
     pub end: Location,
 }
@@ -349,12 +349,12 @@ impl Coded for Error {
 
 impl RunError {
     /// An error of the event at `span`.
-    pub fn at(error: &Error, span: Span) -> Self {
+    pub fn at(error: &Error, span: EventSpan) -> Self {
         Self::of_report(Report::of(error, Retry::Never), span)
     }
 
     /// An error of a DDL event, which `binlog skip` and `binlog replace` can resolve.
-    pub fn at_ddl(error: &Error, span: Span, sql: &str) -> Self {
+    pub fn at_ddl(error: &Error, span: EventSpan, sql: &str) -> Self {
         let report = match error {
             Error::Translate(Refusal::Unsupported(unsupported)) => unsupported.to_report(),
             other => Report::of(other, Retry::Never),
@@ -363,13 +363,13 @@ impl RunError {
     }
 
     /// An error from elsewhere that belongs to the event at `span`.
-    pub fn of_report(mut report: Report, span: Span) -> Self {
+    pub fn of_report(mut report: Report, span: EventSpan) -> Self {
         report.message = format!("startLocation: [{}], endLocation: [{}]: {}", span.start, span.end, report.message);
         Self { report, start: Some(span.start), end: Some(span.end), ddl: None, tables: Vec::new() }
     }
 
     /// An error from elsewhere that belongs to the DDL at `span`.
-    pub fn of_ddl_report(mut report: Report, span: Span, sql: &str) -> Self {
+    pub fn of_ddl_report(mut report: Report, span: EventSpan, sql: &str) -> Self {
         if !["binlog skip", "binlog replace"].iter().any(|way| report.workaround.contains(way)) {
             let more = if report.workaround.is_empty() { "" } else { "; or " };
             report.workaround = format!("{}{more}{SKIP}", report.workaround);

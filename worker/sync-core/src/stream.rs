@@ -7,11 +7,11 @@
 use dm_binlog::Header;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};
 
-use crate::{chunk::timeline::Place, stop::Span, watermark::Boundary};
+use crate::{chunk::timeline::ChangePosition, stop::EventSpan, watermark::Boundary};
 
 /// How far into a transaction the stream is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Phase {
+enum TransactionPhase {
     Between,
     /// Its GTID event was read: a statement or a BEGIN follows.
     Announced(OpenTransaction),
@@ -41,7 +41,7 @@ pub struct Stream {
     is_foreign: bool,
     event_start: BinlogPosition,
     event_end: BinlogPosition,
-    phase: Phase,
+    phase: TransactionPhase,
 }
 
 impl Stream {
@@ -53,7 +53,7 @@ impl Stream {
             event_end: location.position.clone(),
             read: location,
             is_foreign: false,
-            phase: Phase::Between,
+            phase: TransactionPhase::Between,
         }
     }
 
@@ -63,7 +63,7 @@ impl Stream {
         self.server_uuid = server_uuid;
         self.event_start = self.read.position.clone();
         self.event_end = self.read.position.clone();
-        self.phase = Phase::Between;
+        self.phase = TransactionPhase::Between;
     }
 
     pub fn server_uuid(&self) -> &str {
@@ -110,7 +110,7 @@ impl Stream {
             return None;
         }
         self.event_end = BinlogPosition::new(file, offset);
-        if artificial || self.phase != Phase::Between {
+        if artificial || self.phase != TransactionPhase::Between {
             return None;
         }
         self.read.position = self.event_end.clone();
@@ -119,7 +119,7 @@ impl Stream {
 
     /// A GTID event: a transaction begins. If the one before it did not end, it had no effect.
     pub fn announce(&mut self, gtid: Option<Gtid>) {
-        self.phase = Phase::Announced(OpenTransaction {
+        self.phase = TransactionPhase::Announced(OpenTransaction {
             start: self.event_start.clone(),
             gtid,
             xa: false,
@@ -131,18 +131,20 @@ impl Stream {
     /// A transaction with rows begins: BEGIN, XA START, or a GTID event of MariaDB.
     pub fn open(&mut self) {
         let start = self.event_start.clone();
-        self.phase = match std::mem::replace(&mut self.phase, Phase::Between) {
-            Phase::Between => {
-                Phase::Open(OpenTransaction { start, gtid: None, xa: false, whole: false, deferred: false })
+        self.phase = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
+            TransactionPhase::Between => {
+                TransactionPhase::Open(OpenTransaction { start, gtid: None, xa: false, whole: false, deferred: false })
             }
-            Phase::Announced(transaction) | Phase::Open(transaction) => Phase::Open(transaction),
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => {
+                TransactionPhase::Open(transaction)
+            }
         };
     }
 
     /// The rows of an XA transaction follow, for it is committed here.
     pub fn decide_xa(&mut self) {
         self.open();
-        if let Phase::Open(transaction) = &mut self.phase {
+        if let TransactionPhase::Open(transaction) = &mut self.phase {
             (transaction.xa, transaction.whole) = (false, true);
         }
     }
@@ -150,35 +152,35 @@ impl Stream {
     /// The open transaction is an XA transaction.
     pub fn mark_xa(&mut self) {
         match &mut self.phase {
-            Phase::Between => {}
-            Phase::Announced(transaction) | Phase::Open(transaction) => transaction.xa = true,
+            TransactionPhase::Between => {}
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.xa = true,
         }
     }
 
     /// The announced statement only begins here, or was given up.
     pub fn mark_deferred(&mut self) {
-        if let Phase::Announced(transaction) = &mut self.phase {
+        if let TransactionPhase::Announced(transaction) = &mut self.phase {
             transaction.deferred = true;
         }
     }
 
     pub fn transaction(&self) -> Option<&OpenTransaction> {
         match &self.phase {
-            Phase::Between => None,
-            Phase::Announced(transaction) | Phase::Open(transaction) => Some(transaction),
+            TransactionPhase::Between => None,
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => Some(transaction),
         }
     }
 
     /// True between BEGIN and COMMIT.
     pub fn is_open(&self) -> bool {
-        matches!(self.phase, Phase::Open(_))
+        matches!(self.phase, TransactionPhase::Open(_))
     }
 
     /// The transaction (or the single statement) ends with the current event.
     pub fn finish(&mut self) -> Boundary {
-        let gtid = match std::mem::replace(&mut self.phase, Phase::Between) {
-            Phase::Between => None,
-            Phase::Announced(transaction) | Phase::Open(transaction) => transaction.gtid,
+        let gtid = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
+            TransactionPhase::Between => None,
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.gtid,
         };
         self.is_foreign = false;
         self.read.position.clone_from(&self.event_end);
@@ -198,9 +200,9 @@ impl Stream {
     }
 
     /// The position of the current event, to find out whether the snapshot contains it.
-    pub fn place(&self) -> Place<'_> {
+    pub fn place(&self) -> ChangePosition<'_> {
         let gtid = self.transaction().and_then(|transaction| transaction.gtid.as_ref());
-        Place { server: &self.server_uuid, read: &self.read, end: &self.event_end, gtid }
+        ChangePosition { server: &self.server_uuid, read: &self.read, end: &self.event_end, gtid }
     }
 
     /// Start of the transaction that is being read, or of the event when there is none.
@@ -215,12 +217,12 @@ impl Stream {
     }
 
     /// The current event's position for messages: the end includes the GTID of its transaction, the start does not.
-    pub fn span(&self) -> Span {
+    pub fn span(&self) -> EventSpan {
         let mut end_gtid = self.read.gtid.clone();
         if let (Some(set), Some(gtid)) = (&mut end_gtid, self.transaction().and_then(|t| t.gtid.as_ref())) {
             let _is_same_flavor = set.follow(gtid);
         }
-        Span {
+        EventSpan {
             start: Location::new(self.event_start.clone(), self.read.gtid.clone()),
             end: Location::new(self.event_end.clone(), end_gtid),
         }

@@ -34,7 +34,7 @@ pub(crate) const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign ke
 pub enum Knowledge {
     Known(Arc<Table>),
     /// The source's answer, not yet compared with a row.
-    Answered(Arc<Answer>),
+    Answered(Arc<SourceStructure>),
     /// The source was asked.
     Asked,
     Unknown,
@@ -42,7 +42,7 @@ pub enum Knowledge {
 
 /// What the source says of a table now, and what has happened to it since the place of the rows.
 #[derive(Debug)]
-pub struct Answer {
+pub struct SourceStructure {
     pub now: Option<Table>,
     pub(crate) since: Since,
     pub(crate) foreign_keys: KeysThen,
@@ -60,7 +60,7 @@ pub(crate) enum Doubt {
     Translation(String),
 }
 
-impl Answer {
+impl SourceStructure {
     /// `now`: the table in the source. `later`: the statements from the asked place to the end of the binlog.
     pub fn new(table: &TableName, now: Option<Table>, later: &[LaterStatement]) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl Answer {
     pub fn structure(
         &self,
         table: &TableName,
-        map: &dm_binlog::Table,
+        map: &dm_binlog::MappedTable,
         target: Option<&Table>,
         flavor: Flavor,
     ) -> Result<Arc<Table>, String> {
@@ -117,7 +117,7 @@ impl Answer {
 pub struct Structures {
     tracker: Tracker,
     tool_tables: BTreeMap<TableName, ToolTable>,
-    answers: BTreeMap<TableName, Arc<Answer>>,
+    answers: BTreeMap<TableName, Arc<SourceStructure>>,
     asked: BTreeSet<TableName>,
     pub(crate) doubts: BTreeMap<TableName, Doubt>,
     /// Stored structures that begin at a transaction that is still to be read.
@@ -317,7 +317,7 @@ impl Structures {
     /// The source's answer. Ignored when nothing was requested (late, twice).
     pub(crate) fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
-            self.answers.insert(table.clone(), Arc::new(Answer::new(&table, now, later)));
+            self.answers.insert(table.clone(), Arc::new(SourceStructure::new(&table, now, later)));
         }
     }
 
@@ -370,7 +370,7 @@ impl Structures {
     }
 
     /// The source's answer, also for a table whose structure is known.
-    pub(crate) fn answer_of(&self, table: &TableName) -> Option<&Arc<Answer>> {
+    pub(crate) fn answer_of(&self, table: &TableName) -> Option<&Arc<SourceStructure>> {
         self.answers.get(table)
     }
 

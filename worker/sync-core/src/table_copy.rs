@@ -16,7 +16,7 @@ use dm_model::{TableName, name::quote_identifier};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
-    route::{Target, Way},
+    route::{Reachability, RouteTarget},
     shard_marks::{OtherWriters, ShardMarks},
 };
 
@@ -45,7 +45,7 @@ pub struct CopyOrder {
 #[derive(Debug, Clone)]
 pub struct DueTable {
     pub row: TableStream,
-    pub target: Target,
+    pub target: RouteTarget,
     /// Its newest stored structure.
     pub stored: Option<Arc<Table>>,
     /// The structure with which the shard-DDL lock counts it.
@@ -77,7 +77,7 @@ pub enum Method {
 
 /// What the servers say about a table before its copy.
 #[derive(Debug, Clone, Copy)]
-pub struct Found<'a> {
+pub struct TableSurvey<'a> {
     pub kind: TargetKind,
     pub source: Option<&'a Table>,
     pub target: Option<&'a Table>,
@@ -92,10 +92,12 @@ impl DueTable {
     pub fn target_kind(&self, config: &Config, known: &BTreeSet<TableName>, others_have: bool) -> TargetKind {
         let (table, target) = (&self.row.table, &self.target.table);
         let in_other_sources = match config.merges.others.way_to(target) {
-            Way::None => false,
+            Reachability::None => false,
             // A table is added to all sources at once, and the others may not have stored it yet.
-            Way::SameName => others_have || matches!(self.row.reason.rows, TargetRows::None | TargetRows::Inserted),
-            Way::Route => true,
+            Reachability::SameName => {
+                others_have || matches!(self.row.reason.rows, TargetRows::None | TargetRows::Inserted)
+            }
+            Reachability::Route => true,
         };
         let (mut marks, mut in_this_source) = (ShardMarks::default(), self.is_merged);
         for shard in known.iter().chain([table]) {
@@ -115,7 +117,7 @@ impl DueTable {
         }
     }
 
-    pub fn method(&self, config: &Config, found: Found<'_>) -> Result<Method, Error> {
+    pub fn method(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
         match (found.kind, self.row.reason.rows, found.source) {
@@ -139,7 +141,7 @@ impl DueTable {
     }
 
     /// Why the binlog would not lead to exactly the snapshot's keys.
-    fn obstacle(&self, config: &Config, now: &Table, found: Found<'_>) -> Option<&'static str> {
+    fn obstacle(&self, config: &Config, now: &Table, found: TableSurvey<'_>) -> Option<&'static str> {
         let is_filtered = found.has_condition
             || config.expression_filters_of(&self.row.table).next().is_some()
             || [EventName::Insert, EventName::Update, EventName::Delete]

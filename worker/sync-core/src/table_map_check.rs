@@ -8,18 +8,18 @@
 //! MariaDB has hidden columns: a unique key that is too long for an index (a whole TEXT, or `USING HASH`) is an index
 //! on a hash of its columns, and these hashes follow the other values in rows.
 
-use dm_binlog::table_map::{ColumnType, Metadata};
+use dm_binlog::table_map::{ColumnType, OptionalMetadata};
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
 use dm_model::Flavor;
 
 /// True when number, types, signs and names of columns agree, as far as the map contains them. Rows may have more
 /// values than the structure has columns; these are ignored.
-pub fn fits(structure: &Table, map: &dm_binlog::Table, flavor: Flavor) -> bool {
+pub fn fits(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
     misfit(structure, map, flavor).is_none()
 }
 
 /// The first difference, for a message; `None` when the structure matches.
-pub fn misfit(structure: &Table, map: &dm_binlog::Table, flavor: Flavor) -> Option<String> {
+pub fn misfit(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> Option<String> {
     let n_hidden = if flavor == Flavor::MariaDb { n_hashes(structure, map) } else { 0 };
     if structure.columns.len() + n_hidden != map.columns.len() {
         return Some(format!("{} columns, {} in the binlog", structure.columns.len(), map.columns.len()));
@@ -40,7 +40,7 @@ pub fn misfit(structure: &Table, map: &dm_binlog::Table, flavor: Flavor) -> Opti
 
 /// How many columns at the map's end can only be hashes of unique keys: at most one for each key. Whether a key is
 /// hashed depends on the server's limits and cannot be seen in the text of a DDL.
-fn n_hashes(structure: &Table, map: &dm_binlog::Table) -> usize {
+fn n_hashes(structure: &Table, map: &dm_binlog::MappedTable) -> usize {
     let n_keys = structure.indexes.iter().filter(|index| index.kind == IndexKind::Unique).count();
     let n_more = map.columns.len().saturating_sub(structure.columns.len());
     let is_hash = |idx: usize| {
@@ -53,7 +53,7 @@ fn n_hashes(structure: &Table, map: &dm_binlog::Table) -> usize {
     if n_more <= n_keys && (structure.columns.len()..map.columns.len()).all(is_hash) { n_more } else { 0 }
 }
 
-fn column_fits(idx: usize, column: &Column, logged: ColumnType, metadata: &Metadata) -> bool {
+fn column_fits(idx: usize, column: &Column, logged: ColumnType, metadata: &OptionalMetadata) -> bool {
     let sign = metadata.unsigned.as_ref().and_then(|signs| signs.get(idx).copied().flatten());
     let name = metadata.names.as_ref().and_then(|names| names.get(idx));
     type_fits(column, logged)
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     /// The table maps of a binlog that a real server wrote.
-    fn table_maps(flavor: Flavor, file: &[u8]) -> Vec<std::sync::Arc<dm_binlog::Table>> {
+    fn table_maps(flavor: Flavor, file: &[u8]) -> Vec<std::sync::Arc<dm_binlog::MappedTable>> {
         let mut rest = &file[frame::FILE_MAGIC.len()..];
         let (mut decoder, mut tables, mut maps) = (Decoder::new(flavor), Tables::new(), Vec::new());
         while let Some(len) = frame::event_len(rest).unwrap() {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     /// What MariaDB 10.11 logs of `h (id INT PRIMARY KEY, url TEXT UNIQUE, w VARCHAR(3000) NOT NULL UNIQUE)`.
-    fn hashed(metadata: &[u8]) -> std::sync::Arc<dm_binlog::Table> {
+    fn hashed(metadata: &[u8]) -> std::sync::Arc<dm_binlog::MappedTable> {
         const MAP: &[u8] = b"\x1d\0\0\0\0\0\x01\0\x01s\0\x01h\0\x05\x03\xfc\x0f\x08\x08\x03\x02\xe0\x2e\x0a";
         let event_size = (Header::BYTES + MAP.len() + metadata.len()) as u32;
         let header =

@@ -71,7 +71,7 @@ pub struct Slice {
 
 /// The size of the slice that is being read, including filtered rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Raw {
+struct RawSize {
     n_rows: u32,
     n_bytes: u64,
 }
@@ -80,7 +80,7 @@ struct Raw {
 #[derive(Debug, Clone, Copy)]
 pub struct SlicePreview {
     slice: Slice,
-    raw: Raw,
+    raw: RawSize,
     /// Cuts so far.
     pub n_cuts: u64,
 }
@@ -89,19 +89,19 @@ impl SlicePreview {
     pub fn count_row(&mut self, n_bytes: u64) {
         if is_full(self.slice, self.raw) {
             self.n_cuts += 1;
-            self.raw = Raw::default();
+            self.raw = RawSize::default();
         }
         self.raw = self.raw.with(n_bytes);
     }
 }
 
-impl Raw {
+impl RawSize {
     fn with(self, n_bytes: u64) -> Self {
         Self { n_rows: self.n_rows.saturating_add(1), n_bytes: self.n_bytes.saturating_add(n_bytes) }
     }
 }
 
-fn is_full(slice: Slice, raw: Raw) -> bool {
+fn is_full(slice: Slice, raw: RawSize) -> bool {
     raw.n_rows >= slice.n_rows || raw.n_bytes >= slice.n_bytes
 }
 
@@ -111,7 +111,7 @@ pub struct Intake {
     slice: Slice,
     next: SequenceNumber,
     transaction_first: SequenceNumber,
-    raw: Raw,
+    raw: RawSize,
     changes: Vec<RowChange>,
     postponed: Vec<PostponedRow>,
     /// Target tables with postponed rows in the transaction that is being read.
@@ -155,7 +155,7 @@ impl Intake {
             slice: Slice { n_rows: slice.n_rows.max(1), n_bytes: slice.n_bytes.max(1) },
             next: low_watermark.next(),
             transaction_first: low_watermark.next(),
-            raw: Raw::default(),
+            raw: RawSize::default(),
             changes: Vec::new(),
             postponed: Vec::new(),
             postponed_tables: BTreeSet::new(),
@@ -301,7 +301,7 @@ impl Intake {
     }
 
     fn clear(&mut self) -> Collected {
-        self.raw = Raw::default();
+        self.raw = RawSize::default();
         self.kept.clear();
         Collected {
             changes: std::mem::take(&mut self.changes),

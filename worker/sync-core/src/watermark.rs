@@ -29,7 +29,7 @@ pub struct Boundary {
 
 /// Whether a transaction has to be written to the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Outcome {
+pub enum TransactionOutcome {
     Pending,
     /// It is in the target, or nothing of it is replicated.
     Committed,
@@ -44,15 +44,15 @@ struct Pending {
 
 /// Committed transactions with consecutive numbers. Millions of them need no more memory than one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Run {
+struct CommittedRun {
     last: SequenceNumber,
     /// The last end of a source transaction in it; after it there are slices of one that continues.
-    end: Option<End>,
+    end: Option<TransactionEnd>,
 }
 
 /// Where the source's log continues after a transaction, relative to the beginning of its run.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct End {
+struct TransactionEnd {
     number: SequenceNumber,
     position: BinlogPosition,
     /// GTIDs of the run up to here; `None` without GTIDs.
@@ -60,7 +60,7 @@ struct End {
     src_ts: Option<UnixMillis>,
 }
 
-impl End {
+impl TransactionEnd {
     fn new(number: SequenceNumber, pending: Pending) -> Option<Self> {
         let Pending { boundary, src_ts } = pending;
         let Boundary { position, gtid } = boundary?;
@@ -95,7 +95,7 @@ pub struct Watermark {
     last: SequenceNumber,
     pending: BTreeMap<SequenceNumber, Pending>,
     /// By their first number. Two runs never touch.
-    committed: BTreeMap<SequenceNumber, Run>,
+    committed: BTreeMap<SequenceNumber, CommittedRun>,
     /// GTIDs of all committed transactions, those above the watermark included; `None` without GTIDs.
     gtids: Option<GtidSet>,
 }
@@ -165,13 +165,13 @@ impl Watermark {
     /// last slice of a source transaction.
     pub fn register(
         &mut self,
-        outcome: Outcome,
+        outcome: TransactionOutcome,
         boundary: Option<Boundary>,
         src_ts: Option<UnixMillis>,
     ) -> SequenceNumber {
         self.last = self.last.next();
         self.pending.insert(self.last, Pending { boundary, src_ts });
-        if outcome == Outcome::Committed {
+        if outcome == TransactionOutcome::Committed {
             self.commit(self.last);
         }
         self.last
@@ -187,7 +187,7 @@ impl Watermark {
             // The GTIDs have the same flavor, because the decoder and the set do.
             let _is_same_flavor = gtids.insert(gtid);
         }
-        let mut run = Run { last: transaction, end: End::new(transaction, pending) };
+        let mut run = CommittedRun { last: transaction, end: TransactionEnd::new(transaction, pending) };
         let mut first = transaction;
         if let Some((next, behind)) = self.committed.remove_entry(&transaction.next()) {
             debug_assert!(next > transaction);
@@ -197,7 +197,7 @@ impl Watermark {
             && earlier.last.next() == transaction
         {
             first = before;
-            let earlier = std::mem::replace(earlier, Run { last: transaction, end: None });
+            let earlier = std::mem::replace(earlier, CommittedRun { last: transaction, end: None });
             run = join(earlier, run);
         }
         self.committed.insert(first, run);
@@ -231,7 +231,7 @@ impl Watermark {
         let last = run.last;
         self.committed.remove(&first);
         if last > end.number {
-            self.committed.insert(end.number.next(), Run { last, end: None });
+            self.committed.insert(end.number.next(), CommittedRun { last, end: None });
         }
         self.low_watermark = end.number;
         self.src_ts = end.src_ts.or(self.src_ts);
@@ -256,9 +256,9 @@ impl Watermark {
             && let Some(run) = self.committed.get_mut(&self.low_watermark.next())
             && run.end.as_ref().is_none_or(|end| end.number < run.last)
         {
-            let end = End { number: run.last, position, gtids: None, src_ts };
+            let end = TransactionEnd { number: run.last, position, gtids: None, src_ts };
             run.end = Some(match run.end.take() {
-                Some(before) => End { position: before.position.clone(), ..end }.behind(before),
+                Some(before) => TransactionEnd { position: before.position.clone(), ..end }.behind(before),
                 None => end,
             });
         }
@@ -266,12 +266,12 @@ impl Watermark {
 }
 
 /// Two runs that touch.
-fn join(earlier: Run, later: Run) -> Run {
+fn join(earlier: CommittedRun, later: CommittedRun) -> CommittedRun {
     let end = match (earlier.end, later.end) {
         (Some(before), Some(end)) => Some(end.behind(before)),
         (end, None) | (None, end) => end,
     };
-    Run { last: later.last, end }
+    CommittedRun { last: later.last, end }
 }
 
 #[cfg(test)]
@@ -291,9 +291,9 @@ mod tests {
     #[test]
     fn low_waits_for_the_oldest_pending_transaction() {
         let mut mark = start();
-        let a = mark.register(Outcome::Pending, at(100), Some(UnixMillis(1)));
-        let b = mark.register(Outcome::Pending, at(200), Some(UnixMillis(2)));
-        mark.register(Outcome::Committed, at(300), Some(UnixMillis(3)));
+        let a = mark.register(TransactionOutcome::Pending, at(100), Some(UnixMillis(1)));
+        let b = mark.register(TransactionOutcome::Pending, at(200), Some(UnixMillis(2)));
+        mark.register(TransactionOutcome::Committed, at(300), Some(UnixMillis(3)));
         mark.commit(b);
         assert_eq!((mark.low(), mark.oldest_pending()), (SequenceNumber(10), Some(UnixMillis(1))));
         mark.commit(a);
@@ -304,11 +304,11 @@ mod tests {
     #[test]
     fn low_never_stands_inside_a_sliced_transaction() {
         let mut mark = start();
-        let slice = mark.register(Outcome::Pending, None, None);
+        let slice = mark.register(TransactionOutcome::Pending, None, None);
         mark.commit(slice);
         mark.pass(BinlogPosition::new("b.000001", 999));
         assert_eq!((mark.low(), mark.location().position.offset), (SequenceNumber(10), 4));
-        let last = mark.register(Outcome::Pending, at(500), None);
+        let last = mark.register(TransactionOutcome::Pending, at(500), None);
         mark.commit(last);
         assert_eq!((mark.low(), mark.location().position.offset), (SequenceNumber(12), 500));
     }
@@ -318,7 +318,7 @@ mod tests {
         let mut mark = start();
         mark.pass(BinlogPosition::new("b.000002", 4));
         assert_eq!(mark.location().position.file, "b.000002");
-        let transaction = mark.register(Outcome::Pending, at(100), None);
+        let transaction = mark.register(TransactionOutcome::Pending, at(100), None);
         mark.pass(BinlogPosition::new("b.000003", 4));
         mark.commit(transaction);
         assert_eq!(mark.location().position.file, "b.000003");
@@ -337,8 +337,8 @@ mod tests {
         };
         let boundary =
             |seq, offset| Some(Boundary { position: BinlogPosition::new("b.000001", offset), gtid: Some(gtid(seq)) });
-        let first = mark.register(Outcome::Pending, boundary(1, 100), None);
-        let second = mark.register(Outcome::Pending, boundary(2, 200), None);
+        let first = mark.register(TransactionOutcome::Pending, boundary(1, 100), None);
+        let second = mark.register(TransactionOutcome::Pending, boundary(2, 200), None);
         mark.commit(second);
         assert!(mark.location().gtid.as_ref().unwrap().is_empty());
         mark.commit(first);

@@ -9,7 +9,7 @@ use dm_ddl::{
 };
 use dm_model::{Epoch, SubtaskId, TableName, UnixMillis};
 use dm_proto::session::Assignment;
-use dm_shard::{Announcement, Answer, Member, MemberState, MergedTable, Report, Verdict};
+use dm_shard::{Announcement, LockAnswer, Member, MemberState, MergedTable, Report, Verdict};
 use dm_tests::wait;
 use dm_worker::{assignment, lock_client::LockClient};
 use tokio::time::{Instant, sleep};
@@ -61,7 +61,7 @@ impl Shards {
         Ok(())
     }
 
-    pub(super) async fn ask(&self) -> Result<Answer> {
+    pub(super) async fn ask(&self) -> Result<LockAnswer> {
         let ask = || async { Ok(self.client.exchange(&self.id, self.epoch, &self.report).await) };
         wait::until("an answer of the first leader", RECOVERY_LIMIT, ask).await
     }
@@ -81,7 +81,7 @@ impl Shards {
         }
     }
 
-    fn follow(&mut self, answer: Answer) {
+    fn follow(&mut self, answer: LockAnswer) {
         let report = Arc::make_mut(&mut self.report);
         for execution in answer.executions {
             let (target, record) = (execution.target, Some(execution.record));

@@ -13,21 +13,21 @@ fn table(definition: &str) -> Table {
     parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default()).unwrap().2
 }
 
-fn left(exit: Option<u64>) -> Stored {
-    Stored {
-        global: Some(GlobalPoint { location: at(100), exit: exit.map(at), writer: Writer::Dm }),
-        ..Stored::default()
+fn left(exit: Option<u64>) -> StoredCheckpoint {
+    StoredCheckpoint {
+        global: Some(GlobalPoint { location: at(100), exit: exit.map(at), writer: LastWriter::Dm }),
+        ..StoredCheckpoint::default()
     }
 }
 
-fn outcome(stored: &Stored, change: impl Fn(&mut Situation)) -> String {
+fn outcome(stored: &StoredCheckpoint, change: impl Fn(&mut Situation)) -> String {
     let mut situation = Situation { source_end: at(900), ..Situation::default() };
     change(&mut situation);
     match decide(stored, &situation) {
         Ok(None) => "nothing".to_owned(),
-        Ok(Some(Plan::CopyAnew)) => "copy".to_owned(),
-        Ok(Some(Plan::Accept { .. })) => "accept".to_owned(),
-        Ok(Some(Plan::Import(import))) => {
+        Ok(Some(ImportPlan::CopyAnew)) => "copy".to_owned(),
+        Ok(Some(ImportPlan::Accept { .. })) => "accept".to_owned(),
+        Ok(Some(ImportPlan::Import(import))) => {
             import.replay.map_or("exact".to_owned(), |replay| format!("until {}", replay.until.position.offset))
         }
         Err(refusal) => refusal.code().number.to_string(),
@@ -47,15 +47,18 @@ fn changes_are_repeated_as_far_as_dm_may_have_come() {
 #[test]
 fn a_schema_change_in_progress_is_refused_whatever_is_accepted() {
     let (paused, names) = (left(Some(100)), vec!["t".to_owned()]);
-    for stored in [Stored { shard_ddls: names.clone(), ..paused.clone() }, Stored { ghost_tables: names, ..paused }] {
+    for stored in [
+        StoredCheckpoint { shard_ddls: names.clone(), ..paused.clone() },
+        StoredCheckpoint { ghost_tables: names, ..paused },
+    ] {
         assert_eq!(outcome(&stored, |it| it.accepts_replay = true), "60563");
     }
 }
 
 #[test]
 fn nothing_is_copied_over_rows_that_dm_has_loaded() {
-    for load in [Load::Running, Load::Finished] {
-        let stored = Stored { load: Some(load), ..Stored::default() };
+    for load in [LoadProgress::Running, LoadProgress::Finished] {
+        let stored = StoredCheckpoint { load: Some(load), ..StoredCheckpoint::default() };
         assert_eq!(outcome(&stored, |it| it.filled = [TableName::new("s", "t")].into()), "60564");
         assert_eq!(outcome(&stored, |_| {}), "copy");
         assert_eq!(outcome(&stored, |it| it.own = Some(at(5))), "nothing");
@@ -65,7 +68,7 @@ fn nothing_is_copied_over_rows_that_dm_has_loaded() {
 #[test]
 fn our_own_copy_is_never_imported() {
     let mut stored = left(None);
-    stored.global.as_mut().unwrap().writer = Writer::parse(&Writer::Ours(Epoch(u64::MAX)).to_table_info());
+    stored.global.as_mut().unwrap().writer = LastWriter::parse(&LastWriter::Ours(Epoch(u64::MAX)).to_table_info());
     assert_eq!(outcome(&stored, |_| {}), "nothing");
 }
 

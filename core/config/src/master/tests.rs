@@ -2,7 +2,7 @@ use dm_model::error::Coded;
 
 use super::*;
 
-fn finish(text: &str) -> Result<Resolved, Error> {
+fn finish(text: &str) -> Result<ResolvedMaster, Error> {
     Config::from_toml(text)?.0.finish("box")
 }
 
@@ -18,7 +18,7 @@ fn the_sample_is_a_complete_configuration() {
     assert_eq!(master.name.as_str(), "master-1");
     assert_eq!(master.master_addr, ":8261");
     assert_eq!(master.data_dir, "default.master-1");
-    assert!(matches!(master.membership, Membership::Bootstrap(members) if members.len() == 1));
+    assert!(matches!(master.membership, InitialMembership::Bootstrap(members) if members.len() == 1));
 }
 
 #[test]
@@ -66,9 +66,9 @@ fn unknown_keys_are_refused_by_name() {
 #[test]
 fn join_and_existing_are_other_ways_into_a_cluster() {
     let master = finish("master-addr = 'h:1'\njoin = 'http://a:8261, b:8261'").unwrap();
-    assert_eq!(master.membership, Membership::Join(vec!["a:8261".into(), "b:8261".into()]));
+    assert_eq!(master.membership, InitialMembership::Join(vec!["a:8261".into(), "b:8261".into()]));
     let text = "name = 'm'\nmaster-addr = 'h:1'\ninitial-cluster = 'm=h:2'\ninitial-cluster-state = 'existing'";
-    assert!(matches!(finish(text).unwrap().membership, Membership::Existing(_)));
+    assert!(matches!(finish(text).unwrap().membership, InitialMembership::Existing(_)));
 }
 
 #[test]

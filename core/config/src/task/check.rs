@@ -3,7 +3,9 @@
 use dm_rules::{CaseSensitivity, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
 use regex::Regex;
 
-use super::{CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdl, ShardMode, TaskConfig, TaskMode, raw, unit};
+use super::{
+    CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdlPatterns, ShardMode, TaskConfig, TaskMode, raw, unit,
+};
 use crate::{Error, Warning, db::DbConfig};
 
 pub(super) fn mode(text: Option<String>) -> Result<TaskMode, Error> {
@@ -44,13 +46,13 @@ pub(super) fn checking_items(items: Option<Vec<String>>) -> Result<Vec<String>, 
     }
 }
 
-pub(super) fn online_ddl(raw: &mut raw::Task) -> Result<OnlineDdl, Error> {
+pub(super) fn online_ddl(raw: &mut raw::Task) -> Result<OnlineDdlPatterns, Error> {
     let forced = match raw.online_ddl_scheme.as_deref() {
         None | Some("") => false,
         Some("gh-ost" | "pt") => true,
         Some(scheme) => return Err(Error::OnlineDdlScheme { scheme: scheme.to_owned() }),
     };
-    Ok(OnlineDdl {
+    Ok(OnlineDdlPatterns {
         enabled: forced || raw.online_ddl.unwrap_or(true),
         shadow_table_rules: name_patterns("shadow-table-rules", raw.shadow_table_rules.take(), r"^_(.+)_(?:new|gho)$")?,
         trash_table_rules: name_patterns(

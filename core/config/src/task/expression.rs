@@ -2,7 +2,7 @@
 //!
 //! Checks the keys of a filter and the syntax of its expressions. Their types are checked when the table is known.
 
-use dm_expression::{Change, Expression, Filter};
+use dm_expression::{Expression, Filter, FilteredChange};
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
 
@@ -60,9 +60,9 @@ impl ExpressionFilter {
 
     pub(crate) fn parse(&self) -> Result<Filter, Error> {
         let (change, old, new) = match &self.condition {
-            Condition::Insert(new) => (Change::Insert, None, Some(new)),
-            Condition::Update { old, new } => (Change::Update, old.as_ref(), new.as_ref()),
-            Condition::Delete(old) => (Change::Delete, Some(old), None),
+            Condition::Insert(new) => (FilteredChange::Insert, None, Some(new)),
+            Condition::Update { old, new } => (FilteredChange::Update, old.as_ref(), new.as_ref()),
+            Condition::Delete(old) => (FilteredChange::Delete, Some(old), None),
         };
         let parse = |sql: &String| {
             Expression::parse(sql).map_err(|error| Error::ExpressionGrammar {

@@ -2,7 +2,7 @@
 
 /// How the full copy finds its snapshot position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Consistency {
+pub enum SnapshotConsistency {
     /// Without a lock where the server tells the position of a view; else `Flush`, else `Lock`, else `None`.
     #[default]
     Auto,
@@ -21,7 +21,7 @@ pub struct ExtraArgs {
     pub rows: Option<u64>,
     /// `--where`
     pub filter: Option<String>,
-    pub consistency: Consistency,
+    pub consistency: SnapshotConsistency,
     /// Flags that have no effect here.
     pub ignored: Vec<String>,
 }
@@ -51,13 +51,13 @@ impl ExtraArgs {
                 }
                 "-r" | "--rows" => args.rows = Some(number().ok_or_else(refuse)?),
                 "--where" => args.filter = Some(value.ok_or_else(refuse)?),
-                "--no-locks" => args.consistency = Consistency::None,
+                "--no-locks" => args.consistency = SnapshotConsistency::None,
                 "--consistency" => {
                     args.consistency = match value.as_deref() {
-                        Some("auto") => Consistency::Auto,
-                        Some("flush") => Consistency::Flush,
-                        Some("lock") => Consistency::Lock,
-                        Some("none") => Consistency::None,
+                        Some("auto") => SnapshotConsistency::Auto,
+                        Some("flush") => SnapshotConsistency::Flush,
+                        Some("lock") => SnapshotConsistency::Lock,
+                        Some("none") => SnapshotConsistency::None,
                         Some(_) | None => return Err(refuse()),
                     };
                 }
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn what_selects_rows_is_honoured() {
         let options = ExtraArgs::parse("--consistency none -t 2 --rows=50 --where \"a > 1 AND b = 'x y'\"").unwrap();
-        assert_eq!(options.consistency, Consistency::None);
+        assert_eq!(options.consistency, SnapshotConsistency::None);
         assert_eq!((options.threads, options.rows), (Some(2), Some(50)));
         assert_eq!(options.filter.as_deref(), Some("a > 1 AND b = 'x y'"));
     }
@@ -123,7 +123,7 @@ mod tests {
     fn what_concerns_files_is_ignored_by_name() {
         let options = ExtraArgs::parse("-F 64MiB --escape-backslash --no-views --no-locks").unwrap();
         assert_eq!(options.ignored, ["-F", "--escape-backslash", "--no-views"]);
-        assert_eq!(options.consistency, Consistency::None);
+        assert_eq!(options.consistency, SnapshotConsistency::None);
     }
 
     #[test]

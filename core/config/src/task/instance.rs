@@ -14,7 +14,7 @@ use super::{
 use crate::{Error, Warning};
 
 /// Everything an instance can name.
-struct Named {
+struct NamedSections {
     routes: Sections<route::Rule>,
     filters: Sections<event_filter::Rule>,
     expressions: Sections<ExpressionFilter>,
@@ -26,7 +26,7 @@ struct Named {
 }
 
 pub(super) fn check(raw: &mut raw::Task, mode: TaskMode, warnings: &mut Vec<Warning>) -> Result<Vec<Instance>, Error> {
-    let mut named = Named::take(raw)?;
+    let mut named = NamedSections::take(raw)?;
     let given = raw.mysql_instances.take().unwrap_or_default();
     if given.is_empty() {
         return Err(Error::NoInstance {});
@@ -50,7 +50,7 @@ pub(super) fn check(raw: &mut raw::Task, mode: TaskMode, warnings: &mut Vec<Warn
     Ok(instances)
 }
 
-impl Named {
+impl NamedSections {
     fn take(raw: &mut raw::Task) -> Result<Self, Error> {
         let lists = raw.block_allow_list.take().filter(|lists| !lists.is_empty());
         let old_lists = raw.black_white_list.take();

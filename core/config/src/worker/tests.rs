@@ -2,7 +2,7 @@ use dm_model::error::Coded;
 
 use super::*;
 
-fn finish(text: &str) -> Result<Resolved, Error> {
+fn finish(text: &str) -> Result<ResolvedWorker, Error> {
     Config::from_toml(text)?.0.finish()
 }
 

@@ -5,12 +5,12 @@
 use std::borrow::Cow;
 
 use super::{EventKind, type_change};
-use crate::alter::Place;
+use crate::alter::ColumnPosition;
 use crate::column::ColumnDef;
 use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, of_collation};
 
 /// `name` is the column's name before the change.
-pub(super) fn kind(name: &str, def: &ColumnDef, place: &Place, before: Option<&Table>) -> EventKind {
+pub(super) fn kind(name: &str, def: &ColumnDef, place: &ColumnPosition, before: Option<&Table>) -> EventKind {
     use EventKind as E;
     // It cannot be shown to be harmless, so it counts as harmful.
     let Some(table) = before else { return E::ModifyColumn };
@@ -34,7 +34,7 @@ pub(super) fn kind(name: &str, def: &ColumnDef, place: &Place, before: Option<&T
         (default_value(old) != default_value(&new), E::ModifyDefaultValue),
         (charset(old, table) != charset(&new, table), E::ModifyCharset),
         (collation(old, table) != collation(&new, table), E::ModifyCollation),
-        (*place != Place::Same, E::ModifyColumnsOrder),
+        (*place != ColumnPosition::Same, E::ModifyColumnsOrder),
         (!new.name.eq_ignore_ascii_case(name), E::RenameColumn),
     ];
     by_gravity.into_iter().find_map(|(is_so, kind)| is_so.then_some(kind)).unwrap_or(E::AlterTable)

@@ -11,7 +11,7 @@ use crate::table::{IndexKind, IndexOn};
 
 /// Something that has a name in a table; names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Name {
+enum ElementName {
     Column(String),
     Index(String),
     PrimaryKey,
@@ -20,14 +20,14 @@ enum Name {
 
 /// The names that a clause removes from the old table, and those that it adds to the new one.
 #[derive(Debug, Default)]
-struct Names {
-    taken: Vec<Name>,
-    given: Vec<Name>,
+struct ClauseNames {
+    taken: Vec<ElementName>,
+    given: Vec<ElementName>,
 }
 
 /// The clauses in their order, grouped into runs that must stay together.
 pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b AlterClause]> {
-    let names: Vec<Names> = clauses.iter().map(|clause| Names::of(&clause.change)).collect();
+    let names: Vec<ClauseNames> = clauses.iter().map(|clause| ClauseNames::of(&clause.change)).collect();
     let mut runs = Vec::new();
     let mut start = 0;
     while start < clauses.len() {
@@ -43,17 +43,18 @@ pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b Alter
     runs
 }
 
-impl Names {
+impl ClauseNames {
     /// Whether a later clause must be in the same statement as this one.
     fn holds(&self, later: &Self) -> bool {
         // If they were two statements, an AUTO_INCREMENT column would have no key in between, which servers refuse.
-        let moves_primary_key = self.taken.contains(&Name::PrimaryKey) && later.given.contains(&Name::PrimaryKey);
+        let moves_primary_key =
+            self.taken.contains(&ElementName::PrimaryKey) && later.given.contains(&ElementName::PrimaryKey);
         moves_primary_key || self.given.iter().any(|name| later.taken.contains(name))
     }
 
     fn of(change: &Change) -> Self {
-        let column = |name: &str| Name::Column(name.to_lowercase());
-        let constraint = |name: &str| Name::Constraint(name.to_lowercase());
+        let column = |name: &str| ElementName::Column(name.to_lowercase());
+        let constraint = |name: &str| ElementName::Constraint(name.to_lowercase());
         let mut names = Self::default();
         match change {
             Change::AddColumn { def, .. } => names.add_column(def),
@@ -81,7 +82,7 @@ impl Names {
             | Change::SetVisibility { column: name, .. } => names.taken.push(column(name)),
             Change::ModifyColumn { def, .. } => names.taken.push(column(&def.column.name)),
             Change::DropIndex { name, .. } | Change::IndexVisibility { name, .. } => names.taken.push(index(name)),
-            Change::DropPrimaryKey => names.taken.push(Name::PrimaryKey),
+            Change::DropPrimaryKey => names.taken.push(ElementName::PrimaryKey),
             Change::RenameIndex { from, to } => {
                 names.taken.push(index(from));
                 names.given.push(index(to));
@@ -102,8 +103,8 @@ impl Names {
     }
 
     fn add_column(&mut self, def: &ColumnDef) {
-        self.given.push(Name::Column(def.column.name.to_lowercase()));
-        self.given.extend(def.primary.then_some(Name::PrimaryKey));
+        self.given.push(ElementName::Column(def.column.name.to_lowercase()));
+        self.given.extend(def.primary.then_some(ElementName::PrimaryKey));
         self.given.extend(def.unique.then(|| index(&def.column.name)));
     }
 
@@ -111,30 +112,30 @@ impl Names {
         match constraint {
             Constraint::Index(def) => self.given.extend(index_name(def)),
             Constraint::ForeignKey(key) => {
-                self.given.extend(key.name.iter().map(|name| Name::Constraint(name.to_lowercase())));
+                self.given.extend(key.name.iter().map(|name| ElementName::Constraint(name.to_lowercase())));
             }
             Constraint::Check { name } => {
-                self.given.extend(name.iter().map(|name| Name::Constraint(name.to_lowercase())));
+                self.given.extend(name.iter().map(|name| ElementName::Constraint(name.to_lowercase())));
             }
             Constraint::Other => {}
         }
     }
 }
 
-fn index(name: &str) -> Name {
-    if name.eq_ignore_ascii_case("PRIMARY") { Name::PrimaryKey } else { Name::Index(name.to_lowercase()) }
+fn index(name: &str) -> ElementName {
+    if name.eq_ignore_ascii_case("PRIMARY") { ElementName::PrimaryKey } else { ElementName::Index(name.to_lowercase()) }
 }
 
 /// An index without a name is called after its first column.
-fn index_name(def: &IndexDef) -> Option<Name> {
+fn index_name(def: &IndexDef) -> Option<ElementName> {
     if def.index.kind == IndexKind::Primary {
-        return Some(Name::PrimaryKey);
+        return Some(ElementName::PrimaryKey);
     }
     if !def.index.name.is_empty() {
         return Some(index(&def.index.name));
     }
     match &def.index.parts.first()?.on {
-        IndexOn::Column(column) => Some(Name::Index(column.to_lowercase())),
+        IndexOn::Column(column) => Some(ElementName::Index(column.to_lowercase())),
         IndexOn::Expression(_) => None,
     }
 }

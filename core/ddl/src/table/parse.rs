@@ -4,7 +4,7 @@ use dm_model::{Flavor, TableName};
 
 use crate::error::Error;
 use crate::lexer::ParseContext;
-use crate::parser::{Parser, Source};
+use crate::parser::{Parser, TokenizedText};
 use crate::sql_mode::SqlMode;
 use crate::table::{Table, Unknown};
 
@@ -12,7 +12,7 @@ use crate::table::{Table, Unknown};
 /// text names one, table name, structure. Fails for LIKE, for a table filled by a query, for views and for sequences.
 pub fn parse_create(sql: &str, sql_mode: SqlMode) -> Result<(Option<String>, String, Table), Error> {
     let context = ParseContext { sql_mode, flavor: Flavor::MySql, version: None, tidb_comments: true };
-    let source = Source::new(sql, &context)?;
+    let source = TokenizedText::new(sql, &context)?;
     let mut parser = Parser::new(&source);
     if !parser.take(&["CREATE"]) {
         return parser.expected("CREATE TABLE");

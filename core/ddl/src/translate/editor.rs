@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use super::capabilities::Product;
 use crate::lexer::{TokenKind, unquote_name};
-use crate::parser::Source;
+use crate::parser::TokenizedText;
 use crate::{Error, Piece};
 
 /// A statement and its edits. Positions are numbers of tokens; questions are about the text before the edits.
 pub(super) struct Editor<'a> {
-    pub(super) source: &'a Source,
+    pub(super) source: &'a TokenizedText,
     replaced: BTreeMap<usize, String>,
 }
 

@@ -7,7 +7,7 @@ use dm_model::name::quote_identifier;
 
 use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
-use crate::alter::{Change, PartitionChange, Place};
+use crate::alter::{Change, ColumnPosition, PartitionChange};
 use crate::index::Constraint;
 use crate::table::{Index, IndexKind, IndexOn, Table, print};
 
@@ -86,9 +86,8 @@ impl Rewrite<'_> {
             Change::ConvertCharset { .. } => Phase::Convert,
             Change::Options(_) => Phase::Options,
             Change::RenameColumn { .. } | Change::RenameIndex { .. } => Phase::Rename,
-            Change::ModifyColumn { place: Place::Same, .. } | Change::ChangeColumn { place: Place::Same, .. } => {
-                Phase::ChangeInPlace
-            }
+            Change::ModifyColumn { place: ColumnPosition::Same, .. }
+            | Change::ChangeColumn { place: ColumnPosition::Same, .. } => Phase::ChangeInPlace,
             Change::ModifyColumn { .. }
             | Change::ChangeColumn { .. }
             | Change::AddColumn { .. }

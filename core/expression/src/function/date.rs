@@ -6,7 +6,7 @@ use crate::{
     collation::Collation,
     date_time::DateTime,
     error::{ARGUMENTS, Checked},
-    term::{Term, Type, Value},
+    term::{SqlValue, Term, Type},
 };
 
 pub(super) fn field(terms: &[Term], field: fn(DateTime) -> Option<i32>) -> Checked<Term> {
@@ -18,7 +18,7 @@ pub(super) fn field(terms: &[Term], field: fn(DateTime) -> Option<i32>) -> Check
 pub(super) fn date(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     let time = term.to_date_time()?;
-    Ok(Term::new(Type::DateTime, move |row| Some(Value::DateTime(time(row)?.date()))))
+    Ok(Term::new(Type::DateTime, move |row| Some(SqlValue::DateTime(time(row)?.date()))))
 }
 
 pub(super) fn days_between(terms: &[Term]) -> Checked<Term> {
@@ -55,7 +55,7 @@ pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
     Ok(Term::new(Type::DateTime, move |row| {
         let amount = i64::try_from(amount(row)?).ok()?.checked_mul(sign)?;
         let span = if in_months { Span::new().try_months(amount) } else { Span::new().try_seconds(amount) };
-        DateTime::of_calendar(time(row)?.to_calendar()?.checked_add(span.ok()?).ok()?).map(Value::DateTime)
+        DateTime::of_calendar(time(row)?.to_calendar()?.checked_add(span.ok()?).ok()?).map(SqlValue::DateTime)
     }))
 }
 

@@ -5,7 +5,7 @@ use std::{cmp::Ordering, sync::Arc};
 use crate::{
     compare::compare,
     error::{ARGUMENTS, Checked},
-    term::{Getter, Term, Type, Value, common_collation},
+    term::{Getter, SqlValue, Term, Type, common_collation},
 };
 
 pub(super) fn or(terms: &[Term]) -> Checked<Term> {
@@ -114,7 +114,7 @@ fn unify(terms: &[Term]) -> Checked<Vec<Term>> {
         () => return Err("the values must all be numbers, all strings, or all date columns"),
     };
     let convert = |term: &Term| match of_type {
-        Type::Double => term.to_double().map(|get| Term::new(of_type, move |row| get(row).map(Value::Double))),
+        Type::Double => term.to_double().map(|get| Term::new(of_type, move |row| get(row).map(SqlValue::Double))),
         _ => Ok(Term { of_type, ..term.clone() }),
     };
     terms.iter().map(convert).collect()

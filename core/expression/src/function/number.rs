@@ -3,7 +3,7 @@
 use crate::{
     decimal::Decimal,
     error::{ARGUMENTS, Checked},
-    term::{Row, Term, Type, Value},
+    term::{Row, SqlValue, Term, Type},
 };
 
 pub(super) fn arithmetic(
@@ -13,7 +13,7 @@ pub(super) fn arithmetic(
 ) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
     if let (Ok(a), Ok(b)) = (a.to_exact(), b.to_exact()) {
-        return Ok(Term::new(exact_type(terms), move |row| exact(&a(row)?, &b(row)?).map(Value::Exact)));
+        return Ok(Term::new(exact_type(terms), move |row| exact(&a(row)?, &b(row)?).map(SqlValue::Exact)));
     }
     let (a, b) = (a.to_double()?, b.to_double()?);
     Ok(double(move |row| Some(inexact(a(row)?, b(row)?))))
@@ -22,7 +22,7 @@ pub(super) fn arithmetic(
 pub(super) fn unary(terms: &[Term], exact: fn(&Decimal) -> Decimal, inexact: fn(f64) -> f64) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     if let Ok(number) = term.to_exact() {
-        return Ok(Term::new(exact_type(terms), move |row| Some(Value::Exact(exact(&number(row)?)))));
+        return Ok(Term::new(exact_type(terms), move |row| Some(SqlValue::Exact(exact(&number(row)?)))));
     }
     let number = term.to_double()?;
     Ok(double(move |row| number(row).map(inexact)))
@@ -36,7 +36,7 @@ pub(super) fn divide(terms: &[Term]) -> Checked<Term> {
 pub(super) fn quotient(terms: &[Term]) -> Checked<Term> {
     let [a, b] = terms else { return Err(ARGUMENTS) };
     let (a, b) = (a.to_exact()?, b.to_exact()?);
-    Ok(Term::new(Type::Integer, move |row| a(row)?.quotient(&b(row)?).map(Value::Exact)))
+    Ok(Term::new(Type::Integer, move |row| a(row)?.quotient(&b(row)?).map(SqlValue::Exact)))
 }
 
 /// The result has 64 bits and no sign.
@@ -49,12 +49,12 @@ pub(super) fn bits(terms: &[Term], operation: fn(i128, i128) -> i128) -> Checked
 pub(super) fn round(terms: &[Term]) -> Checked<Term> {
     let [number, scale] = terms else { return unary(terms, |a| a.round(0), f64::round_ties_even) };
     let scale = match &scale.constant {
-        Some(Value::Exact(scale)) => u32::try_from(scale.round(0).whole()).ok(),
+        Some(SqlValue::Exact(scale)) => u32::try_from(scale.round(0).whole()).ok(),
         _ => None,
     };
     let (number, scale) =
         (number.to_exact()?, scale.ok_or("the number of digits must be a constant, and not negative")?);
-    Ok(Term::new(exact_type(terms), move |row| Some(Value::Exact(number(row)?.round(scale)))))
+    Ok(Term::new(exact_type(terms), move |row| Some(SqlValue::Exact(number(row)?.round(scale)))))
 }
 
 pub(super) fn sqrt(terms: &[Term]) -> Checked<Term> {
@@ -68,5 +68,5 @@ fn exact_type(terms: &[Term]) -> Type {
 }
 
 fn double(get: impl Fn(&Row<'_>) -> Option<f64> + Send + Sync + 'static) -> Term {
-    Term::new(Type::Double, move |row| get(row).filter(|number| number.is_finite()).map(Value::Double))
+    Term::new(Type::Double, move |row| get(row).filter(|number| number.is_finite()).map(SqlValue::Double))
 }

@@ -3,7 +3,7 @@
 use regex::RegexBuilder;
 
 use crate::{
-    collation::Rule,
+    collation::CollationRule,
     error::{ARGUMENTS, Checked},
     term::Term,
 };
@@ -19,7 +19,7 @@ const CLASSES: [(&str, &str); 6] = [
 ];
 const LINE_END: &str = r"\n-\r\x{85}\x{2028}\x{2029}";
 
-enum Piece<'a> {
+enum LikeToken<'a> {
     /// `%`
     Many,
     /// `_`
@@ -45,42 +45,44 @@ pub(super) fn like(terms: &[Term]) -> Checked<Term> {
     }))
 }
 
-fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<Piece<'a>> {
+fn pieces<'a>(pattern: &[&'a [u8]], escape: u8) -> Vec<LikeToken<'a>> {
     let (mut pieces, mut characters) = (Vec::new(), pattern.iter().copied());
     while let Some(character) = characters.next() {
         pieces.push(match character {
-            b"%" => Piece::Many,
-            b"_" => Piece::One,
-            _ if character == [escape] => Piece::Character(characters.next().unwrap_or(character)),
-            _ => Piece::Character(character),
+            b"%" => LikeToken::Many,
+            b"_" => LikeToken::One,
+            _ if character == [escape] => LikeToken::Character(characters.next().unwrap_or(character)),
+            _ => LikeToken::Character(character),
         });
     }
     pieces
 }
 
 /// After a mismatch, the last `%` takes one more character. Earlier ones never have to.
-fn is_like(text: &[&[u8]], pattern: &[Piece<'_>], is_same: impl Fn(&[u8], &[u8]) -> bool) -> bool {
+fn is_like(text: &[&[u8]], pattern: &[LikeToken<'_>], is_same: impl Fn(&[u8], &[u8]) -> bool) -> bool {
     let (mut at, mut piece, mut retry) = (0, 0, None);
     while let Some(character) = text.get(at) {
         match pattern.get(piece) {
-            Some(Piece::Many) => (retry, piece) = (Some((at + 1, piece)), piece + 1),
-            Some(Piece::One) => (at, piece) = (at + 1, piece + 1),
-            Some(Piece::Character(wanted)) if is_same(character, wanted) => (at, piece) = (at + 1, piece + 1),
-            Some(Piece::Character(_)) | None => match retry {
+            Some(LikeToken::Many) => (retry, piece) = (Some((at + 1, piece)), piece + 1),
+            Some(LikeToken::One) => (at, piece) = (at + 1, piece + 1),
+            Some(LikeToken::Character(wanted)) if is_same(character, wanted) => (at, piece) = (at + 1, piece + 1),
+            Some(LikeToken::Character(_)) | None => match retry {
                 Some(later) => (at, piece) = later,
                 None => return false,
             },
         }
     }
-    pattern.iter().skip(piece).all(|piece| matches!(piece, Piece::Many))
+    pattern.iter().skip(piece).all(|piece| matches!(piece, LikeToken::Many))
 }
 
 pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
     let [text, pattern] = terms else { return Err(ARGUMENTS) };
     let ignores_case = match text.collation().rule {
-        Rule::Folded(_) => true,
-        Rule::Characters => false,
-        Rule::Bytes | Rule::Unknown => return Err("REGEXP is not supported for binary strings and for this collation"),
+        CollationRule::Folded(_) => true,
+        CollationRule::Characters => false,
+        CollationRule::Bytes | CollationRule::Unknown => {
+            return Err("REGEXP is not supported for binary strings and for this collation");
+        }
     };
     let pattern =
         pattern.constant_text().filter(|text| !text.is_empty()).ok_or("the pattern must be a constant string")?;

@@ -24,8 +24,8 @@ fn claim(epoch: u64) -> Claim {
     Claim { cluster_id: cluster(), epoch: Epoch(epoch), n_appliers: 2, slicing: SLICING, from_foreign_cluster: false }
 }
 
-fn session(connection: u64, epoch: u64) -> Session {
-    Session {
+fn session(connection: u64, epoch: u64) -> RegisteredSession {
+    RegisteredSession {
         server: ServerRun { uuid: "s".to_owned(), start: 1 },
         connection,
         alias: None,
@@ -38,7 +38,7 @@ fn session(connection: u64, epoch: u64) -> Session {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Target {
     rows: BTreeMap<u16, ProgressRow>,
-    sessions: BTreeMap<u64, Session>,
+    sessions: BTreeMap<u64, RegisteredSession>,
     lock: Option<u64>,
     dead: BTreeSet<u64>,
     next_connection: u64,
@@ -71,38 +71,38 @@ struct World {
 }
 
 /// Executes a step on the target as its connection; `None` while it has to wait for a lock beyond its timeout's retry.
-fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &Step) -> Answer {
-    if *step == Step::Connect {
+fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &TakeoverStep) -> TakeoverAnswer {
+    if *step == TakeoverStep::Connect {
         if *connection != 0 {
             target.end(*connection);
         }
         *connection = target.next_connection;
         target.next_connection += 1;
-        return Answer::Connected(session(*connection, epoch));
+        return TakeoverAnswer::Connected(session(*connection, epoch));
     }
     if target.dead.contains(connection) {
-        return Answer::Lost;
+        return TakeoverAnswer::Lost;
     }
     match step {
-        Step::ReadSessions => Answer::Sessions(target.sessions.values().cloned().collect()),
-        Step::Kill(victim) => {
+        TakeoverStep::ReadSessions => TakeoverAnswer::Sessions(target.sessions.values().cloned().collect()),
+        TakeoverStep::Kill(victim) => {
             target.end(victim.connection);
-            Answer::Killed
+            TakeoverAnswer::Killed
         }
-        Step::LockRows => {
+        TakeoverStep::LockRows => {
             if target.rows.is_empty() {
                 // Without rows there are no locks: two first owners collide at the insert.
-                return Answer::Rows(Vec::new());
+                return TakeoverAnswer::Rows(Vec::new());
             }
             if target.lock.is_some_and(|holder| holder != *connection) {
-                return Answer::LockTimeout;
+                return TakeoverAnswer::LockTimeout;
             }
             target.lock = Some(*connection);
-            Answer::Rows(target.rows.values().cloned().collect())
+            TakeoverAnswer::Rows(target.rows.values().cloned().collect())
         }
-        Step::Claim { n_rows, insert } => {
+        TakeoverStep::Claim { n_rows, insert } => {
             if insert.iter().any(|applier| target.rows.contains_key(applier)) {
-                return Answer::Conflict;
+                return TakeoverAnswer::Conflict;
             }
             assert!(*n_rows == 0 || target.lock == Some(*connection), "rows are claimed only under their lock");
             assert_eq!(target.rows.len(), *n_rows);
@@ -119,34 +119,36 @@ fn execute(target: &mut Target, connection: &mut u64, epoch: u64, step: &Step) -
             }
             target.sessions.insert(*connection, session(*connection, epoch));
             target.lock = None;
-            Answer::Claimed
+            TakeoverAnswer::Claimed
         }
-        Step::RollBack => {
+        TakeoverStep::RollBack => {
             if target.lock == Some(*connection) {
                 target.lock = None;
             }
-            Answer::RolledBack
+            TakeoverAnswer::RolledBack
         }
-        Step::End(victim, how) => {
-            assert_eq!(*how, Ending::Kill);
+        TakeoverStep::End(victim, how) => {
+            assert_eq!(*how, KillMethod::Kill);
             assert_ne!(victim.connection, *connection, "nobody ends itself");
             assert!(victim.epoch.0 <= epoch, "a later owner is never ended");
             target.end(victim.connection);
-            Answer::Gone
+            TakeoverAnswer::Gone
         }
-        Step::Forget(victim) => {
+        TakeoverStep::Forget(victim) => {
             target.sessions.remove(&victim.connection);
-            Answer::Deleted
+            TakeoverAnswer::Deleted
         }
-        Step::ReadIntents => Answer::Intents(Vec::new()),
-        Step::EndDdl(_) => Answer::Gone,
-        Step::ReadRows => Answer::Rows(target.rows.values().cloned().collect()),
-        Step::Connect | Step::Finished(_) | Step::Stopped(_) => unreachable!("no such step is executed"),
+        TakeoverStep::ReadIntents => TakeoverAnswer::Intents(Vec::new()),
+        TakeoverStep::EndDdl(_) => TakeoverAnswer::Gone,
+        TakeoverStep::ReadRows => TakeoverAnswer::Rows(target.rows.values().cloned().collect()),
+        TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
+            unreachable!("no such step is executed")
+        }
     }
 }
 
 fn is_over(takeover: &Takeover) -> bool {
-    matches!(takeover.step(), Step::Finished(_) | Step::Stopped(_))
+    matches!(takeover.step(), TakeoverStep::Finished(_) | TakeoverStep::Stopped(_))
 }
 
 /// All successors of a world: the zombie commits, or an owner makes its step, which may be lost before or after.
@@ -174,17 +176,20 @@ fn successors(world: &World) -> Vec<World> {
         let step = world.owners[at].0.step();
         let epoch = world.owners[at].0.claim().epoch.0;
         let mut fates = vec![(true, false)];
-        if world.losses_left > 0 && step != Step::Connect {
+        if world.losses_left > 0 && step != TakeoverStep::Connect {
             fates.extend([(false, true), (true, true)]);
         }
         for (takes_effect, is_lost) in fates {
             let mut after = world.clone();
             let mut connection = after.owners[at].1;
-            let answer =
-                if takes_effect { execute(&mut after.target, &mut connection, epoch, &step) } else { Answer::Lost };
+            let answer = if takes_effect {
+                execute(&mut after.target, &mut connection, epoch, &step)
+            } else {
+                TakeoverAnswer::Lost
+            };
             after.owners[at].1 = connection;
             after.losses_left -= u32::from(is_lost);
-            after.owners[at].0.answer(if is_lost { Answer::Lost } else { answer });
+            after.owners[at].0.answer(if is_lost { TakeoverAnswer::Lost } else { answer });
             next.push(after);
         }
     }
@@ -193,7 +198,7 @@ fn successors(world: &World) -> Vec<World> {
 
 fn check(world: &World) {
     for (takeover, _) in &world.owners {
-        if let Step::Finished(taken) = takeover.step() {
+        if let TakeoverStep::Finished(taken) = takeover.step() {
             let epoch = takeover.claim().epoch;
             assert_eq!(taken.rows.iter().map(|row| row.applier).collect::<Vec<_>>(), [0, 1]);
             assert!(taken.rows.iter().all(|row| row.epoch == epoch));
@@ -316,25 +321,25 @@ fn rows_of_another_cluster_stop_a_takeover_unless_it_is_ordered() {
     let rows = vec![ProgressRow::first(StreamId::MAIN, 0, ClusterId("other".to_owned()), Epoch(5), SLICING)];
     let run = |epoch: u64, from_foreign_cluster: bool| {
         let mut takeover = Takeover::new(Claim { from_foreign_cluster, ..claim(epoch) });
-        takeover.answer(Answer::Connected(session(1, epoch)));
-        takeover.answer(Answer::Sessions(Vec::new()));
-        takeover.answer(Answer::Rows(rows.clone()));
-        if takeover.step() == Step::RollBack {
-            takeover.answer(Answer::RolledBack);
+        takeover.answer(TakeoverAnswer::Connected(session(1, epoch)));
+        takeover.answer(TakeoverAnswer::Sessions(Vec::new()));
+        takeover.answer(TakeoverAnswer::Rows(rows.clone()));
+        if takeover.step() == TakeoverStep::RollBack {
+            takeover.answer(TakeoverAnswer::RolledBack);
         }
         takeover.step()
     };
-    let foreign = Step::Stopped(TakeoverError::ForeignCluster { owner: ClusterId("other".to_owned()) });
+    let foreign = TakeoverStep::Stopped(TakeoverError::ForeignCluster { owner: ClusterId("other".to_owned()) });
     assert_eq!(run(9, false), foreign);
     assert_eq!(run(5, true), foreign, "only from above the epoch that was found");
-    assert_eq!(run(9, true), Step::Claim { n_rows: 1, insert: vec![1] });
+    assert_eq!(run(9, true), TakeoverStep::Claim { n_rows: 1, insert: vec![1] });
 }
 
 #[test]
 fn an_answer_that_does_not_fit_stops() {
     let mut takeover = Takeover::new(claim(2));
-    takeover.answer(Answer::Claimed);
-    assert_eq!(takeover.step(), Step::Stopped(TakeoverError::Unexpected { step: "connect" }));
+    takeover.answer(TakeoverAnswer::Claimed);
+    assert_eq!(takeover.step(), TakeoverStep::Stopped(TakeoverError::Unexpected { step: "connect" }));
 }
 
 #[test]
@@ -346,21 +351,21 @@ fn rows_that_another_process_claimed_under_our_epoch_are_claimed_again() {
     };
     let run = |takeover: &mut Takeover, connection: u64, row_version: u64, found: u64| {
         for answer in [
-            Answer::Connected(session(connection, 2)),
-            Answer::Sessions(Vec::new()),
-            Answer::Rows(vec![row(row_version), ProgressRow { applier: 1, ..row(row_version) }]),
-            Answer::Claimed,
-            Answer::Sessions(Vec::new()),
-            Answer::Intents(Vec::new()),
-            Answer::Rows(vec![row(found), ProgressRow { applier: 1, ..row(found) }]),
+            TakeoverAnswer::Connected(session(connection, 2)),
+            TakeoverAnswer::Sessions(Vec::new()),
+            TakeoverAnswer::Rows(vec![row(row_version), ProgressRow { applier: 1, ..row(row_version) }]),
+            TakeoverAnswer::Claimed,
+            TakeoverAnswer::Sessions(Vec::new()),
+            TakeoverAnswer::Intents(Vec::new()),
+            TakeoverAnswer::Rows(vec![row(found), ProgressRow { applier: 1, ..row(found) }]),
         ] {
             takeover.answer(answer);
         }
         takeover.step()
     };
     // The other process is at the same point and may already have written through an applier that we do not use.
-    assert_eq!(run(&mut takeover, 1, 4, 6), Step::Connect);
+    assert_eq!(run(&mut takeover, 1, 4, 6), TakeoverStep::Connect);
     assert!(
-        matches!(run(&mut takeover, 2, 6, 7), Step::Finished(taken) if taken.rows.iter().all(|row| row.row_version == 7))
+        matches!(run(&mut takeover, 2, 6, 7), TakeoverStep::Finished(taken) if taken.rows.iter().all(|row| row.row_version == 7))
     );
 }

@@ -1,6 +1,6 @@
 //! Makes a subtask's progress from DM's checkpoint, before the subtask has an owner.
 
-use dm_checkpoint::{plan::Import, replay::Replay, stored::Writer};
+use dm_checkpoint::{plan::Import, replay::Replay, stored::LastWriter};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};
 use dm_model::{Location, TableName};
 use mysql_async::{Conn, prelude::Queryable};
@@ -13,7 +13,7 @@ use crate::{
     Error, Result,
     fence::{
         FenceTarget,
-        row::{self, Contents, Lock, Which},
+        row::{self, Lock, RowColumns, Which},
         structure::{self, StructureRow},
         tables::PROGRESS,
     },
@@ -22,7 +22,7 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum Outcome {
+pub enum ImportOutcome {
     Imported,
     /// DM has changed the checkpoint since it was read. Nothing was written.
     DmRuns,
@@ -33,7 +33,7 @@ pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Opti
     if !exists(conn, &TableName::new(target.meta_schema.clone(), PROGRESS)).await? {
         return Ok((None, None));
     }
-    let rows = row::read(conn, target, Which::All, Lock::Without, Contents::Trusted).await?.rows;
+    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     match dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()) {
         Some(resume) => Ok((Some(resume.location), replay::load(conn, target).await?)),
         None => Ok((None, None)),
@@ -46,14 +46,14 @@ pub async fn has_rows(conn: &mut Conn, table: &TableName) -> Result<bool> {
 
 /// The subtask must have nothing but a first progress row with the epoch of `target`. DM can still go on afterwards: its checkpoint
 /// only gets our epoch.
-pub async fn write(target: &FenceTarget, import: &Import) -> Result<Outcome> {
+pub async fn write(target: &FenceTarget, import: &Import) -> Result<ImportOutcome> {
     let mut conn = begin(target).await?;
     let is_unchanged = global_point(&mut conn, target, Lock::ForUpdate).await?.is_some_and(|now| {
         let exit = |exit: &Option<Location>| exit.as_ref().map(|exit| exit.position.clone());
         now.location.position == import.global.location.position && exit(&now.exit) == exit(&import.global.exit)
     });
     if !is_unchanged {
-        return Ok(Outcome::DmRuns);
+        return Ok(ImportOutcome::DmRuns);
     }
     let first = ProgressRow {
         low_watermark_location: import.global.location.clone(),
@@ -72,10 +72,10 @@ pub async fn write(target: &FenceTarget, import: &Import) -> Result<Outcome> {
     if let Some(replay) = &import.replay {
         replay::put(&mut conn, target, replay).await?;
     }
-    let writer = literal(&Writer::Ours(target.epoch).to_table_info());
+    let writer = literal(&LastWriter::Ours(target.epoch).to_table_info());
     let (table, condition) = (SYNCER.name(target), SYNCER.condition(target));
     execute(&mut conn, &format!("UPDATE {table} SET table_info = {writer} WHERE {condition} AND {GLOBAL_ROW}")).await?;
-    commit(conn).await.map(|()| Outcome::Imported)
+    commit(conn).await.map(|()| ImportOutcome::Imported)
 }
 
 /// Replaces what is left to replay. The target must have been taken over with the epoch of `target`.
@@ -90,7 +90,7 @@ async fn begin(target: &FenceTarget) -> Result<Conn> {
     let mut conn = target.connector().connect().await?;
     replay::ensure_column(&mut conn, target).await?;
     execute(&mut conn, "BEGIN").await?;
-    let rows = row::read(&mut conn, target, Which::All, Lock::ForUpdate, Contents::Ignored).await?.rows;
+    let rows = row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Ignored).await?.rows;
     match rows.iter().find(|row| row.epoch != target.epoch) {
         Some(row) => Err(Error::Takeover(TakeoverError::Superseded { seen: row.epoch })),
         None => Ok(conn),

@@ -1,6 +1,6 @@
 //! DM's tables in the meta schema: their names, and reading and deleting a subtask's rows. A missing table has no rows.
 
-use dm_checkpoint::stored::{GlobalPoint, Load, Stored, TablePoint, Writer};
+use dm_checkpoint::stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, TablePoint};
 use dm_model::{BinlogPosition, Location, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -66,9 +66,9 @@ pub(super) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
 }
 
 /// All that DM has left of the subtask. The rows of tables are read only if DM wrote them.
-pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Stored> {
-    let mut stored = Stored { global: read_global(conn, target).await?, ..Stored::default() };
-    if stored.global.as_ref().is_some_and(|global| global.writer == Writer::Dm) {
+pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<StoredCheckpoint> {
+    let mut stored = StoredCheckpoint { global: read_global(conn, target).await?, ..StoredCheckpoint::default() };
+    if stored.global.as_ref().is_some_and(|global| global.writer == LastWriter::Dm) {
         stored.tables = table_points(conn, target, "table_info").await?;
         let ages =
             SYNCER.texts(conn, target, "IF(is_global, CONCAT(TIMESTAMPDIFF(SECOND, update_time, NOW())), '')").await?;
@@ -80,7 +80,11 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Stored> {
     states.extend(OLD_LOAD.texts(conn, target, "IF(`offset` = end_pos, 'finished', 'running')").await?);
     states.retain(|state| state != "init");
     if !states.is_empty() {
-        stored.load = Some(if states.iter().all(|state| state == "finished") { Load::Finished } else { Load::Running });
+        stored.load = Some(if states.iter().all(|state| state == "finished") {
+            LoadProgress::Finished
+        } else {
+            LoadProgress::Running
+        });
     }
     Ok(stored)
 }
@@ -99,7 +103,7 @@ pub(super) async fn global_point(conn: &mut Conn, target: &FenceTarget, lock: Lo
     );
     let Some(row) = select(conn, sql).await?.pop() else { return Ok(None) };
     let exit = Some(location(&row, 3, target)?).filter(|exit| !exit.is_empty());
-    let global = GlobalPoint { location: location(&row, 0, target)?, exit, writer: Writer::parse(&text(&row, 6)?) };
+    let global = GlobalPoint { location: location(&row, 0, target)?, exit, writer: LastWriter::parse(&text(&row, 6)?) };
     Ok(Some(global).filter(|global| !global.location.is_empty()))
 }
 

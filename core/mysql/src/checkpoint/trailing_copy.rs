@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_checkpoint::{
-    stored::{Writer, has_reached},
+    stored::{LastWriter, has_reached},
     table_info::{self, DIGEST},
 };
 use dm_ddl::{SqlMode, table::parse_create};
@@ -23,7 +23,7 @@ use crate::{
     Result,
     fence::{
         FenceTarget, intent,
-        row::{self, Contents, Lock, Which},
+        row::{self, Lock, RowColumns, Which},
         structure,
     },
     text::literal,
@@ -40,14 +40,14 @@ const DEFINITION: &str = "id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NU
 
 /// Whether the owner may write more rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Appliers {
+pub enum ApplierActivity {
     Running,
     /// All are closed, and the outcome of everything that they sent is known.
     Closed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum TrailingCopyOutcome {
     Written,
     /// There is a later owner, or nothing from which DM could go on.
     Skipped,
@@ -58,9 +58,9 @@ pub enum Outcome {
 /// `is_past_copy` tells whether the full copy holds no change after a location. Before that, DM would repeat such changes.
 pub async fn write(
     target: &FenceTarget,
-    appliers: Appliers,
+    appliers: ApplierActivity,
     is_past_copy: impl Fn(&Resume) -> bool,
-) -> Result<Outcome> {
+) -> Result<TrailingCopyOutcome> {
     let mut conn = target.connector().connect().await?;
     let table = SYNCER.name(target);
     if !exists(&mut conn, &table).await? {
@@ -69,7 +69,7 @@ pub async fn write(
     }
     execute(&mut conn, "BEGIN").await?;
     let outcome = write_rows(&mut conn, target, appliers, is_past_copy).await?;
-    execute(&mut conn, if outcome == Outcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
+    execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
     let _closed = conn.disconnect().await;
     Ok(outcome)
 }
@@ -77,9 +77,9 @@ pub async fn write(
 async fn write_rows(
     conn: &mut Conn,
     target: &FenceTarget,
-    appliers: Appliers,
+    appliers: ApplierActivity,
     is_past_copy: impl Fn(&Resume) -> bool,
-) -> Result<Outcome> {
+) -> Result<TrailingCopyOutcome> {
     // Locking a missing row would lock the gap, in which other sources insert their rows.
     let reserve = format!(
         "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') ON DUPLICATE KEY UPDATE id = id",
@@ -89,13 +89,15 @@ async fn write_rows(
     execute(conn, &reserve).await?;
     let before = global_point(conn, target, Lock::ForUpdate).await?;
     match before.as_ref().map(|global| global.writer) {
-        Some(Writer::Dm) => return Ok(Outcome::DmRuns),
-        Some(Writer::Ours(epoch)) if epoch > target.epoch => return Ok(Outcome::Skipped),
-        Some(Writer::Ours(_)) | None => {}
+        Some(LastWriter::Dm) => return Ok(TrailingCopyOutcome::DmRuns),
+        Some(LastWriter::Ours(epoch)) if epoch > target.epoch => return Ok(TrailingCopyOutcome::Skipped),
+        Some(LastWriter::Ours(_)) | None => {}
     }
-    let rows = row::read(conn, target, Which::All, Lock::Without, Contents::Trusted).await?.rows;
+    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     let is_ours = rows.iter().all(|row| row.epoch == target.epoch);
-    let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else { return Ok(Outcome::Skipped) };
+    let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else {
+        return Ok(TrailingCopyOutcome::Skipped);
+    };
     let mut is_ready = is_past_copy(&resume) && u32::try_from(resume.location.position.offset).is_ok();
     // DM would go on after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
@@ -107,20 +109,20 @@ async fn write_rows(
         Some(_) => is_ready = false,
         None => {}
     }
-    let (global, writer) = (TableName::new("", ""), Writer::Ours(target.epoch).to_table_info());
+    let (global, writer) = (TableName::new("", ""), LastWriter::Ours(target.epoch).to_table_info());
     if !is_ready {
         // The checkpoint stays where it is, but its exit point is not true any more.
-        let Some(before) = before else { return Ok(Outcome::Skipped) };
+        let Some(before) = before else { return Ok(TrailingCopyOutcome::Skipped) };
         execute(conn, &upsert_sql(target, &global, &before.location, None, &writer)).await?;
-        return Ok(Outcome::Written);
+        return Ok(TrailingCopyOutcome::Written);
     }
     write_tables(conn, target, &resume).await?;
-    let is_exact = appliers == Appliers::Closed
+    let is_exact = appliers == ApplierActivity::Closed
         && resume.committed_above.is_empty()
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
     let exit = is_exact.then_some(&resume.location);
     execute(conn, &upsert_sql(target, &global, &resume.location, exit, &writer)).await?;
-    Ok(Outcome::Written)
+    Ok(TrailingCopyOutcome::Written)
 }
 
 /// Writes the structures that have changed, and deletes the rows of tables without a known structure.

@@ -3,7 +3,7 @@
 //! `DM_FAIL_POINT` is a list `point=action@n`, joined by commas: at the `n`-th pass (from 1) the process sends itself
 //! the action's signal, `kill` (SIGKILL) or `stop` (SIGSTOP; it continues after SIGCONT). Before that, a line
 //! `point=action@n` is appended to the file that `DM_FAIL_POINT_LOG` names, so that a test can check that the point was
-//! reached. `DM_MUTANT` names one [`Mutant`].
+//! reached. `DM_MUTANT` names one [`FenceMutant`].
 
 use std::{
     fs::OpenOptions,
@@ -18,7 +18,7 @@ use std::{
 
 use nix::sys::signal::{Signal, raise};
 
-use super::Mutant;
+use super::FenceMutant;
 
 static ARMED: OnceLock<Armed> = OnceLock::new();
 
@@ -26,24 +26,24 @@ static ARMED: OnceLock<Armed> = OnceLock::new();
 struct Armed {
     traps: Vec<Trap>,
     log: Option<PathBuf>,
-    mutant: Option<Mutant>,
+    mutant: Option<FenceMutant>,
 }
 
 #[derive(Debug)]
 struct Trap {
     point: String,
-    action: Action,
+    action: FailAction,
     nth: u64,
     n_passed: AtomicU64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
+enum FailAction {
     Kill,
     Stop,
 }
 
-impl Action {
+impl FailAction {
     fn as_str(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -71,7 +71,9 @@ pub fn arm(points: &[&str]) -> Result<(), ArmError> {
     let traps =
         traps.split(',').filter(|text| !text.is_empty()).map(|text| parse(text, points)).collect::<Result<_, _>>()?;
     let mutant = text("DM_MUTANT")
-        .map(|text| Mutant::ALL.into_iter().find(|mutant| mutant.as_str() == text).ok_or(ArmError::Mutant { text }))
+        .map(|text| {
+            FenceMutant::ALL.into_iter().find(|mutant| mutant.as_str() == text).ok_or(ArmError::Mutant { text })
+        })
         .transpose()?;
     // a second call changes nothing
     let _ = ARMED.set(Armed { traps, log: text("DM_FAIL_POINT_LOG").map(PathBuf::from), mutant });
@@ -82,7 +84,7 @@ fn parse(text: &str, points: &[&str]) -> Result<Trap, ArmError> {
     let trap = || {
         let (point, rest) = text.split_once('=')?;
         let (action, nth) = rest.split_once('@')?;
-        let action = [Action::Kill, Action::Stop].into_iter().find(|known| known.as_str() == action)?;
+        let action = [FailAction::Kill, FailAction::Stop].into_iter().find(|known| known.as_str() == action)?;
         let nth = nth.parse().ok().filter(|nth| *nth > 0)?;
         points.contains(&point).then(|| Trap { point: point.to_owned(), action, nth, n_passed: AtomicU64::new(0) })
     };
@@ -113,7 +115,7 @@ pub async fn sent<F: Future>(point: &'static str, future: F) -> F::Output {
 }
 
 /// Whether the rule is switched off.
-pub fn is_mutant(mutant: Mutant) -> bool {
+pub fn is_mutant(mutant: FenceMutant) -> bool {
     ARMED.get().is_some_and(|armed| armed.mutant == Some(mutant))
 }
 
@@ -128,15 +130,15 @@ fn strike(armed: &Armed, trap: &Trap) {
     }
     eprintln!("fail point {}", line.trim_end());
     let signal = match trap.action {
-        Action::Kill => Signal::SIGKILL,
-        Action::Stop => Signal::SIGSTOP,
+        FailAction::Kill => Signal::SIGKILL,
+        FailAction::Stop => Signal::SIGSTOP,
     };
     // Sent to this thread. If it were sent to the process, another thread could receive it while this one passes the
     // point.
     if let Err(error) = raise(signal) {
         eprintln!("cannot strike: {error}");
     }
-    if trap.action == Action::Kill {
+    if trap.action == FailAction::Kill {
         // The signal is on its way, and this thread must not continue before it arrives.
         loop {
             std::thread::park();
@@ -151,7 +153,7 @@ mod tests {
     #[test]
     fn a_trap_is_a_known_point_an_action_and_a_count() {
         let trap = parse("acked=stop@7", &["acked"]).unwrap();
-        assert_eq!((trap.point.as_str(), trap.action, trap.nth), ("acked", Action::Stop, 7));
+        assert_eq!((trap.point.as_str(), trap.action, trap.nth), ("acked", FailAction::Stop, 7));
         for text in ["", "acked", "acked=kill", "acked=kill@0", "acked=kill@x", "acked=end@1", "other=kill@1"] {
             assert!(parse(text, &["acked"]).is_err(), "{text}");
         }

@@ -2,14 +2,14 @@
 //!
 //! This is only shown to users; no decision depends on it. What the target does not tell is left out.
 
-use dm_fence::{Job, JobState};
+use dm_fence::{DdlJob, JobState};
 use dm_model::TableName;
 use mysql_async::{
     Conn, Row,
     prelude::{FromRow, Queryable},
 };
 
-use super::{tidb_server::Sender, session::cluster_prefix};
+use super::{session::cluster_prefix, tidb_server::Sender};
 use crate::{Product, text::literal};
 
 /// See the module.
@@ -24,7 +24,7 @@ pub enum Activity {
         /// MySQL tells it only if `performance_schema` records stages.
         percent: Option<u64>,
         /// While it waits for a metadata lock: connections whose transactions are older than the statement.
-        older: Vec<Client>,
+        older: Vec<TargetClient>,
     },
     /// TiDB has no job for it, but one may still appear.
     Unsubmitted(Sender),
@@ -39,13 +39,13 @@ pub enum Activity {
         /// While it is queued: the first job before it, preferably one of the same table.
         behind: Option<(u64, JobState)>,
         /// Connections whose transactions block it, or the job before it. `None`: the user may not see them.
-        blockers: Option<Vec<Client>>,
+        blockers: Option<Vec<TargetClient>>,
     },
 }
 
 /// A connection to the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Client {
+pub struct TargetClient {
     pub connection: u64,
     /// `user@host`.
     pub account: String,
@@ -79,8 +79,8 @@ pub(super) async fn of_connection(conn: &mut Conn, product: Product, id: u64) ->
     Activity::Statement { state, percent, older }
 }
 
-pub(super) async fn of_job(conn: &mut Conn, job: &Job, table: &TableName) -> Activity {
-    let Job { id, state, n_rows, is_stopped_by_system, .. } = *job;
+pub(super) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &TableName) -> Activity {
+    let DdlJob { id, state, n_rows, is_stopped_by_system, .. } = *job;
     let mut behind = None;
     if state == JobState::Queued {
         let sql = format!(
@@ -115,13 +115,13 @@ pub fn blockers_sql(job: u64, prefix: &str) -> String {
     )
 }
 
-async fn clients(conn: &mut Conn, sql: String) -> Option<Vec<Client>> {
+async fn clients(conn: &mut Conn, sql: String) -> Option<Vec<TargetClient>> {
     let rows = conn.query::<Row, _>(sql).await.ok()?;
     Some(
         rows.into_iter()
             .flat_map(<(u64, String)>::from_row_opt)
             .take(MAX_CLIENTS)
-            .map(|(connection, account)| Client { connection, account })
+            .map(|(connection, account)| TargetClient { connection, account })
             .collect(),
     )
 }

@@ -2,25 +2,25 @@
 //!
 //! A transaction is `BEGIN; fence; statements` in as few packets as possible. `COMMIT` is sent only after the fence's
 //! UPDATE has changed exactly one row (rule 2). After an error before COMMIT the transaction is rolled back, or its
-//! connection dropped (rule 5). An error at COMMIT is resolved by [`super::resolve_commit`] (rule 3). Only this connection
-//! writes the applier's progress row.
+//! connection dropped (rule 5). An error at COMMIT is resolved by [`super::resolve_commit`] (rule 3). Only this
+//! connection writes the applier's progress row.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use dm_fence::{Attempt, FenceUpdate, Mark, ServerRun, Session, StreamId, judge_update};
+use dm_fence::{Attempt, ComparisonMark, FenceUpdate, RegisteredSession, ServerRun, StreamId, judge_update};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    ApplierOutcome, Contents, FenceTarget, TakeoverReport,
+    ApplierOutcome, FenceTarget, RowColumns, TakeoverReport,
     row::{self, Lock, Which},
     session,
 };
 use crate::{
     Error, error, error_number,
-    fail_point::{self, Mutant},
+    fail_point::{self, FenceMutant},
     packet,
     script::{self, Script},
 };
@@ -48,21 +48,21 @@ pub struct Applier {
     pub(super) applier: u16,
     /// The server that was taken over.
     pub(super) server: ServerRun,
-    pub(super) connected: Option<Connected>,
+    pub(super) connected: Option<ApplierConnection>,
     /// How many connections were opened: the number of the last one.
     pub(super) n_opened: u64,
     /// Earlier connections of this applier that may still be alive on the server.
-    pub(super) stale: Vec<Session>,
+    pub(super) stale: Vec<RegisteredSession>,
     /// How far the row's row_version is ahead of the owner's count, because of probes, DDL intents and DDLs.
     pub(super) ahead: u64,
     pub(super) max_packet_bytes: usize,
     pub(super) answer_timeout: Duration,
-    spent: Vec<(Part, Duration)>,
+    spent: Vec<(TimedPart, Duration)>,
 }
 
 /// A part of a transaction whose duration is measured separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum TimedPart {
     /// One packet of statements; the first carries BEGIN and the fence.
     Statements,
     Commit,
@@ -70,9 +70,9 @@ pub enum Part {
 }
 
 #[derive(Debug)]
-pub(super) struct Connected {
+pub(super) struct ApplierConnection {
     pub conn: Conn,
-    pub session: Session,
+    pub session: RegisteredSession,
     pub facts: crate::ServerFacts,
 }
 
@@ -131,7 +131,7 @@ impl Applier {
     }
 
     /// A commit that set our row to this row_version was acknowledged. After this returns, others may rely on it.
-    pub(super) async fn acknowledge(&mut self, row_version: u64, mark: Mark) -> Result<(), ApplierOutcome> {
+    pub(super) async fn acknowledge(&mut self, row_version: u64, mark: ComparisonMark) -> Result<(), ApplierOutcome> {
         let is_doubtful = {
             let mut acknowledged = self.target.acknowledged();
             acknowledged.commit(self.stream, self.applier, row_version);
@@ -143,7 +143,7 @@ impl Applier {
         let which = Which::One(self.stream, self.applier);
         let read = match &mut self.connected {
             Some(connected) => {
-                row::read(&mut connected.conn, &self.target, which, Lock::Without, Contents::Ignored).await
+                row::read(&mut connected.conn, &self.target, which, Lock::Without, RowColumns::Ignored).await
             }
             None => Err(row::ReadError::Server(closed())),
         };
@@ -185,7 +185,7 @@ impl Applier {
     }
 
     /// How long the parts of the last transaction took, in their order. A second call returns nothing.
-    pub fn take_spent(&mut self) -> Vec<(Part, Duration)> {
+    pub fn take_spent(&mut self) -> Vec<(TimedPart, Duration)> {
         std::mem::take(&mut self.spent)
     }
 
@@ -269,7 +269,7 @@ impl Applier {
         self.target.sent();
         let mark = self.target.acknowledged().mark();
         let committed = self.commit().await;
-        self.spent.push((Part::Commit, since.elapsed()));
+        self.spent.push((TimedPart::Commit, since.elapsed()));
         match committed {
             Ok(()) => {
                 if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
@@ -345,10 +345,10 @@ impl Applier {
         for request in requests(&lead, statements, self.max_packet_bytes) {
             let since = Instant::now();
             let results = self.run(request).await;
-            self.spent.push((Part::Statements, since.elapsed()));
+            self.spent.push((TimedPart::Statements, since.elapsed()));
             affected.extend(results.affected);
             // The fence's result is checked first: results after a failed fence mean nothing.
-            if affected.get(1).is_some_and(|n_rows| *n_rows != 1) && !fail_point::is_mutant(Mutant::NoFenceCheck) {
+            if affected.get(1).is_some_and(|n_rows| *n_rows != 1) && !fail_point::is_mutant(FenceMutant::NoFenceCheck) {
                 return Err(self.fence_failed(attempt, affected[1]).await);
             }
             if let Some(error) = results.error {
@@ -378,14 +378,14 @@ impl Applier {
         (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data { number: error::TOO_LARGE, statement: at, error })
     }
 
-    async fn run(&mut self, request: Request<'_>) -> packet::Results {
+    async fn run(&mut self, request: RoundTrip<'_>) -> packet::Results {
         let Some(connected) = &mut self.connected else {
             return packet::Results { affected: Vec::new(), error: Some(closed()) };
         };
         let (conn, silence) = (&mut connected.conn, self.answer_timeout);
         match request {
-            Request::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
-            Request::Script(script) => match script::run(conn, script, silence).await {
+            RoundTrip::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
+            RoundTrip::Script(script) => match script::run(conn, script, silence).await {
                 Ok(()) => packet::Results { affected: vec![0], error: None },
                 Err(error) => packet::Results { affected: Vec::new(), error: Some(error) },
             },
@@ -412,7 +412,7 @@ impl Applier {
         };
         let since = Instant::now();
         let rolled_back = tokio::time::timeout(Self::PING_INTERVAL, connected.conn.query_drop("ROLLBACK")).await;
-        self.spent.push((Part::Rollback, since.elapsed()));
+        self.spent.push((TimedPart::Rollback, since.elapsed()));
         match rolled_back {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => self.abandon(),
@@ -451,7 +451,7 @@ impl Applier {
         }
         let kind = number.map(error_number::kind);
         match (number, kind, statement) {
-            (Some(number), Some(error_number::Kind::Statement), Some(at)) => {
+            (Some(number), Some(error_number::FailureKind::Statement), Some(at)) => {
                 let sql = statements.get(at).map(|statement| statement.sql.as_slice()).unwrap_or_default();
                 ApplierOutcome::Data { number, statement: at, error: Error::write(sql)(source) }
             }
@@ -465,7 +465,7 @@ impl Applier {
 }
 
 /// What is sent before the next results are checked.
-enum Request<'a> {
+enum RoundTrip<'a> {
     Packet(Vec<u8>),
     Script(&'a dyn Script),
 }
@@ -475,17 +475,17 @@ fn requests<'a>(
     lead: &[&'a [u8]],
     statements: &'a [SqlWrite],
     max_bytes: usize,
-) -> Box<dyn Iterator<Item = Request<'a>> + Send + 'a> {
+) -> Box<dyn Iterator<Item = RoundTrip<'a>> + Send + 'a> {
     let (mut runs, mut plain) = (Vec::new(), lead.to_vec());
     for statement in statements {
         match statement.script.as_deref() {
-            Some(script) => runs.push((std::mem::take(&mut plain), Some(Request::Script(script)))),
+            Some(script) => runs.push((std::mem::take(&mut plain), Some(RoundTrip::Script(script)))),
             None => plain.push(&statement.sql),
         }
     }
     runs.push((plain, None));
     Box::new(runs.into_iter().flat_map(move |(plain, script)| {
-        packet::pack(plain, max_bytes).map(|(packet, _)| Request::Packet(packet)).chain(script)
+        packet::pack(plain, max_bytes).map(|(packet, _)| RoundTrip::Packet(packet)).chain(script)
     }))
 }
 
@@ -536,7 +536,7 @@ mod tests {
             n_appliers: 1,
             slicing: update.slicing,
             from_foreign_cluster: false,
-            contents: crate::fence::Contents::Trusted,
+            contents: crate::fence::RowColumns::Trusted,
         };
         is_send(&take_over(target, options));
     }

@@ -10,7 +10,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     FenceTarget,
-    row::{self, Contents, Lock, Which},
+    row::{self, Lock, RowColumns, Which},
     structure::{self, StructureRow},
     tables,
 };
@@ -20,7 +20,7 @@ const DOING: &str = "change the stored structure";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum Outcome {
+pub enum StructureOutcome {
     Replaced,
     /// The full copy, or a transaction that is committed above the low watermark, depends on what is stored.
     InUse,
@@ -34,12 +34,14 @@ pub async fn list(target: &FenceTarget) -> Result<BTreeMap<TableName, String>> {
 }
 
 /// With an empty `create_sql` the table is not known any more, and replication asks the source for it.
-pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<Outcome> {
-    let (mut conn, Some(resume), rows) = begin(target, Lock::ForUpdate).await? else { return Ok(Outcome::InUse) };
+pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<StructureOutcome> {
+    let (mut conn, Some(resume), rows) = begin(target, Lock::ForUpdate).await? else {
+        return Ok(StructureOutcome::InUse);
+    };
     let low = resume.low_watermark;
     let mut replaced = rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
     if replaced.any(|row| row.copied.is_some() || resume.committed_above.contains(row.from_sequence_number)) {
-        return Ok(Outcome::InUse);
+        return Ok(StructureOutcome::InUse);
     }
     let delete_later = format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > {low}",
@@ -53,13 +55,13 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;
     }
     let _closed = conn.disconnect().await;
-    Ok(Outcome::Replaced)
+    Ok(StructureOutcome::Replaced)
 }
 
 async fn begin(target: &FenceTarget, lock: Lock) -> Result<(Conn, Option<Resume>, Vec<StructureRow>)> {
     let mut conn = target.connector().connect().await?;
     conn.query_drop("BEGIN").await.map_err(Error::execute("BEGIN"))?;
-    let progress = row::read(&mut conn, target, Which::All, lock, Contents::Trusted).await?.rows;
+    let progress = row::read(&mut conn, target, Which::All, lock, RowColumns::Trusted).await?.rows;
     let rows = structure::load(&mut conn, target).await?;
     Ok((conn, dm_fence::resume(&progress, StreamId::MAIN), rows))
 }

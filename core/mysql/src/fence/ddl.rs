@@ -1,8 +1,8 @@
 //! Executes a piece of a DDL on an applier: announce, execute, complete (exactly-once.md rule 7).
 //!
 //! [`DdlRun`] decides the order of steps; this module executes them. [`packet`](self::packet) builds the packet with
-//! the statement, and [`running_ddl`](super::running_ddl) finds out whether a statement still runs. The caller makes sure that
-//! all earlier transactions of the table are acknowledged, and holds back later ones.
+//! the statement, and [`running_ddl`](super::running_ddl) finds out whether a statement still runs. The caller makes
+//! sure that all earlier transactions of the table are acknowledged, and holds back later ones.
 
 mod packet;
 mod watch;
@@ -16,9 +16,9 @@ use mysql_async::prelude::Queryable;
 use super::{
     ApplierOutcome, SqlWrite,
     activity::{self, Activity},
-    applier::{Applier, Connected, Fence, closed},
+    applier::{Applier, ApplierConnection, Fence, closed},
     intent,
-    running_ddl::{self, Life},
+    running_ddl::{self, StatementState},
 };
 use crate::{Error, ddl_jobs, error_number, fail_point, text::literal};
 
@@ -172,7 +172,7 @@ impl Applier {
     async fn end_ddl(&mut self, sent: &Intent) -> Result<(), ApplierOutcome> {
         self.open().await?;
         let ended = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => running_ddl::end(conn, &self.target, facts, sent).await,
+            Some(ApplierConnection { conn, facts, .. }) => running_ddl::end(conn, &self.target, facts, sent).await,
             None => Ok(false),
         };
         match ended {
@@ -226,7 +226,7 @@ impl Applier {
     async fn announce(&mut self, piece: &DdlPiece, finish: &FenceUpdate) -> Result<Intent, ApplierOutcome> {
         self.open().await?;
         let before = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => {
+            Some(ApplierConnection { conn, facts, .. }) => {
                 async {
                     let job_floor = if facts.is_tidb { ddl_jobs::newest_id(conn).await? } else { 0 };
                     Ok((running_ddl::observe(conn, facts, &piece.target, piece.effect).await?, job_floor))
@@ -272,23 +272,25 @@ impl Applier {
     ) -> Result<DdlAnswer, ApplierOutcome> {
         fail_point::pass("ddl-look");
         self.open().await?;
-        let Some(Connected { conn, facts, .. }) = &mut self.connected else {
+        let Some(ApplierConnection { conn, facts, .. }) = &mut self.connected else {
             return Err(ApplierOutcome::NotCommitted {
                 error: Error::Query { doing: "look at a table", source: closed() },
             });
         };
         let looked = async {
             let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent).await? {
-                Life::Runs { connection: Some(id) } => {
+                StatementState::Runs { connection: Some(id) } => {
                     (Some(id), activity::of_connection(conn, facts.product(), id).await)
                 }
-                Life::Runs { connection: None } => (None, Activity::Unknown),
-                Life::Unsubmitted(sender) => (None, Activity::Unsubmitted(sender)),
-                Life::Job(job) => (None, activity::of_job(conn, &job, &sent.target).await),
-                Life::Done => return Ok(Ok(DdlAnswer::Executed)),
-                Life::Undone { error: None } => return Ok(Ok(DdlAnswer::NotExecuted)),
-                Life::Undone { error: Some((number, message)) } => return Ok(failed_job(piece, number, message)),
-                Life::Over => {
+                StatementState::Runs { connection: None } => (None, Activity::Unknown),
+                StatementState::Unsubmitted(sender) => (None, Activity::Unsubmitted(sender)),
+                StatementState::Job(job) => (None, activity::of_job(conn, &job, &sent.target).await),
+                StatementState::Done => return Ok(Ok(DdlAnswer::Executed)),
+                StatementState::Undone { error: None } => return Ok(Ok(DdlAnswer::NotExecuted)),
+                StatementState::Undone { error: Some((number, message)) } => {
+                    return Ok(failed_job(piece, number, message));
+                }
+                StatementState::Over => {
                     let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
                     return Ok(Ok(DdlAnswer::Over(now)));
                 }
@@ -318,7 +320,7 @@ impl Applier {
 
     /// Uses the first name that the target knows. Without a zone, the statement could silently mean other times.
     async fn set_time_zone(&mut self, names: &[String]) -> Result<(), ApplierOutcome> {
-        let Some(Connected { conn, .. }) = &mut self.connected else { return Ok(()) };
+        let Some(ApplierConnection { conn, .. }) = &mut self.connected else { return Ok(()) };
         let mut refused = None;
         for name in names {
             match conn.query_drop(format!("SET SESSION time_zone = {}", literal(name))).await {
@@ -342,7 +344,7 @@ impl Applier {
 
     /// Restores the applier's own settings, or drops the connection.
     async fn restore(&mut self, settings: &DdlSettings) {
-        let Some(Connected { conn, facts, .. }) = &mut self.connected else {
+        let Some(ApplierConnection { conn, facts, .. }) = &mut self.connected else {
             return;
         };
         let mut ok = true;
@@ -361,7 +363,7 @@ impl Applier {
 
 /// Treats the error of a job like the answer to its statement.
 fn failed_job(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswer, ApplierOutcome> {
-    if error_number::kind(number) != error_number::Kind::Statement {
+    if error_number::kind(number) != error_number::FailureKind::Statement {
         return Ok(DdlAnswer::NotExecuted);
     }
     if piece.ignorable.contains(&number) {

@@ -6,7 +6,7 @@ use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamI
 use dm_model::{BinlogPosition, Epoch, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, row::column, tidb_server::THIS_SERVER, tables};
+use super::{FenceTarget, row::column, tables, tidb_server::THIS_SERVER};
 use crate::{
     Error, Result,
     text::{literal, literal_or_null},

@@ -10,29 +10,29 @@ use dm_fence::{Acknowledged, Attempt, judge_update};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    ApplierOutcome, Contents, FenceTarget,
-    applier::{Applier, Connected},
+    ApplierOutcome, FenceTarget, RowColumns,
+    applier::{Applier, ApplierConnection},
     row, session,
 };
 use crate::{
     Error, error_number, facts,
-    fail_point::{self, Mutant},
+    fail_point::{self, FenceMutant},
 };
 
 /// A running comparison with the target; it ends when this is dropped.
-struct Comparison<'a> {
+struct ComparisonGuard<'a> {
     target: &'a FenceTarget,
     known: Acknowledged,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> ComparisonGuard<'a> {
     fn begin(target: &'a FenceTarget) -> Self {
         let known = target.acknowledged().begin_comparison();
         Self { target, known }
     }
 }
 
-impl Drop for Comparison<'_> {
+impl Drop for ComparisonGuard<'_> {
     fn drop(&mut self) {
         self.target.acknowledged().end_comparison();
     }
@@ -62,7 +62,7 @@ impl Applier {
         let session =
             session::identify(&mut conn, &facts, self.target.epoch, Some(self.row())).await.map_err(not_committed)?;
         self.n_opened += 1;
-        self.connected = Some(Connected { conn, session, facts });
+        self.connected = Some(ApplierConnection { conn, session, facts });
         let registered = self.register().await;
         if registered.is_err() {
             self.abandon();
@@ -73,7 +73,7 @@ impl Applier {
     /// Rule 4: checks whether the target still has all acknowledged commits of all appliers.
     async fn check_commits(&self, conn: &mut Conn) -> Result<(), ApplierOutcome> {
         // What is known is read before the rows: a commit in between makes the rows newer, never older.
-        let comparison = Comparison::begin(&self.target);
+        let comparison = ComparisonGuard::begin(&self.target);
         compare(conn, &self.target, &comparison.known).await
     }
 
@@ -106,7 +106,7 @@ impl Applier {
             batch_crc: 0,
         };
         for n_tries in 1.. {
-            let Some(Connected { conn, session, .. }) = &mut self.connected else {
+            let Some(ApplierConnection { conn, session, .. }) = &mut self.connected else {
                 break;
             };
             let not_committed = |source| ApplierOutcome::NotCommitted {
@@ -127,7 +127,7 @@ impl Applier {
                 Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
             };
             if let Some(row) = rows.first()
-                && (row.epoch == attempt.epoch || fail_point::is_mutant(Mutant::NoFenceCheck))
+                && (row.epoch == attempt.epoch || fail_point::is_mutant(FenceMutant::NoFenceCheck))
                 && row.cluster_id == attempt.cluster_id
             {
                 let mut packet = session::register_sql(&self.target, session);
@@ -151,7 +151,7 @@ impl Applier {
 
 /// Fails if a progress row is older than `known` says.
 async fn compare(conn: &mut Conn, target: &FenceTarget, known: &Acknowledged) -> Result<(), ApplierOutcome> {
-    let rows = match row::read(conn, target, row::Which::All, row::Lock::Without, Contents::Ignored).await {
+    let rows = match row::read(conn, target, row::Which::All, row::Lock::Without, RowColumns::Ignored).await {
         Ok(found) => found.rows,
         // The meta tables are gone.
         Err(row::ReadError::Server(error)) if crate::schema::is_absent(&error) => {
@@ -162,7 +162,8 @@ async fn compare(conn: &mut Conn, target: &FenceTarget, known: &Acknowledged) ->
     match known.lost(&rows) {
         None => Ok(()),
         Some(lost)
-            if fail_point::is_mutant(Mutant::NoFenceCheck) || dm_model::KnownFault::LostCommitsIgnored.is_back() =>
+            if fail_point::is_mutant(FenceMutant::NoFenceCheck)
+                || dm_model::KnownFault::LostCommitsIgnored.is_back() =>
         {
             tracing::warn!(%lost, "the mutant goes on");
             Ok(())

@@ -12,16 +12,16 @@ use mysql_async::prelude::Queryable;
 
 use super::{
     ApplierOutcome,
-    applier::{Applier, Connected, closed},
+    applier::{Applier, ApplierConnection, closed},
     row,
 };
 use crate::{
     Error,
-    fail_point::{self, Mutant},
+    fail_point::{self, FenceMutant},
 };
 
 /// The result of one probe.
-enum Probe {
+enum ProbeResult {
     Ended(ApplierOutcome),
     /// Not sent, or certainly not committed.
     Failed(Error),
@@ -47,12 +47,12 @@ impl Applier {
                 Err(ApplierOutcome::NotCommitted { error }) => error,
                 Err(outcome) => return outcome,
                 Ok(()) => match self.probe(attempt, owner_row_version, lost_probes).await {
-                    Probe::Ended(outcome) => return outcome,
-                    Probe::Failed(error) => {
+                    ProbeResult::Ended(outcome) => return outcome,
+                    ProbeResult::Failed(error) => {
                         self.abandon();
                         error
                     }
-                    Probe::Lost(error) => {
+                    ProbeResult::Lost(error) => {
                         self.abandon();
                         lost_probes += 1;
                         error
@@ -63,32 +63,32 @@ impl Applier {
         ApplierOutcome::Unresolved { error: last }
     }
 
-    async fn probe(&mut self, attempt: &Attempt, owner_row_version: u64, lost_probes: u64) -> Probe {
+    async fn probe(&mut self, attempt: &Attempt, owner_row_version: u64, lost_probes: u64) -> ProbeResult {
         let row = self.row();
-        let Some(Connected { conn, .. }) = &mut self.connected else {
-            return Probe::Failed(Error::Query { doing: "resolve a lost commit", source: closed() });
+        let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
+            return ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source: closed() });
         };
-        let failed = |source| Probe::Failed(Error::Query { doing: "resolve a lost commit", source });
+        let failed = |source| ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source });
         if let Err(source) = conn.query_drop("BEGIN").await {
             return failed(source);
         }
         let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier)).await {
             Ok(rows) => rows,
-            Err(error) => return Probe::Failed(error.into()),
+            Err(error) => return ProbeResult::Failed(error.into()),
         };
         let verdict = judge_unknown_commit(attempt, lost_probes, rows.first());
         let (committed, row_version) = match verdict {
             CommitVerdict::Committed { row_version } => {
-                (!fail_point::is_mutant(Mutant::UnknownCommitIsFailure), row_version)
+                (!fail_point::is_mutant(FenceMutant::UnknownCommitIsFailure), row_version)
             }
             CommitVerdict::NotCommitted { row_version } => (false, row_version),
             CommitVerdict::Fenced { owner } => {
                 self.roll_back().await;
-                return Probe::Ended(ApplierOutcome::Fenced { owner });
+                return ProbeResult::Ended(ApplierOutcome::Fenced { owner });
             }
             CommitVerdict::Broken(breach) => {
                 self.roll_back().await;
-                return Probe::Ended(ApplierOutcome::Broken(breach));
+                return ProbeResult::Ended(ApplierOutcome::Broken(breach));
             }
         };
         if let Err(source) = conn.query_drop(row::probe_sql(&self.target, row, row_version, committed)).await {
@@ -99,11 +99,11 @@ impl Applier {
         }
         let mark = self.target.acknowledged().mark();
         if let Err(source) = fail_point::sent("probe", conn.query_drop("COMMIT")).await {
-            return Probe::Lost(Error::Query { doing: "resolve a lost commit", source });
+            return ProbeResult::Lost(Error::Query { doing: "resolve a lost commit", source });
         }
         tracing::info!(applier = self.applier, committed, "a lost COMMIT is resolved");
         if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
-            return Probe::Ended(outcome);
+            return ProbeResult::Ended(outcome);
         }
         fail_point::pass("resolved");
         // The row carries row_version + 1; its owner will count owner_seq + 1, or owner_seq again.
@@ -113,7 +113,7 @@ impl Applier {
             CommitVerdict::NotCommitted { row_version }
         };
         self.ahead = counted.ahead(owner_row_version).unwrap_or_default();
-        Probe::Ended(if committed {
+        ProbeResult::Ended(if committed {
             ApplierOutcome::Committed { affected: Vec::new(), batch_crc: attempt.batch_crc, resolved: true }
         } else {
             let source = closed();

@@ -21,7 +21,7 @@ const COLUMNS: &str = "stream, applier, cluster_id, epoch, row_version, low_wate
 
 /// Which columns of a progress row are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contents {
+pub enum RowColumns {
     /// All of them, to continue from the row. A row whose checksum does not match is an error.
     Trusted,
     /// Only the owner. The other fields get the values of a first row.
@@ -67,7 +67,7 @@ pub async fn appliers_present(conn: &mut Conn, target: &FenceTarget) -> Result<V
 
 /// Rows of a subtask.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct FoundRows {
     /// In ascending order of streams and appliers.
     pub rows: Vec<ProgressRow>,
     pub unsummed: Vec<Unsummed>,
@@ -95,7 +95,7 @@ pub(crate) async fn owners(
     which: Which,
 ) -> std::result::Result<Vec<ProgressRow>, ReadError> {
     // A plain read would show the transaction's snapshot; a locking read shows the current rows.
-    read(conn, target, which, Lock::ForUpdate, Contents::Ignored).await.map(|found| found.rows)
+    read(conn, target, which, Lock::ForUpdate, RowColumns::Ignored).await.map(|found| found.rows)
 }
 
 /// Whether rows are locked when they are read.
@@ -111,8 +111,8 @@ pub(crate) async fn read(
     target: &FenceTarget,
     which: Which,
     lock: Lock,
-    contents: Contents,
-) -> std::result::Result<Found, ReadError> {
+    contents: RowColumns,
+) -> std::result::Result<FoundRows, ReadError> {
     let mut sql = format!("SELECT {COLUMNS} FROM {} WHERE {}", target.table(tables::PROGRESS), target.condition());
     if let Which::One(stream, applier) = which {
         sql.push_str(&format!(" AND stream = {stream} AND applier = {applier}"));
@@ -122,10 +122,10 @@ pub(crate) async fn read(
         sql.push_str(" FOR UPDATE");
     }
     let rows: Vec<Row> = conn.query(sql).await.map_err(ReadError::Server)?;
-    let mut found = Found::default();
+    let mut found = FoundRows::default();
     for row in &rows {
         let mut found_row = owner(row).map_err(ReadError::Corrupt)?;
-        if contents == Contents::Trusted {
+        if contents == RowColumns::Trusted {
             let (columns, row_crc) = columns(row).map_err(ReadError::Corrupt)?;
             if !columns.is_as_written(row_crc) {
                 return Err(ReadError::Corrupt(Error::EditedRow {

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use dm_fence::{DdlEffect, Intent, Job, JobVerdict, Observed, judge_jobs};
+use dm_fence::{DdlEffect, DdlJob, Intent, JobVerdict, Observed, judge_jobs};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -27,7 +27,7 @@ const GONE_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether a statement is running.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum StatementState {
     /// It runs or waits for a lock.
     Runs { connection: Option<u64> },
     /// It is over. Only the table can tell whether it took effect.
@@ -35,7 +35,7 @@ pub(super) enum Life {
     /// TiDB has no job for it, but one may still appear.
     Unsubmitted(Sender),
     /// TiDB has this job for it, which has not ended.
-    Job(Job),
+    Job(DdlJob),
     /// Its job took effect.
     Done,
     /// Its job ended without effect. `error` is set unless the statement shall be executed again.
@@ -53,14 +53,19 @@ pub(super) async fn take_lock(conn: &mut Conn, intent: &Intent) -> std::result::
     }
 }
 
-pub(super) async fn life(conn: &mut Conn, target: &FenceTarget, facts: &ServerFacts, intent: &Intent) -> Result<Life> {
+pub(super) async fn life(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    facts: &ServerFacts,
+    intent: &Intent,
+) -> Result<StatementState> {
     if facts.is_tidb {
         return life_on_tidb(conn, target, intent).await;
     }
     const DOING: &str = "ask whether a DDL runs";
     let sql = format!("SELECT IS_USED_LOCK({})", literal(&intent.lock_name()));
     let holder: Option<Option<u64>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
-    let Some(connection) = holder.flatten() else { return Ok(Life::Over) };
+    let Some(connection) = holder.flatten() else { return Ok(StatementState::Over) };
     // The statement is over, but its client hangs and would keep the lock until the server's timeout.
     let sql =
         format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {connection} AND command = 'Sleep'");
@@ -68,7 +73,7 @@ pub(super) async fn life(conn: &mut Conn, target: &FenceTarget, facts: &ServerFa
     if sleeps.is_some_and(|n| n > 0) {
         kill(conn, connection).await?;
     }
-    Ok(Life::Runs { connection: Some(connection) })
+    Ok(StatementState::Runs { connection: Some(connection) })
 }
 
 /// Ends a statement that nobody will continue. Returns false when it still runs.
@@ -77,17 +82,17 @@ pub(super) async fn end(conn: &mut Conn, target: &FenceTarget, facts: &ServerFac
     let mut cancelled = None;
     loop {
         match life(conn, target, facts, intent).await? {
-            Life::Over | Life::Done | Life::Undone { .. } => return Ok(true),
-            Life::Runs { connection: Some(connection) } => kill(conn, connection).await?,
-            Life::Job(job) if cancelled != Some(job.id) => {
+            StatementState::Over | StatementState::Done | StatementState::Undone { .. } => return Ok(true),
+            StatementState::Runs { connection: Some(connection) } => kill(conn, connection).await?,
+            StatementState::Job(job) if cancelled != Some(job.id) => {
                 cancelled = Some(job.id);
                 ddl_jobs::cancel(conn, job.id).await?;
             }
-            Life::Unsubmitted(Sender { server, release_sql }) => {
+            StatementState::Unsubmitted(Sender { server, release_sql }) => {
                 tracing::warn!(server, release_sql, "a tidb-server may still submit an earlier DDL");
                 tokio::time::sleep(POLL).await;
             }
-            Life::Runs { connection: None } | Life::Job(_) => {}
+            StatementState::Runs { connection: None } | StatementState::Job(_) => {}
         }
         if tokio::time::Instant::now() >= deadline {
             return Ok(false);
@@ -114,14 +119,14 @@ pub(super) async fn executors(
 ) -> Result<Vec<u64>> {
     let mut found = Vec::new();
     for intent in intents {
-        if let Life::Runs { connection: Some(connection) } = life(conn, target, facts, intent).await? {
+        if let StatementState::Runs { connection: Some(connection) } = life(conn, target, facts, intent).await? {
             found.push(connection);
         }
     }
     Ok(found)
 }
 
-async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) -> Result<Life> {
+async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) -> Result<StatementState> {
     if let Some(life) = job(conn, intent).await? {
         return Ok(life);
     }
@@ -130,25 +135,25 @@ async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) ->
     let sql = format!("SELECT GET_LOCK({name}, 0)");
     let taken: Option<Option<u8>> = conn.query_first(&sql).await.map_err(Error::execute(&sql))?;
     if taken.flatten() != Some(1) {
-        return Ok(Life::Runs { connection: None });
+        return Ok(StatementState::Runs { connection: None });
     }
     let sql = format!("DO RELEASE_LOCK({name})");
     conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
     if let Some(sender) = tidb_server::pending(conn, target, intent).await? {
-        return Ok(Life::Unsubmitted(sender));
+        return Ok(StatementState::Unsubmitted(sender));
     }
     // The sender may have submitted the job between our two questions.
-    Ok(job(conn, intent).await?.unwrap_or(Life::Over))
+    Ok(job(conn, intent).await?.unwrap_or(StatementState::Over))
 }
 
 /// What TiDB's job for the statement says; `None` without a job.
-pub(super) async fn job(conn: &mut Conn, intent: &Intent) -> Result<Option<Life>> {
+pub(super) async fn job(conn: &mut Conn, intent: &Intent) -> Result<Option<StatementState>> {
     Ok(match judge_jobs(&ddl_jobs::find(conn, &intent.lock_name(), intent.job_floor).await?) {
         JobVerdict::Absent => None,
-        JobVerdict::Active(job) => Some(Life::Job(job)),
-        JobVerdict::Done => Some(Life::Done),
-        JobVerdict::Again => Some(Life::Undone { error: None }),
-        JobVerdict::Failed { number, message } => Some(Life::Undone { error: Some((number, message)) }),
+        JobVerdict::Active(job) => Some(StatementState::Job(job)),
+        JobVerdict::Done => Some(StatementState::Done),
+        JobVerdict::Again => Some(StatementState::Undone { error: None }),
+        JobVerdict::Failed { number, message } => Some(StatementState::Undone { error: Some((number, message)) }),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dm_fence::{ServerRun, Session, StreamId};
+use dm_fence::{RegisteredSession, ServerRun, StreamId};
 use dm_model::Epoch;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -24,10 +24,10 @@ pub(crate) async fn identify(
     facts: &ServerFacts,
     epoch: Epoch,
     applier: Option<(StreamId, u16)>,
-) -> Result<Session> {
+) -> Result<RegisteredSession> {
     let alias = format!("dm:{}", uuid::Uuid::new_v4());
     let has_alias = facts.is_tidb && set_if_known(conn, &format!("SET SESSION tidb_session_alias = '{alias}'")).await?;
-    Ok(Session {
+    Ok(RegisteredSession {
         server: facts.run(),
         connection: facts.connection_id,
         alias: has_alias.then_some(alias),
@@ -37,7 +37,7 @@ pub(crate) async fn identify(
 }
 
 /// The statement that registers a connection. The same id may have been registered during an earlier run of the server.
-pub(crate) fn register_sql(target: &FenceTarget, session: &Session) -> String {
+pub(crate) fn register_sql(target: &FenceTarget, session: &RegisteredSession) -> String {
     let (stream, applier) = session.applier.map_or_else(
         || ("NULL".to_owned(), "NULL".to_owned()),
         |(stream, number)| (stream.to_string(), number.to_string()),
@@ -58,7 +58,7 @@ pub(crate) fn register_sql(target: &FenceTarget, session: &Session) -> String {
     )
 }
 
-pub(crate) fn forget_sql(target: &FenceTarget, session: &Session) -> String {
+pub(crate) fn forget_sql(target: &FenceTarget, session: &RegisteredSession) -> String {
     format!(
         "DELETE FROM {} WHERE {} AND server_uuid = {} AND conn_id = {} AND alias <=> {}",
         target.table(tables::SESSION),
@@ -70,7 +70,7 @@ pub(crate) fn forget_sql(target: &FenceTarget, session: &Session) -> String {
 }
 
 /// All registered connections of the subtask.
-pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Session>> {
+pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
     const TABLE: &str = tables::SESSION;
     let sql = format!(
         "SELECT server_uuid, conn_id, server_start, epoch, stream, applier, alias FROM {} WHERE {} ORDER BY epoch, conn_id",
@@ -80,7 +80,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Se
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the fence's sessions"))?;
     rows.iter()
         .map(|row| {
-            Ok(Session {
+            Ok(RegisteredSession {
                 server: ServerRun {
                     uuid: column(row, TABLE, 0, "server_uuid")?,
                     start: column::<Option<i64>>(row, TABLE, 2, "server_start")?.unwrap_or_default(),
@@ -97,7 +97,7 @@ pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Se
 }
 
 /// Whether the server still has the connection under our user. A connection of another user has reused the id.
-async fn is_there(conn: &mut Conn, session: &Session) -> Result<bool> {
+async fn is_there(conn: &mut Conn, session: &RegisteredSession) -> Result<bool> {
     let sql = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {} AND user = SUBSTRING_INDEX(USER(), '@', 1)",
         session.connection
@@ -108,7 +108,7 @@ async fn is_there(conn: &mut Conn, session: &Session) -> Result<bool> {
 
 /// Kills the connection if it exists. It is no error when it is gone or may not be killed: the caller checks whether it
 /// has ended.
-pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &Session) -> Result<()> {
+pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<()> {
     if facts.is_tidb {
         return kill_by_alias(conn, session).await;
     }
@@ -140,7 +140,7 @@ pub(super) async fn cluster_prefix(conn: &mut Conn) -> &'static str {
 
 /// TiDB. A connection without an alias is left to its timeouts, because its id may be somebody else's by now. One that
 /// executes a DDL holds no row locks and is left alone, because some releases would cancel its job.
-async fn kill_by_alias(conn: &mut Conn, session: &Session) -> Result<()> {
+async fn kill_by_alias(conn: &mut Conn, session: &RegisteredSession) -> Result<()> {
     let Some(alias) = &session.alias else { return Ok(()) };
     let prefix = cluster_prefix(conn).await;
     let sql = format!(
@@ -165,7 +165,7 @@ async fn kill_by_alias(conn: &mut Conn, session: &Session) -> Result<()> {
 /// a transaction or DDL is rolled back completely.
 ///
 /// On TiDB it does not wait: KILL may have no effect there, and the fence refuses whatever the connection still sends.
-pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session: &Session) -> Result<bool> {
+pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<bool> {
     kill(conn, facts, session).await?;
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
     while !facts.is_tidb && is_there(conn, session).await? {

@@ -5,7 +5,7 @@ use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
 use mysql_async::Conn;
 
 use super::{
-    Contents, FenceTarget, SqlWrite,
+    FenceTarget, RowColumns, SqlWrite,
     row::{self, Lock, Which},
     tables,
 };
@@ -44,7 +44,7 @@ pub fn close(target: &FenceTarget, stream: StreamId) -> SqlWrite {
 
 /// The rows of a stream, by applier.
 pub async fn rows(conn: &mut Conn, target: &FenceTarget, stream: StreamId) -> Result<Vec<ProgressRow>> {
-    let mut rows = row::read(conn, target, Which::All, Lock::Without, Contents::Trusted).await?.rows;
+    let mut rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     rows.retain(|row| row.stream == stream);
     Ok(rows)
 }

@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use dm_fence::{
-    Answer, Claim, Ending, Intent, IntentState, ProgressRow, Session, Slicing, Step, StreamId, TakenOver, Takeover,
-    without_ddls,
+    Claim, Intent, IntentState, KillMethod, ProgressRow, RegisteredSession, Slicing, StreamId, TakenOver, Takeover,
+    TakeoverAnswer, TakeoverStep, without_ddls,
 };
 use dm_model::{Pauses, error::Retry};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     FenceTarget, ensure_meta_tables, intent, regions,
-    row::{self, Contents, Lock, ReadError, Unsummed, Which},
+    row::{self, Lock, ReadError, RowColumns, Unsummed, Which},
     running_ddl, session,
 };
 use crate::{Error, Result, ServerFacts, error_number, facts, fail_point, session_setup};
@@ -33,9 +33,9 @@ pub struct TakeoverOptions {
     pub slicing: Slicing,
     /// Take the rows of another cluster, if their epochs are older (`start-task --take-over`).
     pub from_foreign_cluster: bool,
-    /// [`Contents::Trusted`] to continue from the rows. A caller that only ends an earlier owner, or removes the rows,
-    /// ignores their contents; `taken.resume` has no meaning then.
-    pub contents: Contents,
+    /// [`RowColumns::Trusted`] to continue from the rows. A caller that only ends an earlier owner, or removes the
+    /// rows, ignores their contents; `taken.resume` has no meaning then.
+    pub contents: RowColumns,
 }
 
 /// Takes the target over: creates the meta tables, ends earlier owners, claims all progress rows, evaluates open
@@ -45,7 +45,8 @@ pub struct TakeoverOptions {
 /// target. It waits for an earlier owner's locks for about a minute at most, then returns
 /// [`dm_fence::TakeoverError::Locked`].
 pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result<TakeoverReport> {
-    let mut run = Run { target, options, connected: None, waited_out: false, reconnects: None, has_tables: false };
+    let mut run =
+        TakeoverRun { target, options, connected: None, waited_out: false, reconnects: None, has_tables: false };
     let mut takeover = Takeover::new(Claim {
         cluster_id: target.cluster_id.clone(),
         epoch: target.epoch,
@@ -58,12 +59,12 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
         tracing::debug!(subtask = %target.subtask, epoch = target.epoch.0, ?step, "takeover");
         let point = point(&step);
         let answer = match step {
-            Step::Finished(taken) => {
+            TakeoverStep::Finished(taken) => {
                 let report = run.finish(*taken).await;
                 fail_point::pass(point);
                 return report;
             }
-            Step::Stopped(stop) => return Err(Error::Takeover(stop)),
+            TakeoverStep::Stopped(stop) => return Err(Error::Takeover(stop)),
             step => run.execute(step).await?,
         };
         fail_point::pass(point);
@@ -72,88 +73,96 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
 }
 
 /// The fail point after a step.
-fn point(step: &Step) -> &'static str {
+fn point(step: &TakeoverStep) -> &'static str {
     match step {
-        Step::Connect => "c0-connected",
-        Step::ReadSessions => "c0-sessions",
-        Step::Kill(_) => "c1-killed",
-        Step::LockRows => "c2-locked",
-        Step::RollBack => "c2-rolled-back",
-        Step::Claim { .. } => "c4-claimed",
-        Step::End(..) => "c5-ended",
-        Step::Forget(_) => "c5-forgotten",
-        Step::ReadIntents => "c6-intents",
-        Step::EndDdl(_) => "c6-ended-ddl",
-        Step::ReadRows => "c7-rows",
-        Step::Finished(_) | Step::Stopped(_) => "c8-finished",
+        TakeoverStep::Connect => "c0-connected",
+        TakeoverStep::ReadSessions => "c0-sessions",
+        TakeoverStep::Kill(_) => "c1-killed",
+        TakeoverStep::LockRows => "c2-locked",
+        TakeoverStep::RollBack => "c2-rolled-back",
+        TakeoverStep::Claim { .. } => "c4-claimed",
+        TakeoverStep::End(..) => "c5-ended",
+        TakeoverStep::Forget(_) => "c5-forgotten",
+        TakeoverStep::ReadIntents => "c6-intents",
+        TakeoverStep::EndDdl(_) => "c6-ended-ddl",
+        TakeoverStep::ReadRows => "c7-rows",
+        TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => "c8-finished",
     }
 }
 
-struct Run<'a> {
+struct TakeoverRun<'a> {
     target: &'a FenceTarget,
     options: TakeoverOptions,
-    connected: Option<Connected>,
+    connected: Option<TakeoverConnection>,
     waited_out: bool,
     /// `None` before the first connection.
     reconnects: Option<Pauses>,
     has_tables: bool,
 }
 
-struct Connected {
+struct TakeoverConnection {
     conn: Conn,
     facts: ServerFacts,
-    session: Session,
+    session: RegisteredSession,
     /// Locked rows without a checksum.
     unsummed: Vec<Unsummed>,
 }
 
-impl Run<'_> {
-    async fn execute(&mut self, step: Step) -> Result<Answer> {
-        if step == Step::Connect {
+impl TakeoverRun<'_> {
+    async fn execute(&mut self, step: TakeoverStep) -> Result<TakeoverAnswer> {
+        if step == TakeoverStep::Connect {
             return self.connect().await;
         }
         let Some(at) = &mut self.connected else {
-            return Ok(Answer::Lost);
+            return Ok(TakeoverAnswer::Lost);
         };
         let done = match step {
-            Step::ReadSessions => at.sessions(self.target).await.map(Answer::Sessions),
-            Step::Kill(victim) => session::kill(&mut at.conn, &at.facts, &victim).await.map(|()| Answer::Killed),
-            Step::LockRows => at.lock_rows(self.target, self.options.contents).await,
-            Step::Claim { n_rows, insert } => at.claim(self.target, self.options.slicing, n_rows, &insert).await,
-            Step::RollBack => query(&mut at.conn, "ROLLBACK").await.map(|()| Answer::RolledBack),
-            Step::End(victim, Ending::Kill) => session::kill_and_wait(&mut at.conn, &at.facts, &victim)
+            TakeoverStep::ReadSessions => at.sessions(self.target).await.map(TakeoverAnswer::Sessions),
+            TakeoverStep::Kill(victim) => {
+                session::kill(&mut at.conn, &at.facts, &victim).await.map(|()| TakeoverAnswer::Killed)
+            }
+            TakeoverStep::LockRows => at.lock_rows(self.target, self.options.contents).await,
+            TakeoverStep::Claim { n_rows, insert } => {
+                at.claim(self.target, self.options.slicing, n_rows, &insert).await
+            }
+            TakeoverStep::RollBack => query(&mut at.conn, "ROLLBACK").await.map(|()| TakeoverAnswer::RolledBack),
+            TakeoverStep::End(victim, KillMethod::Kill) => session::kill_and_wait(&mut at.conn, &at.facts, &victim)
                 .await
-                .map(|gone| if gone { Answer::Gone } else { Answer::StillThere }),
-            Step::End(_, Ending::DeadAlready) => Ok(Answer::Gone),
-            Step::End(victim, Ending::WaitOut) => {
+                .map(|gone| if gone { TakeoverAnswer::Gone } else { TakeoverAnswer::StillThere }),
+            TakeoverStep::End(_, KillMethod::DeadAlready) => Ok(TakeoverAnswer::Gone),
+            TakeoverStep::End(victim, KillMethod::WaitOut) => {
                 if !self.waited_out {
                     tracing::info!(server = victim.server.uuid, "waiting for the sessions of another server to end");
                     wait_out(&mut at.conn).await;
                     self.waited_out = true;
                 }
-                Ok(Answer::Gone)
+                Ok(TakeoverAnswer::Gone)
             }
-            Step::Forget(victim) => {
-                query(&mut at.conn, &session::forget_sql(self.target, &victim)).await.map(|()| Answer::Deleted)
+            TakeoverStep::Forget(victim) => {
+                query(&mut at.conn, &session::forget_sql(self.target, &victim)).await.map(|()| TakeoverAnswer::Deleted)
             }
-            Step::ReadIntents => intent::read(&mut at.conn, self.target).await.map(Answer::Intents),
-            Step::EndDdl(sent) => at.end_ddl(self.target, &sent).await,
-            Step::ReadRows => row::read(&mut at.conn, self.target, Which::All, Lock::Without, self.options.contents)
-                .await
-                .map(|found| Answer::Rows(found.rows))
-                .map_err(Error::from),
-            Step::Connect | Step::Finished(_) | Step::Stopped(_) => return Ok(Answer::Lost),
+            TakeoverStep::ReadIntents => intent::read(&mut at.conn, self.target).await.map(TakeoverAnswer::Intents),
+            TakeoverStep::EndDdl(sent) => at.end_ddl(self.target, &sent).await,
+            TakeoverStep::ReadRows => {
+                row::read(&mut at.conn, self.target, Which::All, Lock::Without, self.options.contents)
+                    .await
+                    .map(|found| TakeoverAnswer::Rows(found.rows))
+                    .map_err(Error::from)
+            }
+            TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
+                return Ok(TakeoverAnswer::Lost);
+            }
         };
         done.or_else(|error| match error.retry() {
             Retry::Backoff => {
                 tracing::info!(subtask = %self.target.subtask, error = %dm_model::error::Chain(&error), "takeover begins again");
-                Ok(Answer::Lost)
+                Ok(TakeoverAnswer::Lost)
             }
             Retry::Never => Err(error),
         })
     }
 
-    async fn connect(&mut self) -> Result<Answer> {
+    async fn connect(&mut self) -> Result<TakeoverAnswer> {
         // When the connection is dropped, the server rolls back and releases its locks.
         self.connected = None;
         match &mut self.reconnects {
@@ -172,18 +181,19 @@ impl Run<'_> {
         };
         match connected.await {
             Ok((conn, facts, session)) => {
-                self.connected = Some(Connected { conn, facts, session: session.clone(), unsummed: Vec::new() });
-                Ok(Answer::Connected(session))
+                self.connected =
+                    Some(TakeoverConnection { conn, facts, session: session.clone(), unsummed: Vec::new() });
+                Ok(TakeoverAnswer::Connected(session))
             }
             Err(error) => match error.retry() {
-                Retry::Backoff => Ok(Answer::Lost),
+                Retry::Backoff => Ok(TakeoverAnswer::Lost),
                 Retry::Never => Err(error),
             },
         }
     }
 
     async fn finish(&mut self, taken: TakenOver) -> Result<TakeoverReport> {
-        let Some(Connected { mut conn, facts, session, .. }) = self.connected.take() else {
+        let Some(TakeoverConnection { mut conn, facts, session, .. }) = self.connected.take() else {
             return Err(Error::Takeover(dm_fence::TakeoverError::Lost { n_tries: 0 }));
         };
         // This connection has no open transaction any more. If it stayed registered, a successor would have to kill it.
@@ -199,9 +209,9 @@ impl Run<'_> {
     }
 }
 
-impl Connected {
+impl TakeoverConnection {
     /// C1, C5: sessions that may be ended.
-    async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<Session>> {
+    async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
         let sessions = session::read(&mut self.conn, target).await?;
         if self.facts.is_tidb {
             // There, `session::kill` itself spares a connection that executes a DDL.
@@ -214,21 +224,21 @@ impl Connected {
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }
 
-    async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<Answer> {
+    async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<TakeoverAnswer> {
         if !running_ddl::end(&mut self.conn, target, &self.facts, sent).await? {
-            return Ok(Answer::StillThere);
+            return Ok(TakeoverAnswer::StillThere);
         }
         query(&mut self.conn, &intent::withdraw_sql(target, sent.transaction, sent.piece)).await?;
-        Ok(Answer::Gone)
+        Ok(TakeoverAnswer::Gone)
     }
 
     /// C2.
-    async fn lock_rows(&mut self, target: &FenceTarget, contents: Contents) -> Result<Answer> {
+    async fn lock_rows(&mut self, target: &FenceTarget, contents: RowColumns) -> Result<TakeoverAnswer> {
         query(&mut self.conn, "BEGIN").await?;
         match row::read(&mut self.conn, target, Which::All, Lock::ForUpdate, contents).await {
             Ok(found) => {
                 self.unsummed = found.unsummed;
-                Ok(Answer::Rows(found.rows))
+                Ok(TakeoverAnswer::Rows(found.rows))
             }
             Err(ReadError::Server(error)) => contention(error, "lock the progress rows"),
             Err(ReadError::Corrupt(error)) => Err(error),
@@ -236,14 +246,20 @@ impl Connected {
     }
 
     /// C4, in the transaction of C2.
-    async fn claim(&mut self, target: &FenceTarget, slicing: Slicing, n_rows: usize, insert: &[u16]) -> Result<Answer> {
+    async fn claim(
+        &mut self,
+        target: &FenceTarget,
+        slicing: Slicing,
+        n_rows: usize,
+        insert: &[u16],
+    ) -> Result<TakeoverAnswer> {
         const DOING: &str = "claim the progress rows";
         if n_rows > 0 {
             if let Err(error) = self.conn.query_drop(row::claim_sql(target, &self.unsummed)).await {
                 return contention(error, DOING);
             }
             if self.conn.affected_rows() != n_rows as u64 {
-                return Ok(Answer::Conflict);
+                return Ok(TakeoverAnswer::Conflict);
             }
         }
         for applier in insert {
@@ -257,17 +273,17 @@ impl Connected {
         }
         fail_point::pass("c4-sent");
         match fail_point::sent("c4-commit", self.conn.query_drop("COMMIT")).await {
-            Ok(()) => Ok(Answer::Claimed),
+            Ok(()) => Ok(TakeoverAnswer::Claimed),
             // Whatever the error is, it may have taken effect: start again on a new connection.
-            Err(_) => Ok(Answer::Lost),
+            Err(_) => Ok(TakeoverAnswer::Lost),
         }
     }
 }
 
-fn contention(error: mysql_async::Error, doing: &'static str) -> Result<Answer> {
+fn contention(error: mysql_async::Error, doing: &'static str) -> Result<TakeoverAnswer> {
     match error_number::number(&error) {
-        Some(number) if error_number::is_lock_timeout(number) => Ok(Answer::LockTimeout),
-        Some(number) if error_number::is_conflict(number) => Ok(Answer::Conflict),
+        Some(number) if error_number::is_lock_timeout(number) => Ok(TakeoverAnswer::LockTimeout),
+        Some(number) if error_number::is_conflict(number) => Ok(TakeoverAnswer::Conflict),
         Some(_) | None => Err(Error::Query { doing, source: error }),
     }
 }

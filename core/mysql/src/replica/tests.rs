@@ -16,7 +16,7 @@ fn part(number: u8, bytes: &[u8]) -> Vec<u8> {
 async fn sent(bytes: Vec<u8>) -> Events {
     let (mut server, client): (DuplexStream, DuplexStream) = tokio::io::duplex(64 << 20);
     server.write_all(&bytes).await.unwrap();
-    Events { packets: Packets::new(Box::new(client), SILENCE, 40 << 20), skip: None }
+    Events { packets: PacketStream::new(Box::new(client), SILENCE, 40 << 20), skip: None }
 }
 
 #[tokio::test]

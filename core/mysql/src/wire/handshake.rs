@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{
     END, MAX_PACKET_BYTES, OK, io_error,
-    packets::{Duplex, Packets},
+    packets::{Duplex, PacketStream},
     server_key,
 };
 use crate::tls;
@@ -42,7 +42,7 @@ const ASK_FOR_KEY_SHA256: &[u8] = &[0x01];
 const MAX_ROUNDS: usize = 8;
 
 /// Logs in for a binlog stream.
-pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<Packets> {
+pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<PacketStream> {
     Ok(connect_with(config, silence, CapabilityFlags::empty()).await?.0)
 }
 
@@ -51,11 +51,11 @@ pub(super) async fn connect_with(
     config: &DbConfig,
     silence: Duration,
     more: CapabilityFlags,
-) -> mysql_async::Result<(Packets, Vec<u8>)> {
+) -> mysql_async::Result<(PacketStream, Vec<u8>)> {
     let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(io_error)?;
     stream.set_nodelay(true).map_err(io_error)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE)).map_err(io_error)?;
-    let mut packets = Packets::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
+    let mut packets = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
     let greeting = packets.read().await?;
     let greeting: HandshakePacket<'_> = ParseBuf(&greeting).parse(()).map_err(io_error)?;
     let mut nonce = greeting.scramble_1_ref().to_vec();
@@ -117,7 +117,7 @@ pub(super) async fn connect_with(
 
 /// Answers the server's requests until the login is accepted.
 async fn log_in(
-    packets: &mut Packets,
+    packets: &mut PacketStream,
     mut plugin: AuthPlugin<'static>,
     mut nonce: Vec<u8>,
     password: &str,

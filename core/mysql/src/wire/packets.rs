@@ -20,7 +20,7 @@ const READ_BUFFER: usize = 256 << 10;
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for T {}
 
-pub(crate) struct Packets {
+pub(crate) struct PacketStream {
     stream: BufReader<Box<dyn Duplex>>,
     /// Number of the next part, in either direction.
     sequence: u8,
@@ -28,13 +28,13 @@ pub(crate) struct Packets {
     max_bytes: usize,
 }
 
-impl fmt::Debug for Packets {
+impl fmt::Debug for PacketStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Packets").field("sequence", &self.sequence).finish_non_exhaustive()
+        f.debug_struct("PacketStream").field("sequence", &self.sequence).finish_non_exhaustive()
     }
 }
 
-impl Packets {
+impl PacketStream {
     pub(crate) fn new(stream: Box<dyn Duplex>, silence: Duration, max_bytes: usize) -> Self {
         Self { stream: BufReader::with_capacity(READ_BUFFER, stream), sequence: 0, silence, max_bytes }
     }

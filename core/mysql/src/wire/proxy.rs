@@ -15,7 +15,7 @@ use super::{
     OK,
     handshake::{self, MAX_HANDSHAKE_BYTES},
     io_error,
-    packets::Packets,
+    packets::PacketStream,
 };
 
 /// No rows, no id, autocommit, no warnings.
@@ -34,7 +34,7 @@ pub(crate) async fn connect(config: &DbConfig, opts: OptsBuilder, silence: Durat
         if stream.peer_cred().map_err(io_error)?.pid() != i32::try_from(std::process::id()).ok() {
             return Err(io_error(io::Error::other("another process has connected to our socket")));
         }
-        let mut library = Packets::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
+        let mut library = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
         library.write(&greeting).await?;
         library.read().await?;
         library.write(&LOGIN_ACCEPTED).await?;

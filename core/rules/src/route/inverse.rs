@@ -4,12 +4,12 @@
 
 use dm_model::TableName;
 
-use super::{Compiled, Router};
+use super::{CompiledRoute, Router};
 use crate::{block_allow::BlockAllowList, pattern::Pattern};
 
 /// How tables of a source can come to a target table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
+pub enum Reachability {
     /// Not at all.
     None,
     /// No rule moves a table there, but one of this very name would be replicated. Whether the source has it, no rule says.
@@ -20,34 +20,38 @@ pub enum Way {
 
 impl Router {
     /// How tables that `allowed` lets through can come to the target table. Names that differ by case only count as one.
-    pub fn way_to(&self, target: &TableName, allowed: &BlockAllowList) -> Way {
+    pub fn way_to(&self, target: &TableName, allowed: &BlockAllowList) -> Reachability {
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
         let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
         if rules.any(|(table, rule)| rule.may_name(target) && self.may_apply(table, rule, target, allowed)) {
-            return Way::Route;
+            return Reachability::Route;
         }
-        if allowed.allows_table(target) && self.leads(target, target) { Way::SameName } else { Way::None }
+        if allowed.allows_table(target) && self.leads(target, target) {
+            Reachability::SameName
+        } else {
+            Reachability::None
+        }
     }
 
     /// As [`way_to`](Self::way_to), for any table of the target schema, and for statements about the schema itself.
-    pub fn way_to_schema(&self, target: &str, allowed: &BlockAllowList) -> Way {
+    pub fn way_to_schema(&self, target: &str, allowed: &BlockAllowList) -> Reachability {
         let mut rules = self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules);
-        let is_allowed = |rule: &Compiled| match schemas(&rule.schema, allowed) {
+        let is_allowed = |rule: &CompiledRoute| match schemas(&rule.schema, allowed) {
             Some(names) => names.iter().any(|name| allowed.allows_schema(name)),
             None => true,
         };
         if rules.any(|rule| is_same(&rule.target_schema, target) && is_allowed(rule)) {
-            return Way::Route;
+            return Reachability::Route;
         }
         let keeps_name = self.route_schema(target).is_ok_and(|to| is_same(&to, target));
-        if allowed.allows_schema(target) && keeps_name { Way::SameName } else { Way::None }
+        if allowed.allows_schema(target) && keeps_name { Reachability::SameName } else { Reachability::None }
     }
 
     /// Whether some table may be allowed, fit the rule, and go to the target by it.
     fn may_apply(
         &self,
         table: Option<&Pattern>,
-        rule: &Compiled,
+        rule: &CompiledRoute,
         target: &TableName,
         allowed: &BlockAllowList,
     ) -> bool {
@@ -78,7 +82,7 @@ impl Router {
     }
 }
 
-impl Compiled {
+impl CompiledRoute {
     fn may_name(&self, target: &TableName) -> bool {
         is_same(&self.target_schema, &target.schema)
             && self.target_table.as_ref().is_none_or(|table| is_same(table, &target.table))

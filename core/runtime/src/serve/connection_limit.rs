@@ -33,11 +33,11 @@ pub(super) struct Connections {
 struct Inner {
     next: u64,
     /// In the order of their arrival.
-    present: BTreeMap<u64, Open>,
+    present: BTreeMap<u64, OpenConnection>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     peer: IpAddr,
     has_spoken: bool,
     leave: CancellationToken,
@@ -45,7 +45,7 @@ struct Open {
 
 /// The slot of one connection; free again when it is dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ConnectionSlot {
     connections: Connections,
     number: u64,
     /// Cancelled when the connection has to be closed for another.
@@ -58,7 +58,7 @@ impl Connections {
     }
 
     /// A slot for a connection from this address. `None`: the port is full of connections that are in use.
-    pub(super) fn arrive(&self, peer: IpAddr) -> Option<Place> {
+    pub(super) fn arrive(&self, peer: IpAddr) -> Option<ConnectionSlot> {
         let mut inner = self.lock();
         let n_from = inner.present.values().filter(|client| client.peer == peer).count();
         let n_silent = inner.present.values().filter(|client| !client.has_spoken).count();
@@ -71,9 +71,9 @@ impl Connections {
         let number = inner.next;
         inner.next += 1;
         let leave = CancellationToken::new();
-        inner.present.insert(number, Open { peer, has_spoken: false, leave: leave.clone() });
+        inner.present.insert(number, OpenConnection { peer, has_spoken: false, leave: leave.clone() });
         drop(inner);
-        Some(Place { connections: self.clone(), number, leave })
+        Some(ConnectionSlot { connections: self.clone(), number, leave })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -83,14 +83,14 @@ impl Connections {
 
 impl Inner {
     /// Closes the oldest silent one of these.
-    fn push_out(&mut self, may_go: impl Fn(&Open) -> bool) -> Option<()> {
+    fn push_out(&mut self, may_go: impl Fn(&OpenConnection) -> bool) -> Option<()> {
         let oldest = self.present.iter().find(|(_, client)| !client.has_spoken && may_go(client)).map(|(at, _)| *at)?;
         self.present.remove(&oldest)?.leave.cancel();
         Some(())
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// It sent a request, so it is not silent any more.
     pub(super) fn speaks(&self) {
         if let Some(client) = self.connections.lock().present.get_mut(&self.number) {
@@ -103,7 +103,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.connections.lock().present.remove(&self.number);
     }
@@ -120,7 +120,7 @@ mod tests {
         Connections::new(Bounds { all: 4, silent: 2, per_peer: 3 })
     }
 
-    fn speaker(connections: &Connections, peer: IpAddr) -> Place {
+    fn speaker(connections: &Connections, peer: IpAddr) -> ConnectionSlot {
         let place = connections.arrive(peer).unwrap();
         place.speaks();
         place

@@ -16,7 +16,7 @@ const SERVER_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Paths of PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Files {
+pub struct PemFiles {
     pub ca: String,
     pub cert: String,
     pub key: String,
@@ -50,15 +50,15 @@ pub enum TlsError {
 }
 
 /// Size and time of the files: equal stamps, equal contents.
-pub(super) type Stamp = Vec<Option<(u64, SystemTime)>>;
+pub(super) type FileVersions = Vec<Option<(u64, SystemTime)>>;
 
 pub(super) struct Loaded {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
 }
 
-impl Files {
-    pub(super) fn stamp(&self) -> Stamp {
+impl PemFiles {
+    pub(super) fn stamp(&self) -> FileVersions {
         [&self.ca, &self.cert, &self.key]
             .map(|path| {
                 let metadata = fs::metadata(path).ok()?;

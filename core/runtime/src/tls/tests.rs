@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::{
     Shutdown,
-    channel::{Dialer, Limits},
+    channel::{ChannelLimits, Dialer},
     metrics::Metrics,
     serve,
 };
@@ -34,10 +34,10 @@ impl Authority {
     }
 }
 
-fn files(folder: &Path, allowed: &[&str]) -> Files {
+fn files(folder: &Path, allowed: &[&str]) -> PemFiles {
     let at = |name: &str| folder.join(name).display().to_string();
     let allowed_cn = allowed.iter().map(|name| (*name).to_owned()).collect();
-    Files { ca: at("ca.pem"), cert: at("cert.pem"), key: at("key.pem"), allowed_cn }
+    PemFiles { ca: at("ca.pem"), cert: at("cert.pem"), key: at("key.pem"), allowed_cn }
 }
 
 fn identity(name: &str) -> (TempDir, Authority, Tls) {
@@ -76,11 +76,11 @@ async fn both_ends_know_each_other_by_their_authority() {
     let (_folder, _, tls) = identity("us");
     let (addr, _shutdown) = server(tls.clone()).await;
     assert!(status(addr, &tls).await.unwrap().contains("Release Version: v"));
-    Dialer::new(Limits::default(), Some(tls)).connect(&addr.to_string()).await.unwrap();
+    Dialer::new(ChannelLimits::default(), Some(tls)).connect(&addr.to_string()).await.unwrap();
 
     let (_folder, _, stranger) = identity("us");
     assert!(status(addr, &stranger).await.is_err());
-    Dialer::new(Limits::default(), Some(stranger)).connect(&addr.to_string()).await.unwrap_err();
+    Dialer::new(ChannelLimits::default(), Some(stranger)).connect(&addr.to_string()).await.unwrap_err();
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut plain = TcpStream::connect(addr).await.unwrap();

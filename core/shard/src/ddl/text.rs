@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_ddl::alter::{AlterClause, Change, PartitionChange, Place};
+use dm_ddl::alter::{AlterClause, Change, ColumnPosition, PartitionChange};
 use dm_ddl::column::ColumnDef;
 use dm_ddl::create_table::{Element as Listed, TableOption};
 use dm_ddl::index::Constraint;
@@ -13,19 +13,19 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use crate::alter::parse;
-use crate::element::Element;
+use crate::element::ElementKey;
 
 #[derive(Debug, Default)]
 pub(crate) struct Text {
     sql_mode: SqlMode,
     /// The columns that it names, each with the last statement that does.
-    pub(super) named: BTreeMap<Element, usize>,
-    pub(super) added: BTreeSet<Element>,
-    pub(super) dropped: BTreeSet<Element>,
-    pub(super) moved: BTreeSet<Element>,
+    pub(super) named: BTreeMap<ElementKey, usize>,
+    pub(super) added: BTreeSet<ElementKey>,
+    pub(super) dropped: BTreeSet<ElementKey>,
+    pub(super) moved: BTreeSet<ElementKey>,
     pub(super) renames: Vec<(String, String)>,
     /// Definitions as they are written.
-    pub(super) columns: BTreeMap<Element, String>,
+    pub(super) columns: BTreeMap<ElementKey, String>,
     pub(super) indexes: Vec<(Index, String)>,
     pub(super) dropped_constraints: Vec<String>,
     /// Clauses whose effect no structure shows, in one spelling.
@@ -108,7 +108,7 @@ impl Text {
             Change::RenameColumn { from, to } => self.rename(from, to),
             Change::DropColumn { name, .. } => {
                 self.name(name);
-                self.dropped.insert(Element::column(name));
+                self.dropped.insert(ElementKey::column(name));
             }
             Change::SetDefault { column, .. } | Change::SetVisibility { column, .. } => self.name(column),
             Change::AddConstraint(Constraint::Index(def)) => {
@@ -151,15 +151,15 @@ impl Text {
     }
 
     fn add_column(&mut self, piece: &Piece, def: &ColumnDef) {
-        self.added.insert(Element::column(&def.column.name));
+        self.added.insert(ElementKey::column(&def.column.name));
         self.define(piece, def);
     }
 
-    fn change_column(&mut self, piece: &Piece, old: &str, def: &ColumnDef, place: &Place) {
+    fn change_column(&mut self, piece: &Piece, old: &str, def: &ColumnDef, place: &ColumnPosition) {
         self.rename(old, &def.column.name);
         self.define(piece, def);
-        if *place != Place::Same {
-            self.moved.insert(Element::column(&def.column.name));
+        if *place != ColumnPosition::Same {
+            self.moved.insert(ElementKey::column(&def.column.name));
         }
     }
 
@@ -171,7 +171,7 @@ impl Text {
         {
             self.add_opaque(&sql);
         }
-        self.columns.insert(Element::column(&def.column.name), sql);
+        self.columns.insert(ElementKey::column(&def.column.name), sql);
     }
 
     fn rename(&mut self, old: &str, new: &str) {
@@ -183,7 +183,7 @@ impl Text {
     }
 
     fn name(&mut self, column: &str) {
-        let earlier = self.named.insert(Element::column(column), self.statement_idx);
+        let earlier = self.named.insert(ElementKey::column(column), self.statement_idx);
         self.has_steps |= earlier.is_some_and(|at| at != self.statement_idx);
     }
 

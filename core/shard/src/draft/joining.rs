@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use dm_ddl::table::Table;
 use dm_model::TableName;
 
-use super::{Authority, Cause, Draft, Obstacle};
+use super::{CohortObstacle, DdlAuthority, Draft, WaitCause};
 use crate::cohort::Cohort;
 use crate::column;
-use crate::element::{Definition, Element, is_same_key};
+use crate::element::{Definition, ElementKey, is_same_key};
 use crate::history::History;
 use crate::join::join;
-use crate::operator::{Kind, some_of};
+use crate::operator::{DdlKind, some_of};
 use crate::protocol::Record;
 use crate::rollout::Writers;
 
@@ -46,7 +46,7 @@ impl<'a> Draft<'a> {
         draft.record
     }
 
-    pub(super) fn join(&self, cohort: &Cohort<'a>, authority: Authority) -> Result<Self, Obstacle> {
+    pub(super) fn join(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
         let (_, table) = cohort.first().after;
         let mut differences = self.differences(table);
         // The other shards have got such a column without the lock. It is as an operator has left it.
@@ -77,12 +77,12 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
-        next.generate(self.record.structure.clone(), Kind::Expand, Some(&cohort.first().ticket.shard));
+        next.generate(self.record.structure.clone(), DdlKind::Expand, Some(&cohort.first().ticket.shard));
         Ok(next)
     }
 
     /// The columns and unique keys in which a table differs from the target.
-    fn differences(&self, table: &Table) -> Vec<(Element, Definition)> {
+    fn differences(&self, table: &Table) -> Vec<(ElementKey, Definition)> {
         let merged = &self.record.structure;
         let matters = |definition: &Definition, other: &Table| match definition {
             Definition::Absent => false,
@@ -91,41 +91,49 @@ impl<'a> Draft<'a> {
                 !definition.is_plain_index() && !other.indexes.iter().any(|it| is_same_key(it, key))
             }
         };
-        let differences = Element::all(table, merged).into_iter().filter_map(|element| {
+        let differences = ElementKey::all(table, merged).into_iter().filter_map(|element| {
             let (own, current) = (element.of(table), element.of(merged));
             (!own.is_same(&current) && (matters(&own, merged) || matters(&current, table))).then_some((element, own))
         });
         differences.collect()
     }
 
-    fn misfit(&self, table: &Table, differences: &[(Element, Definition)], authority: Authority) -> Option<String> {
+    fn misfit(
+        &self,
+        table: &Table,
+        differences: &[(ElementKey, Definition)],
+        authority: DdlAuthority,
+    ) -> Option<String> {
         let merged = &self.record.structure;
         let conflict = differences.iter().find(|(element, own)| element.join(&element.of(merged), own).is_none());
-        if let Some((element, own)) = conflict.filter(|_| authority < Authority::ByHand) {
+        if let Some((element, own)) = conflict.filter(|_| authority < DdlAuthority::ByHand) {
             return Some(format!("{element} is {own} there and {} in the target", element.of(merged)));
         }
-        if authority >= Authority::Operator {
+        if authority >= DdlAuthority::Operator {
             return None;
         }
         let mut added =
             differences.iter().filter_map(|(_, own)| own.as_column()).filter(|it| merged.column(&it.name).is_none());
         if let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none()) {
-            let (added, lacked) = (Element::column(&added.next()?.name), Element::column(&lacked.name));
+            let (added, lacked) = (ElementKey::column(&added.next()?.name), ElementKey::column(&lacked.name));
             return Some(format!("it has {added} and lacks {lacked}, which may be one column under two names"));
         }
         let unknown = added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
-        Some(format!("the target can get {} only from the DDL of another shard", Element::column(&unknown.name)))
+        Some(format!("the target can get {} only from the DDL of another shard", ElementKey::column(&unknown.name)))
     }
 
-    fn turn_away(&self, cohort: &Cohort<'_>, differences: &[(Element, Definition)], why: &str) -> Obstacle {
-        let is_retired = |(element, own): &(Element, Definition)| {
+    fn turn_away(&self, cohort: &Cohort<'_>, differences: &[(ElementKey, Definition)], why: &str) -> CohortObstacle {
+        let is_retired = |(element, own): &(ElementKey, Definition)| {
             self.record.history.retired.iter().any(|(it, old)| it == element && old.is_same(own))
         };
         let shards = some_of(&cohort.shards());
         if differences.iter().any(is_retired) {
             let reason = format!("{shards} has a structure that the other shards have left: {why}.");
-            return Obstacle { reason, cause: Cause::TooOld };
+            return CohortObstacle { reason, cause: WaitCause::TooOld };
         }
-        Obstacle { reason: format!("{shards} waits until the target takes its rows: {why}."), cause: Cause::TooNew }
+        CohortObstacle {
+            reason: format!("{shards} waits until the target takes its rows: {why}."),
+            cause: WaitCause::TooNew,
+        }
     }
 }

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::Table;
 
-use super::{Authority, Cause, Draft, Obstacle};
-use crate::cohort::{Class, Cohort};
+use super::{CohortObstacle, DdlAuthority, Draft, WaitCause};
+use crate::cohort::{Cohort, ShardClass};
 use crate::column;
-use crate::ddl::Change;
-use crate::element::{Definition, Element};
+use crate::ddl::ElementChange;
+use crate::element::{Definition, ElementKey};
 use crate::operator::{Shard, shortened, some_of};
 use crate::rollout::shards_of;
 
 impl<'a> Draft<'a> {
-    pub(crate) fn pass(&self, cohort: &Cohort<'a>, authority: Authority) -> Result<Self, Obstacle> {
+    pub(crate) fn pass(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
         if cohort.is_joining() {
             return self.join(cohort, authority);
         }
@@ -43,8 +43,8 @@ impl<'a> Draft<'a> {
         }
         next.follow_options(cohort);
         next.record.history.sql_mode = Some(cohort.first().sql_mode);
-        let elements: BTreeSet<&Element> = changed.iter().map(|(change, _)| &change.element).collect();
-        if authority < Authority::ByHand {
+        let elements: BTreeSet<&ElementKey> = changed.iter().map(|(change, _)| &change.element).collect();
+        if authority < DdlAuthority::ByHand {
             next.choose_statements(cohort, from, &elements, authority)?;
         }
         if cohort.ddl().is_switch() {
@@ -56,10 +56,10 @@ impl<'a> Draft<'a> {
     /// The rows of shards that lack a column all have the same value in it, until these shards have added it.
     pub(super) fn check_filler(
         &mut self,
-        element: &Element,
+        element: &ElementKey,
         needed: &Definition,
-        authority: Authority,
-    ) -> Result<(), Obstacle> {
+        authority: DdlAuthority,
+    ) -> Result<(), CohortObstacle> {
         let current = self.current(element);
         let (Some(old), Some(new), Some(rollout)) =
             (current.as_column(), needed.as_column(), self.record.history.rollout(element))
@@ -70,36 +70,36 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         let filled = shards_of(&rollout.parties(&self.writers), |it| it.is_filled);
-        if filled.is_empty() || authority == Authority::ByHand {
+        if filled.is_empty() || authority == DdlAuthority::ByHand {
             self.open(element).stale.extend(filled);
             return Ok(());
         }
         let reason =
             format!("The change waits until {} has added {element}, because it changes the default.", some_of(&filled));
-        Err(Obstacle { reason, cause: Cause::Shards(filled) })
+        Err(CohortObstacle { reason, cause: WaitCause::Shards(filled) })
     }
 
-    fn check_arrival(&self, cohort: &Cohort<'_>, authority: Authority) -> Result<(), Obstacle> {
-        if authority == Authority::Lock
+    fn check_arrival(&self, cohort: &Cohort<'_>, authority: DdlAuthority) -> Result<(), CohortObstacle> {
+        if authority == DdlAuthority::Lock
             && let Some(danger) = cohort.classes.iter().find_map(|class| class.ddl.danger.as_ref())
         {
-            return Err(Obstacle::for_operator(danger));
+            return Err(CohortObstacle::for_operator(danger));
         }
         let (n_arrived, n_shards) = (cohort.waiters().count(), self.writers.len());
-        if cohort.ddl().is_switch() && n_arrived < n_shards && authority < Authority::ByHand {
+        if cohort.ddl().is_switch() && n_arrived < n_shards && authority < DdlAuthority::ByHand {
             let what = shortened(&Vec::from_iter(cohort.ddl().switch.iter().map(String::as_str)).join("; "));
             let reason = format!(
                 "The DDL waits until all shards have come to the same change ({what}); {n_arrived} of {n_shards} have."
             );
-            return Err(Obstacle { reason, cause: Cause::Switch });
+            return Err(CohortObstacle { reason, cause: WaitCause::Switch });
         }
         Ok(())
     }
 
     /// The shards may have got an element without the lock, and the target from an operator. If that is wrong, the
     /// target refuses the statement. Returns whether the change concerns the target.
-    fn adopt(&mut self, class: &Class<'_>, change: &Change) -> bool {
-        let Change { element, before, after, .. } = change;
+    fn adopt(&mut self, class: &ShardClass<'_>, change: &ElementChange) -> bool {
+        let ElementChange { element, before, after, .. } = change;
         let current = self.current(element);
         let fits = |definition| element.join(&current, definition).is_some();
         let is_unknown = !before.is_absent() && (current.is_absent() || !(fits(before) || fits(after)));
@@ -115,7 +115,7 @@ impl<'a> Draft<'a> {
         !after.is_absent() || !current.is_absent()
     }
 
-    fn announce(&mut self, cohort: &Cohort<'_>, class: &Class<'_>, change: &Change) {
+    fn announce(&mut self, cohort: &Cohort<'_>, class: &ShardClass<'_>, change: &ElementChange) {
         let rollout = self.open(&change.element);
         rollout.may_contract |= change.contracts() || class.ddl.origin(&change.element) != change.element;
         rollout.shown = Some((cohort.shown_statements(), change.after.clone()));
@@ -131,8 +131,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn needed(&mut self, cohort: &Cohort<'_>, change: &Change, authority: Authority) -> Result<Definition, Obstacle> {
-        let Change { element, after, .. } = change;
+    fn needed(
+        &mut self,
+        cohort: &Cohort<'_>,
+        change: &ElementChange,
+        authority: DdlAuthority,
+    ) -> Result<Definition, CohortObstacle> {
+        let ElementChange { element, after, .. } = change;
         let current = self.current(element);
         let Some(rollout) = self.record.history.rollout(element) else { return Ok(current) };
         let parties = rollout.parties(&self.writers);
@@ -146,7 +151,7 @@ impl<'a> Draft<'a> {
         };
         let has_join = needed.is_some();
         if let Some(needed) = needed.filter(is_cut)
-            && !(authority == Authority::ByHand && cohort.ddl().is_switch())
+            && !(authority == DdlAuthority::ByHand && cohort.ddl().is_switch())
         {
             return Ok(needed);
         }
@@ -168,10 +173,10 @@ impl<'a> Draft<'a> {
     fn check_added(
         &self,
         next: &Self,
-        class: &Class<'_>,
-        change: &Change,
-        authority: Authority,
-    ) -> Result<(), Obstacle> {
+        class: &ShardClass<'_>,
+        change: &ElementChange,
+        authority: DdlAuthority,
+    ) -> Result<(), CohortObstacle> {
         let element = &change.element;
         let is_added = change.before.is_absent() && class.ddl.origin(element) == *element;
         let Some(added) = change.after.as_column().filter(|it| is_added && it.generated.is_none()) else {
@@ -216,8 +221,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn complete_switch(&mut self, change: &Change) {
-        let Change { element, before, after, .. } = change;
+    fn complete_switch(&mut self, change: &ElementChange) {
+        let ElementChange { element, before, after, .. } = change;
         if !element.covers(after, before) {
             self.record.history.retired.push((element.clone(), before.clone()));
         }
@@ -230,9 +235,12 @@ impl<'a> Draft<'a> {
 }
 
 /// An operator overrules the lock, but not shards that still write.
-fn stop(authority: Authority, shards: Vec<Shard>, reason: String) -> Result<(), Obstacle> {
-    if authority == Authority::ByHand || (authority == Authority::Operator && shards.is_empty()) {
+fn stop(authority: DdlAuthority, shards: Vec<Shard>, reason: String) -> Result<(), CohortObstacle> {
+    if authority == DdlAuthority::ByHand || (authority == DdlAuthority::Operator && shards.is_empty()) {
         return Ok(());
     }
-    Err(Obstacle { reason, cause: if shards.is_empty() { Cause::Operator } else { Cause::Shards(shards) } })
+    Err(CohortObstacle {
+        reason,
+        cause: if shards.is_empty() { WaitCause::Operator } else { WaitCause::Shards(shards) },
+    })
 }

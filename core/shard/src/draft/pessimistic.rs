@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cause, Draft, Obstacle};
+use super::{CohortObstacle, Draft, WaitCause};
 use crate::cohort::Cohort;
 use crate::operator::Shard;
 
 impl<'a> Draft<'a> {
-    pub(crate) fn check_turn(&self, cohort: &Cohort<'_>, waiting: &BTreeSet<&Shard>) -> Result<(), Obstacle> {
+    pub(crate) fn check_turn(&self, cohort: &Cohort<'_>, waiting: &BTreeSet<&Shard>) -> Result<(), CohortObstacle> {
         let summary = cohort.summary();
         if cohort.ddl().is_switch() || cohort.waiters().any(|it| self.release_for(&summary, &it.ticket.shard).is_some())
         {
@@ -16,7 +16,7 @@ impl<'a> Draft<'a> {
         }
         let Some(shard) = self.on_their_way(cohort, waiting).next() else { return Ok(()) };
         let reason = format!("The DDL waits until all other shards have come to it, and {shard} has not.");
-        Err(Obstacle { reason, cause: Cause::Turn })
+        Err(CohortObstacle { reason, cause: WaitCause::Turn })
     }
 
     /// The structures do not show for ever who has a DDL behind it: a later DDL may undo it.

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use dm_ddl::table::Table;
 
-use super::{Authority, Draft, Obstacle, Run};
+use super::{CohortObstacle, DdlAuthority, Draft, TargetStatements};
 use crate::alter::{Alter, follow};
 use crate::cohort::{Cohort, Waiter};
-use crate::element::{Definition, Element};
-use crate::operator::Kind;
+use crate::element::{Definition, ElementKey};
+use crate::operator::DdlKind;
 
 impl<'a> Draft<'a> {
     /// The record has the new structure already. It differs from `from` in the `changed` elements.
@@ -18,13 +18,13 @@ impl<'a> Draft<'a> {
         &mut self,
         cohort: &Cohort<'a>,
         from: Table,
-        changed: &BTreeSet<&Element>,
-        authority: Authority,
-    ) -> Result<(), Obstacle> {
+        changed: &BTreeSet<&ElementKey>,
+        authority: DdlAuthority,
+    ) -> Result<(), CohortObstacle> {
         let (ddl, first, to) = (cohort.ddl(), cohort.first(), &self.record.structure);
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
-        let is_maintenance = authority == Authority::OnlyShard && ddl.changes.is_empty();
+        let is_maintenance = authority == DdlAuthority::OnlyShard && ddl.changes.is_empty();
         if generated.0.is_empty() && !ddl.is_switch() && !is_maintenance {
             return Ok(());
         }
@@ -42,31 +42,31 @@ impl<'a> Draft<'a> {
             (first, generated, None)
         } else if let Some(reached) = follow(&generated.0, generated.1).filter(|it| !ddl.is_opaque && is_right(it)) {
             (first, generated, Some(reached))
-        } else if authority > Authority::Lock
+        } else if authority > DdlAuthority::Lock
             || (follow(first.statements, first.sql_mode).is_none() && takes_rows(first.after.1, to, changed))
         {
             // The effect cannot be computed, but the source has shown it.
             (first, own(first), None)
         } else {
-            return Err(Obstacle::for_operator(
+            return Err(CohortObstacle::for_operator(
                 "no shard's statement leads to a table that takes the rows of all shards",
             ));
         };
         let kind = match ddl.kind() {
-            Kind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => Kind::Expand,
+            DdlKind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => DdlKind::Expand,
             kind => kind,
         };
         if let Some(reached) = reached {
             self.record.structure = reached;
         }
-        self.run = Some(Run { kind, owner: Some(&owner.ticket.shard), from, statements, sql_mode });
+        self.run = Some(TargetStatements { kind, owner: Some(&owner.ticket.shard), from, statements, sql_mode });
         Ok(())
     }
 }
 
 /// Columns may be wider than needed, and a switch may also change what only the target has.
-fn takes_rows(reached: &Table, needed: &Table, changed: &BTreeSet<&Element>) -> bool {
-    let is_right = |element: &Element| match (element.of(reached), element.of(needed)) {
+fn takes_rows(reached: &Table, needed: &Table, changed: &BTreeSet<&ElementKey>) -> bool {
+    let is_right = |element: &ElementKey| match (element.of(reached), element.of(needed)) {
         (got, wanted @ Definition::Column(_)) => element.covers(&got, &wanted),
         (got, wanted) => got.is_same(&wanted),
     };

@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 
 use dm_model::SourceId;
 
-use super::members::Entry;
-use super::{Group, Running, Task};
+use super::members::MemberEntry;
+use super::{Group, RunningExecution, TaskSettings};
 use crate::cohort::Cohort;
-use crate::draft::{Authority, Cause, Draft, Obstacle};
-use crate::operator::{Kind, LockView, Mode, Shard};
+use crate::draft::{CohortObstacle, DdlAuthority, Draft, WaitCause};
+use crate::operator::{DdlKind, LockView, Mode, Shard};
 use crate::protocol::{Execution, Verdict};
 use crate::rollout::Writers;
 
 /// Each cohort costs a pass over all members. Further ones come with the next execution.
 const MAX_COHORTS_PER_EXECUTION: usize = 32;
 
-enum Decision {
-    Execute(Box<Running>),
+enum GroupDecision {
+    Execute(Box<RunningExecution>),
     Wait(Vec<(Vec<Shard>, Verdict)>, Option<Box<LockView>>),
 }
 
 impl Group {
     /// Called after every change. A second call changes nothing.
-    pub(crate) fn decide(&mut self, task: &Task) {
+    pub(crate) fn decide(&mut self, task: &TaskSettings) {
         if task.silent.is_empty() && self.running.is_none() {
             self.assume_record(task);
             let decision = self.next(task);
@@ -30,14 +30,14 @@ impl Group {
                 self.orders.contract.clear();
             }
             match decision {
-                Decision::Execute(running) => self.running = Some(*running),
-                Decision::Wait(verdicts, view) => {
+                GroupDecision::Execute(running) => self.running = Some(*running),
+                GroupDecision::Wait(verdicts, view) => {
                     (self.verdicts, self.view) = (verdicts, view.map(|it| *it));
                     return;
                 }
             }
         }
-        let is_orphan = |it: &Running| task.gone.contains(&it.source) && it.execution.statements.is_empty();
+        let is_orphan = |it: &RunningExecution| task.gone.contains(&it.source) && it.execution.statements.is_empty();
         if task.silent.is_empty() && self.running.as_ref().is_some_and(is_orphan) {
             self.running = self.next_attempt(task).or(self.running.take());
         }
@@ -47,12 +47,17 @@ impl Group {
             Vec::from_iter(self.view.as_ref().map(|it| (shards, Verdict::Suspend { reason: it.reason.clone() })));
     }
 
-    pub(super) fn draft<'a>(&'a self, task: &'a Task) -> Option<Draft<'a>> {
+    pub(super) fn draft<'a>(&'a self, task: &'a TaskSettings) -> Option<Draft<'a>> {
         Some(Draft::new(&self.target, self.record.clone()?, self.writers(task)))
     }
 
     /// Makes the execution. `preferred` stores it unless the statements are those of a certain shard.
-    pub(super) fn start(&self, task: &Task, mut draft: Draft<'_>, preferred: Option<&Shard>) -> Option<Running> {
+    pub(super) fn start(
+        &self,
+        task: &TaskSettings,
+        mut draft: Draft<'_>,
+        preferred: Option<&Shard>,
+    ) -> Option<RunningExecution> {
         draft.settle();
         let Draft { mut record, run, .. } = draft;
         let owner = run.as_ref().and_then(|it| it.owner);
@@ -61,7 +66,7 @@ impl Group {
         let history = &mut record.history;
         history.kind = run.as_ref().map(|it| it.kind);
         history.passed.retain(|it| {
-            !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(Entry::ticket) == Some(it)
+            !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
         history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
         history
@@ -72,12 +77,12 @@ impl Group {
             run.map_or_else(|| (record.structure.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));
         let (target, member) = (self.target.clone(), owner.map(|it| it.table.clone()));
         let execution = Execution { target, member, attempt: 0, from, statements, sql_mode, record };
-        Some(Running { source, execution, refusal: None })
+        Some(RunningExecution { source, execution, refusal: None })
     }
 
     /// The running execution once more; for another source if its own is gone.
-    pub(super) fn next_attempt(&self, task: &Task) -> Option<Running> {
-        let Running { mut source, mut execution, .. } = self.running.clone()?;
+    pub(super) fn next_attempt(&self, task: &TaskSettings) -> Option<RunningExecution> {
+        let RunningExecution { mut source, mut execution, .. } = self.running.clone()?;
         execution.attempt = execution.attempt.saturating_add(1);
         if task.gone.contains(&source) {
             source = self.any_source(task)?.clone();
@@ -86,21 +91,21 @@ impl Group {
             execution.record.version += 1;
             execution.record.history.left_behind.extend(task.gone.iter().cloned());
         }
-        Some(Running { source, execution, refusal: None })
+        Some(RunningExecution { source, execution, refusal: None })
     }
 
-    fn any_source<'a>(&'a self, task: &'a Task) -> Option<&'a SourceId> {
+    fn any_source<'a>(&'a self, task: &'a TaskSettings) -> Option<&'a SourceId> {
         let waiting = self.present(task).find(|it| it.ticket().is_some()).map(|it| &it.shard.source);
         waiting.or_else(|| self.members.keys().find(|it| !task.gone.contains(it)))
     }
 
     /// Whether the shards that an operator has set aside have stopped.
-    fn are_orders_due(&self, task: &Task) -> bool {
+    fn are_orders_due(&self, task: &TaskSettings) -> bool {
         self.orders.set_aside.iter().all(|it| task.gone.contains(&it.source))
     }
 
     /// A table with one shard and no stored record follows that shard, whose DDLs do not ask the lock.
-    fn assume_record(&mut self, task: &Task) {
+    fn assume_record(&mut self, task: &TaskSettings) {
         let is_alone = self.n_members() <= 1;
         self.record.take_if(|it| it.version == 0 && is_alone);
         if self.record.is_some() {
@@ -124,8 +129,8 @@ impl Group {
         };
     }
 
-    fn next(&self, task: &Task) -> Decision {
-        let Some(mut draft) = self.draft(task) else { return Decision::Wait(Vec::new(), None) };
+    fn next(&self, task: &TaskSettings) -> GroupDecision {
+        let Some(mut draft) = self.draft(task) else { return GroupDecision::Wait(Vec::new(), None) };
         let cohorts = Cohort::all(&self.target, &draft.record.structure, self.waiters(task));
         let waiting: BTreeSet<&Shard> = cohorts.iter().flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
         let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
@@ -152,41 +157,43 @@ impl Group {
         }
         if draft.run.is_some() || !passed.is_empty() {
             let running = self.start(task, draft, passed.first().copied());
-            return running.map_or(Decision::Wait(Vec::new(), None), |it| Decision::Execute(Box::new(it)));
+            return running.map_or(GroupDecision::Wait(Vec::new(), None), |it| GroupDecision::Execute(Box::new(it)));
         }
         let view = self.view_of_wait(task, draft, &blocked, &waiting);
-        let verdicts = blocked.into_iter().map(|(cohort, Obstacle { reason, cause })| {
+        let verdicts = blocked.into_iter().map(|(cohort, CohortObstacle { reason, cause })| {
             (
                 cohort.shards(),
-                if cause == Cause::TooOld { Verdict::SetAside { reason } } else { Verdict::Suspend { reason } },
+                if cause == WaitCause::TooOld { Verdict::SetAside { reason } } else { Verdict::Suspend { reason } },
             )
         });
-        Decision::Wait(verdicts.collect(), view.map(Box::new))
+        GroupDecision::Wait(verdicts.collect(), view.map(Box::new))
     }
 
     fn try_cohort<'a>(
         &self,
-        task: &Task,
+        task: &TaskSettings,
         draft: &Draft<'a>,
         cohort: &Cohort<'a>,
         waiting: &BTreeSet<&Shard>,
-    ) -> Result<Draft<'a>, Obstacle> {
+    ) -> Result<Draft<'a>, CohortObstacle> {
         let authority =
             if self.are_orders_due(task) && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket)) {
-                Authority::Operator
+                DdlAuthority::Operator
             } else if self.n_members() == 1 && task.gone.is_empty() {
-                Authority::OnlyShard
+                DdlAuthority::OnlyShard
             } else {
-                Authority::Lock
+                DdlAuthority::Lock
             };
-        if task.mode == Mode::Pessimistic && authority == Authority::Lock {
+        if task.mode == Mode::Pessimistic && authority == DdlAuthority::Lock {
             draft.check_turn(cohort, waiting)?;
         }
         let mut next = draft.pass(cohort, authority)?;
         match task.mode {
             Mode::Pessimistic => next.release(cohort),
-            Mode::StrictOptimistic if authority == Authority::Lock && cohort.ddl().kind() == Kind::Switch => {
-                return Err(Obstacle::for_operator("it is a switch, and the task has `strict-optimistic-shard-mode`"));
+            Mode::StrictOptimistic if authority == DdlAuthority::Lock && cohort.ddl().kind() == DdlKind::Switch => {
+                return Err(CohortObstacle::for_operator(
+                    "it is a switch, and the task has `strict-optimistic-shard-mode`",
+                ));
             }
             Mode::Optimistic | Mode::StrictOptimistic => {}
         }

@@ -6,7 +6,7 @@ use dm_ddl::table::Table;
 use dm_model::{SourceId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-use super::{Group, Task};
+use super::{Group, TaskSettings};
 use crate::cohort::Waiter;
 use crate::history::Ticket;
 use crate::operator::Shard;
@@ -17,21 +17,21 @@ use crate::rollout::Writers;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Members {
     /// Sorted.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<MemberEntry>,
     /// The statements of each distinct announcement, once.
     texts: Vec<Vec<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct MemberEntry {
     pub(super) shard: Shard,
     pub(super) structure: Option<StructureId>,
-    pub(super) state: State,
+    pub(super) state: MemberActivity,
     has_written: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum State {
+pub(super) enum MemberActivity {
     Active,
     Waiting { ticket: Ticket, text_idx: usize, sql_mode: u64, after: StructureId, since: UnixMillis },
     SetAside,
@@ -45,12 +45,12 @@ impl Members {
         let entries = members.into_iter().map(|Member { table, structure, state, .. }| {
             let shard = Shard { source: source.clone(), table };
             let state = match state {
-                MemberState::Active => State::Active,
-                MemberState::SetAside => State::SetAside,
+                MemberState::Active => MemberActivity::Active,
+                MemberState::SetAside => MemberActivity::SetAside,
                 MemberState::Waiting(Announcement { number, statements, sql_mode, after, since }) => {
                     let ticket = Ticket { shard: shard.clone(), number, after: after.chars().take(16).collect() };
                     let n_texts = places.len();
-                    State::Waiting {
+                    MemberActivity::Waiting {
                         ticket,
                         text_idx: *places.entry(statements).or_insert(n_texts),
                         sql_mode,
@@ -59,14 +59,14 @@ impl Members {
                     }
                 }
             };
-            Entry { shard, has_written: structure.is_some(), structure, state }
+            MemberEntry { shard, has_written: structure.is_some(), structure, state }
         });
         let entries = entries.collect();
         let texts: BTreeMap<usize, Vec<String>> = places.into_iter().map(|(text, at)| (at, text)).collect();
         Self { entries, texts: texts.into_values().collect() }
     }
 
-    pub(super) fn get(&self, shard: &Shard) -> Option<&Entry> {
+    pub(super) fn get(&self, shard: &Shard) -> Option<&MemberEntry> {
         self.entries.binary_search_by(|it| it.shard.table.cmp(&shard.table)).ok().map(|at| &self.entries[at])
     }
 
@@ -78,17 +78,17 @@ impl Members {
     }
 }
 
-impl Entry {
+impl MemberEntry {
     pub(super) fn ticket(&self) -> Option<&Ticket> {
-        if let State::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
+        if let MemberActivity::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
     }
 
     pub(super) fn after(&self) -> Option<&StructureId> {
-        if let State::Waiting { after, .. } = &self.state { Some(after) } else { None }
+        if let MemberActivity::Waiting { after, .. } = &self.state { Some(after) } else { None }
     }
 }
 
-impl Task {
+impl TaskSettings {
     pub(super) fn structure(&self, id: &str) -> Option<(&str, &Table)> {
         self.structures.get_key_value(id).map(|(id, table)| (id.as_str(), &**table))
     }
@@ -99,11 +99,11 @@ impl Group {
         self.entries().flat_map(|entry| entry.structure.iter().chain(entry.after()))
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &MemberEntry> {
         self.members.values().flat_map(|members| &members.entries)
     }
 
-    pub(super) fn entry(&self, shard: &Shard) -> Option<&Entry> {
+    pub(super) fn entry(&self, shard: &Shard) -> Option<&MemberEntry> {
         self.members.get(&shard.source)?.get(shard)
     }
 
@@ -112,11 +112,11 @@ impl Group {
     }
 
     /// The members that are neither set aside nor gone.
-    pub(super) fn present<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Entry> {
-        self.entries().filter(|it| it.state != State::SetAside && !task.gone.contains(&it.shard.source))
+    pub(super) fn present<'a>(&'a self, task: &'a TaskSettings) -> impl Iterator<Item = &'a MemberEntry> {
+        self.entries().filter(|it| it.state != MemberActivity::SetAside && !task.gone.contains(&it.shard.source))
     }
 
-    pub(super) fn writers<'a>(&'a self, task: &'a Task) -> Writers<'a> {
+    pub(super) fn writers<'a>(&'a self, task: &'a TaskSettings) -> Writers<'a> {
         let writers = self.present(task).filter_map(|entry| {
             let has_passed = entry.ticket().is_some_and(|it| self.has_passed(task, it));
             let id = if has_passed { entry.after() } else { entry.structure.as_ref() };
@@ -126,9 +126,11 @@ impl Group {
     }
 
     /// The members that need a decision.
-    pub(super) fn waiters<'a>(&'a self, task: &'a Task) -> Vec<Waiter<'a>> {
+    pub(super) fn waiters<'a>(&'a self, task: &'a TaskSettings) -> Vec<Waiter<'a>> {
         let waiters = self.present(task).filter_map(|entry| {
-            let State::Waiting { ticket, text_idx, sql_mode, after, since } = &entry.state else { return None };
+            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since } = &entry.state else {
+                return None;
+            };
             if self.has_passed(task, ticket) || self.dismissal(entry).is_some() {
                 return None;
             }

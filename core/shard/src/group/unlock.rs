@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::members::State;
-use super::{Group, Orders, Task};
+use super::members::MemberActivity;
+use super::{Group, Orders, TaskSettings};
 use crate::cohort::Cohort;
-use crate::draft::{Authority, Cause, Draft};
+use crate::draft::{DdlAuthority, Draft, WaitCause};
 use crate::error::Error;
 use crate::operator::{Mode, Shard, shortened, some_of};
 use crate::rollout::shards_of;
@@ -14,13 +14,13 @@ const NOTHING_RUNS: &str = "Nothing runs in the target. The lock assumes that yo
 
 impl Group {
     pub(crate) fn set_aside(&mut self, shard: &Shard) -> Result<Vec<String>, Error> {
-        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != State::SetAside {
+        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != MemberActivity::SetAside {
             self.orders.set_aside.insert(shard.clone());
         }
         Ok(vec![is_set_aside(shard)])
     }
 
-    pub(crate) fn execute(&mut self, task: &Task, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    pub(crate) fn execute(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         if self.running.is_some() {
             let running = self.next_attempt(task).ok_or_else(|| Error::NoSource(self.target.clone()))?;
@@ -41,14 +41,14 @@ impl Group {
         Ok(self.orders.set_aside.iter().map(is_set_aside).chain(effects).collect())
     }
 
-    pub(crate) fn skip(&mut self, task: &Task, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    pub(crate) fn skip(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
         if self.running.is_none() && member.is_none() && self.waiters(task).is_empty() {
             return self.force_remove(task);
         }
         self.pass_by_hand(task, member)
     }
 
-    pub(crate) fn force_remove(&mut self, task: &Task) -> Result<Vec<String>, Error> {
+    pub(crate) fn force_remove(&mut self, task: &TaskSettings) -> Result<Vec<String>, Error> {
         let mut sentences = self.pass_by_hand(task, None)?;
         for rollout in self.running.iter_mut().flat_map(|it| &mut it.execution.record.history.rollouts) {
             (rollout.shown, rollout.may_contract) = (None, false);
@@ -57,7 +57,7 @@ impl Group {
         Ok(sentences)
     }
 
-    fn pass_by_hand(&mut self, task: &Task, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    fn pass_by_hand(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         let mut waiters = self.waiters(task);
         let running = match self.draft(task).filter(|_| self.running.is_none()) {
@@ -66,7 +66,7 @@ impl Group {
                 waiters.retain(|it| member.is_none_or(|member| it.ticket.shard == *member));
                 draft.contract(&BTreeSet::new());
                 for cohort in Cohort::all(&self.target, &draft.record.structure, waiters.clone()) {
-                    draft = draft.pass(&cohort, Authority::ByHand).unwrap_or(draft);
+                    draft = draft.pass(&cohort, DdlAuthority::ByHand).unwrap_or(draft);
                     if task.mode == Mode::Pessimistic {
                         draft.release(&cohort);
                     }
@@ -84,7 +84,7 @@ impl Group {
         Ok(std::iter::once(NOTHING_RUNS.to_owned()).chain((!shards.is_empty()).then(|| goes_on(&shards))).collect())
     }
 
-    fn check_unlock(&self, task: &Task, member: Option<&Shard>) -> Result<(), Error> {
+    fn check_unlock(&self, task: &TaskSettings, member: Option<&Shard>) -> Result<(), Error> {
         if self.view.is_none() {
             return Err(Error::NoLock(self.target.clone()));
         }
@@ -116,10 +116,10 @@ impl Group {
             let Some(cohort) = Cohort::all(&self.target, &draft.record.structure, waiters).pop() else {
                 return sentences;
             };
-            let obstacle = match draft.pass(&cohort, Authority::Operator) {
+            let obstacle = match draft.pass(&cohort, DdlAuthority::Operator) {
                 Err(obstacle) => obstacle,
                 Ok(next) => {
-                    let warning = draft.pass(&cohort, Authority::Lock).err();
+                    let warning = draft.pass(&cohort, DdlAuthority::Lock).err();
                     sentences.extend(warning.map(|it| format!("You overrule this: {}", it.reason)));
                     sentences.extend(next.run.iter().flat_map(|it| &it.statements).map(|sql| runs(sql)));
                     sentences.push(goes_on(&cohort.shards()));
@@ -128,7 +128,7 @@ impl Group {
             };
             let n_before = orders.set_aside.len();
             orders.set_aside.extend(match obstacle.cause {
-                Cause::TooNew | Cause::TooOld => cohort.shards(),
+                WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
                 cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
             });
             if orders.set_aside.len() == n_before {

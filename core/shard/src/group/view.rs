@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Group, Task};
+use super::{Group, TaskSettings};
 use crate::cohort::Cohort;
-use crate::draft::{Cause, Draft, Obstacle};
-use crate::operator::{Kind, LockView, Shard, Unlock, shortened, some_of};
+use crate::draft::{CohortObstacle, Draft, WaitCause};
+use crate::operator::{DdlKind, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
 
 const EXECUTE: Unlock = Unlock::Execute { member: None };
 
 impl Group {
     /// While nothing can be decided: a source is silent, or an execution runs.
-    pub(super) fn view_of_delay(&self, task: &Task) -> Option<LockView> {
+    pub(super) fn view_of_delay(&self, task: &TaskSettings) -> Option<LockView> {
         let waiters = self.waiters(task);
         let oldest = waiters.iter().min_by_key(|it| it.since).copied();
         let mut view = self.blank_view();
@@ -31,7 +31,7 @@ impl Group {
         let running = self.running.as_ref()?;
         let source = &running.source;
         view.owner = Some(source.clone());
-        view.kind = running.execution.record.history.kind.unwrap_or(Kind::None);
+        view.kind = running.execution.record.history.kind.unwrap_or(DdlKind::None);
         if !running.execution.statements.is_empty() {
             view.statements = running.execution.statements.iter().map(|sql| shortened(sql)).collect();
         }
@@ -54,23 +54,23 @@ impl Group {
     /// When no cohort can pass.
     pub(super) fn view_of_wait(
         &self,
-        task: &Task,
+        task: &TaskSettings,
         draft: Draft<'_>,
-        blocked: &[(&Cohort<'_>, Obstacle)],
+        blocked: &[(&Cohort<'_>, CohortObstacle)],
         waiting: &BTreeSet<&Shard>,
     ) -> Option<LockView> {
         let mut with_ddl = blocked.iter().filter(|(cohort, _)| !cohort.is_joining());
         let mut view = match with_ddl.next().or(blocked.first()) {
             None => self.view_of_rollouts(draft)?,
-            Some((cohort, Obstacle { reason, cause })) => {
+            Some((cohort, CohortObstacle { reason, cause })) => {
                 let mut view = self.view_of_cohort(cohort);
                 view.missing = draft.missing(cohort, cause, waiting);
                 view.reason = with_ddl.next().map_or(reason.clone(), |(other, _)| {
                     let (shards, sql) = (some_of(&other.shards()), shortened(&other.shown_statements().join("; ")));
                     format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
                 });
-                if matches!(cause, Cause::Shards(_) | Cause::TooNew | Cause::TooOld) {
-                    view.kind = Kind::Switch;
+                if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
+                    view.kind = DdlKind::Switch;
                     view.way_out = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 view
@@ -89,7 +89,7 @@ impl Group {
             return draft.record.history.rollouts.iter().find_map(|it| self.view_of_rollout(&draft, it));
         };
         Some(LockView {
-            kind: Kind::Contract,
+            kind: DdlKind::Contract,
             statements: run.statements.iter().map(|sql| shortened(sql)).collect(),
             arrived: draft.writers.keys().copied().cloned().collect(),
             reason: "The shards that the change waited for have left, so it runs before the next DDL.".to_owned(),
@@ -104,11 +104,11 @@ impl Group {
         let missing = shards_of(&parties, |it| !it.actual.is_same(newest));
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
         let (kind, start) = match element.join(newest, &other) {
-            None => (Kind::Switch, "No table takes the rows of all shards:"),
+            None => (DdlKind::Switch, "No table takes the rows of all shards:"),
             Some(_) if rollout.may_contract => {
-                (Kind::Contract, "No shard waits, and the target changes with the last one:")
+                (DdlKind::Contract, "No shard waits, and the target changes with the last one:")
             }
-            Some(_) => (Kind::Expand, "No shard waits, and the target takes the rows of all:"),
+            Some(_) => (DdlKind::Expand, "No shard waits, and the target takes the rows of all:"),
         };
         let reason =
             format!("{start} {element} is {newest} in {} and {other} in {}.", some_of(&arrived), some_of(&missing));
@@ -131,7 +131,7 @@ impl Group {
     fn blank_view(&self) -> LockView {
         LockView {
             target: self.target.clone(),
-            kind: Kind::None,
+            kind: DdlKind::None,
             statements: Vec::new(),
             owner: None,
             arrived: Vec::new(),

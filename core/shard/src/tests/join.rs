@@ -1,11 +1,11 @@
 //! The join of two definitions, in both orders.
 
 use super::world::table;
-use crate::element::{Definition, Element};
+use crate::element::{Definition, ElementKey};
 use crate::join;
 
 fn column(definition: &str) -> Definition {
-    Element::column("c").of(&table(&format!("(c {definition})")))
+    ElementKey::column("c").of(&table(&format!("(c {definition})")))
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn the_wider_column_wins_or_there_is_none() {
         for pair in [[one, other], [other, one]] {
             let [one, other] = pair.map(|it| table(&format!("(c {it})")));
             assert_eq!(
-                join(&[&one, &other]).ok().map(|it| Element::column("c").of(&it)),
+                join(&[&one, &other]).ok().map(|it| ElementKey::column("c").of(&it)),
                 joined.map(column),
                 "{pair:?}"
             );

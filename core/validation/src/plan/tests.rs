@@ -4,14 +4,14 @@ use dm_ddl::{SqlMode, table::parse_create};
 
 use super::*;
 
-fn side(columns: &str) -> Side {
+fn side(columns: &str) -> ComparisonSide {
     let (_, _, structure) =
         parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap();
-    Side { name: TableName::new("s", "t"), structure, extracted: Vec::new(), is_tidb: false }
+    ComparisonSide { name: TableName::new("s", "t"), structure, extracted: Vec::new(), is_tidb: false }
 }
 
 /// Rows are separated by spaces and values by commas.
-fn verdict(plan: &Plan, sources: &[&str], target: &str) -> Equality {
+fn verdict(plan: &ComparisonPlan, sources: &[&str], target: &str) -> Equality {
     let add = |scan: &Scan, rows: &str, checksums: &mut Checksums| {
         for row in rows.split_whitespace() {
             let row: Vec<_> = row.split(',').map(|value| (value != "NULL").then_some(value.as_bytes())).collect();
@@ -26,7 +26,7 @@ fn verdict(plan: &Plan, sources: &[&str], target: &str) -> Equality {
 
 #[test]
 fn rows_without_a_key_are_equal_only_if_each_occurs_as_often() {
-    let plan = Plan::new(&[side("a TEXT, b TEXT")], &side("b TEXT, a TEXT")).unwrap();
+    let plan = ComparisonPlan::new(&[side("a TEXT, b TEXT")], &side("b TEXT, a TEXT")).unwrap();
     assert_eq!(plan.target.chunk_query(None, None), "SELECT `a`, `b` FROM `s`.`t`");
     assert_eq!(verdict(&plan, &["x,y x,y z,"], "z, x,y x,y"), Equality::Equal);
     for wrong in ["z, z, z,", "x,y z,", "x,y xy, z,", "x,y y,x z,", "x,y x,y z,NULL", "x,y x, z,y", ""] {
@@ -36,9 +36,12 @@ fn rows_without_a_key_are_equal_only_if_each_occurs_as_often() {
 
 #[test]
 fn shards_add_up_with_their_extracted_columns() {
-    let shard = |number: &str| Side { extracted: vec![("shard".into(), number.into())], ..side("id INT PRIMARY KEY") };
+    let shard = |number: &str| ComparisonSide {
+        extracted: vec![("shard".into(), number.into())],
+        ..side("id INT PRIMARY KEY")
+    };
     let target = side("shard INT, id BIGINT, own INT, g INT AS (id + 1), PRIMARY KEY (shard, id)");
-    let plan = Plan::new(&[shard("01"), shard("02")], &target).unwrap();
+    let plan = ComparisonPlan::new(&[shard("01"), shard("02")], &target).unwrap();
     assert_eq!(plan.sources[1].chunk_query(None, None), "SELECT `id`, '02' FROM `s`.`t`");
     assert_eq!(plan.ignored_columns, ["own", "g"]);
     assert_eq!(verdict(&plan, &["7,01", "7,02 345,02"], "7,1 7,2 345,2"), Equality::Equal);
@@ -50,16 +53,16 @@ fn shards_add_up_with_their_extracted_columns() {
 fn a_table_with_a_column_that_was_not_compared_is_not_equal() {
     let (wide, narrow) = (side("a INT, b INT"), side("a INT"));
     for (sources, target) in [([wide.clone(), wide.clone()], &narrow), ([wide.clone(), narrow.clone()], &wide)] {
-        let plan = Plan::new(&sources, target).unwrap();
+        let plan = ComparisonPlan::new(&sources, target).unwrap();
         assert!(matches!(verdict(&plan, &["1", "2"], "1 2"), Equality::NotCompared(why) if why.contains(": b;")));
         assert!(matches!(verdict(&plan, &["1", "2"], "1 3"), Equality::Different(_)));
     }
-    assert!(Plan::new(&[narrow], &side("c INT")).is_none());
+    assert!(ComparisonPlan::new(&[narrow], &side("c INT")).is_none());
 }
 
 #[test]
 fn only_keys_whose_ranges_hold_every_row_cut_chunks() {
-    let scan = |columns| Plan::new(&[side(columns)], &side(columns)).unwrap().target;
+    let scan = |columns| ComparisonPlan::new(&[side(columns)], &side(columns)).unwrap().target;
     for whole in ["k DATE PRIMARY KEY", "k ENUM('b', 'a') PRIMARY KEY", "k FLOAT PRIMARY KEY", "k INT UNIQUE"] {
         assert_eq!(scan(whole).bound_query(None), None, "{whole}");
     }

@@ -8,8 +8,8 @@ use tokio::sync::Mutex;
 
 use crate::{
     check::coverage::Effect,
-    nodes::state_of,
     environment::{self, Place},
+    nodes::state_of,
     plan::Database,
 };
 

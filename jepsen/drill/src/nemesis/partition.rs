@@ -13,9 +13,9 @@ use dm_tests::wait;
 use super::WHO_LIMIT;
 use crate::{
     check::coverage::Effect,
+    environment::Place,
     net::filter::{Block, Side},
     nodes,
-    environment::Place,
     plan::{self, generate::Ground},
     random::Random,
 };

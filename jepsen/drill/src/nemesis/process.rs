@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use dm_tests::wait;
 use nix::sys::signal::Signal;
 
-use crate::{check::coverage::Effect, nodes::state_of, environment::Place};
+use crate::{check::coverage::Effect, environment::Place, nodes::state_of};
 
 #[derive(Debug)]
 pub(super) struct Killed {

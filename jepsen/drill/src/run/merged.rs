@@ -30,7 +30,8 @@ pub(super) async fn check(place: &Place) -> Finding {
 }
 
 async fn look(place: &Place, task: &str, mode: &str) -> Result<()> {
-    shard_state::ensure_nothing_waits(&place.dmctl(), &mut environment::connect(place.target_opts()).await?, task).await?;
+    shard_state::ensure_nothing_waits(&place.dmctl(), &mut environment::connect(place.target_opts()).await?, task)
+        .await?;
     let target = columns(place.target_opts(), mode, "items").await?;
     for shard in Shard::all(mode) {
         let own = columns(place.source_opts(shard.k)?, &shard.schema, &shard.table).await?;

@@ -17,8 +17,8 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 use super::Record;
 use crate::{
     data::{self, N_ACCOUNTS, N_TOKENS},
-    history::{Asked, Told},
     environment,
+    history::{Asked, Told},
     random::Random,
 };
 

@@ -78,7 +78,7 @@ proptest! {
         let mut state = State::default();
         for (index, command) in (1..).zip(commands::examples(&fill)) {
             let entry = stamped(command, &Fill { number: index, ..fill.clone() });
-            dm_state::apply(&mut state, entry.stamp(Revision(index)), entry.command);
+            dm_state::apply(&mut state, entry.metadata(Revision(index)), entry.command);
             let bytes = encode_state(&state);
             let read = decode_state(&bytes).unwrap();
             prop_assert_eq!(&read, &state);

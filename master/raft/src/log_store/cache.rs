@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::Entry;
+use crate::types::LogEntry;
 
 #[derive(Debug)]
 pub(crate) struct Cache {
-    entries: BTreeMap<u64, (Entry, usize)>,
+    entries: BTreeMap<u64, (LogEntry, usize)>,
     n_bytes: usize,
     max_bytes: usize,
 }
@@ -17,7 +17,7 @@ impl Cache {
         Self { entries: BTreeMap::new(), n_bytes: 0, max_bytes }
     }
 
-    pub(crate) fn insert(&mut self, entry: Entry, n_bytes: usize) {
+    pub(crate) fn insert(&mut self, entry: LogEntry, n_bytes: usize) {
         let index = entry.log_id.index;
         if let Some((_, old)) = self.entries.insert(index, (entry, n_bytes)) {
             self.n_bytes -= old;
@@ -26,7 +26,7 @@ impl Cache {
     }
 
     /// As [`Cache::insert`], for an entry that was read from disk: older entries are removed for it at once.
-    pub(crate) fn load(&mut self, entry: Entry, n_bytes: usize) {
+    pub(crate) fn load(&mut self, entry: LogEntry, n_bytes: usize) {
         let index = entry.log_id.index;
         self.insert(entry, n_bytes);
         self.flushed(index);
@@ -60,7 +60,7 @@ impl Cache {
 
     /// The entries from `start` on, below `end`, that are here without a gap. At most `max_bytes`, but always the first
     /// one. Empty when `start` itself is not here.
-    pub(crate) fn run(&self, start: u64, end: u64, max_bytes: usize) -> Vec<Entry> {
+    pub(crate) fn run(&self, start: u64, end: u64, max_bytes: usize) -> Vec<LogEntry> {
         let mut n_bytes = 0usize;
         self.entries
             .range(start..end)
@@ -84,7 +84,7 @@ mod tests {
     fn filled(max_bytes: usize, upto: u64) -> Cache {
         let mut cache = Cache::new(max_bytes);
         for index in 0..=upto {
-            cache.insert(Entry { log_id: LogId::new(LeaderId::new(1, 1), index), payload: EntryPayload::Blank }, 10);
+            cache.insert(LogEntry { log_id: LogId::new(LeaderId::new(1, 1), index), payload: EntryPayload::Blank }, 10);
         }
         cache
     }

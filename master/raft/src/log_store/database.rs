@@ -15,7 +15,7 @@ use crate::{
     entry_codec,
     error::{Corrupt, Error},
     keys,
-    types::Entry,
+    types::LogEntry,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -100,7 +100,7 @@ pub(crate) fn for_each_entry(
 }
 
 /// The entries of `[start, end)` that are on disk, up to the first missing one.
-pub(crate) fn read_entries(database: &DB, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
+pub(crate) fn read_entries(database: &DB, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
     let mut entries = Vec::new();
     let mut n_bytes = 0usize;
     let from = keys::entry(start);

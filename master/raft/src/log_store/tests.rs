@@ -12,8 +12,8 @@ use openraft::{
 
 use super::*;
 use crate::{
-    state_machine::Machine,
     snapshot_store::SnapshotStore,
+    state_machine::Machine,
     types::{LeaderId, Proposal},
 };
 
@@ -37,9 +37,9 @@ fn id(index: u64) -> LogId {
     LogId::new(LeaderId::new(1, 1), index)
 }
 
-fn entries(range: std::ops::Range<u64>) -> Vec<Entry> {
+fn entries(range: std::ops::Range<u64>) -> Vec<LogEntry> {
     range
-        .map(|index| Entry {
+        .map(|index| LogEntry {
             log_id: id(index),
             payload: EntryPayload::Normal(Proposal(vec![index as u8; 100].into())),
         })
@@ -115,13 +115,13 @@ async fn entries_beyond_the_cache_are_read_from_disk() {
 #[tokio::test]
 async fn a_stream_of_entries_reads_no_more_than_is_taken() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = LogStore::open_on(dir.path(), Box::new(writer::Disk), 0).unwrap();
-    let large = |index| Entry {
+    let mut store = LogStore::open_on(dir.path(), Box::new(writer::RocksDbDisk), 0).unwrap();
+    let large = |index| LogEntry {
         log_id: id(index),
         payload: EntryPayload::Normal(Proposal(vec![index as u8; READ_BYTES - 1000].into())),
     };
     store.blocking_append((0..5).map(large)).await.unwrap();
-    let all: Vec<Entry> = store.clone().entries_stream(1..5).await.try_collect().await.unwrap();
+    let all: Vec<LogEntry> = store.clone().entries_stream(1..5).await.try_collect().await.unwrap();
     assert_eq!(all, (1..5).map(large).collect::<Vec<_>>());
     let mut reader = store.clone();
     let mut entries = std::pin::pin!(reader.entries_stream(0..5).await);

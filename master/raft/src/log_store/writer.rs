@@ -33,9 +33,9 @@ const MAX_JOBS: usize = 1024;
 /// Durations from which percentiles are computed.
 const MAX_SAMPLES: usize = 1024;
 
-pub(crate) type Done = oneshot::Sender<io::Result<()>>;
+pub(crate) type WriteCallback = oneshot::Sender<io::Result<()>>;
 
-pub(crate) enum Job {
+pub(crate) enum WriteJob {
     Append {
         entries: Vec<(u64, Bytes)>,
         callback: IOFlushed<TypeConfig>,
@@ -44,7 +44,7 @@ pub(crate) enum Job {
     Truncate {
         from: u64,
         until: u64,
-        done: Done,
+        done: WriteCallback,
     },
     /// Deletes the entries from `from` to `upto`.
     Purge {
@@ -54,11 +54,11 @@ pub(crate) enum Job {
     PutMeta {
         key: Vec<u8>,
         value: Bytes,
-        done: Option<Done>,
+        done: Option<WriteCallback>,
     },
     SaveVote {
         vote: Vote,
-        done: Done,
+        done: WriteCallback,
     },
 }
 
@@ -74,14 +74,14 @@ pub struct WriteFigures {
 }
 
 #[derive(Default)]
-struct Samples {
+struct WriteSamples {
     n_batches: u64,
     n_entries: u64,
     recent: Vec<Duration>,
     next: usize,
 }
 
-impl Samples {
+impl WriteSamples {
     fn add(&mut self, took: Duration, n_entries: u64) {
         self.n_batches += 1;
         self.n_entries += n_entries;
@@ -101,9 +101,9 @@ pub(crate) trait Medium: Send {
 }
 
 /// The database itself.
-pub(crate) struct Disk;
+pub(crate) struct RocksDbDisk;
 
-impl Medium for Disk {
+impl Medium for RocksDbDisk {
     fn write_synced(&mut self, database: &DB, batch: WriteBatch) -> io::Result<()> {
         let mut options = WriteOptions::default();
         options.set_sync(true);
@@ -111,13 +111,13 @@ impl Medium for Disk {
     }
 }
 
-pub(crate) struct Writer {
-    jobs: Option<mpsc::Sender<Job>>,
+pub(crate) struct LogWriter {
+    jobs: Option<mpsc::Sender<WriteJob>>,
     thread: Option<JoinHandle<()>>,
-    samples: Arc<Mutex<Samples>>,
+    samples: Arc<Mutex<WriteSamples>>,
 }
 
-impl Writer {
+impl LogWriter {
     pub(crate) fn start(
         database: Arc<DB>,
         medium: Box<dyn Medium>,
@@ -125,8 +125,8 @@ impl Writer {
         cache: Arc<RwLock<Cache>>,
     ) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
-        let samples = Arc::new(Mutex::new(Samples::default()));
-        let mut state = State { database, medium, acked, cache, samples: Arc::clone(&samples), failed: None };
+        let samples = Arc::new(Mutex::new(WriteSamples::default()));
+        let mut state = WriterState { database, medium, acked, cache, samples: Arc::clone(&samples), failed: None };
         let thread = std::thread::Builder::new().name("raft-wal".to_owned()).spawn(move || {
             while let Ok(first) = queue.recv() {
                 let mut batch = vec![first];
@@ -144,7 +144,7 @@ impl Writer {
     }
 
     /// Puts a job into the queue. The answer comes when it is on disk.
-    pub(crate) fn send(&self, job: Job) -> io::Result<()> {
+    pub(crate) fn send(&self, job: WriteJob) -> io::Result<()> {
         self.jobs.as_ref().ok_or_else(stopped)?.send(job).map_err(|_| stopped())
     }
 
@@ -165,7 +165,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for LogWriter {
     fn drop(&mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take()
@@ -180,17 +180,17 @@ pub(crate) fn stopped() -> io::Error {
     io::Error::other("the log writer has stopped")
 }
 
-struct State {
+struct WriterState {
     database: Arc<DB>,
     medium: Box<dyn Medium>,
     acked: AckedMark,
     cache: Arc<RwLock<Cache>>,
-    samples: Arc<Mutex<Samples>>,
+    samples: Arc<Mutex<WriteSamples>>,
     failed: Option<String>,
 }
 
-impl State {
-    fn write(&mut self, jobs: Vec<Job>) {
+impl WriterState {
+    fn write(&mut self, jobs: Vec<WriteJob>) {
         let result = match &self.failed {
             Some(reason) => Err(io::Error::other(reason.clone())),
             None => self.write_batch(&jobs),
@@ -207,17 +207,19 @@ impl State {
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             };
             match job {
-                Job::Append { callback, .. } => callback.io_completed(answer),
-                Job::Truncate { done, .. } | Job::SaveVote { done, .. } | Job::PutMeta { done: Some(done), .. } => {
+                WriteJob::Append { callback, .. } => callback.io_completed(answer),
+                WriteJob::Truncate { done, .. }
+                | WriteJob::SaveVote { done, .. }
+                | WriteJob::PutMeta { done: Some(done), .. } => {
                     // Nobody waits for the answer any more: the node is shutting down.
                     let _ = done.send(answer);
                 }
-                Job::Purge { .. } | Job::PutMeta { done: None, .. } => {}
+                WriteJob::Purge { .. } | WriteJob::PutMeta { done: None, .. } => {}
             }
         }
     }
 
-    fn write_batch(&mut self, jobs: &[Job]) -> io::Result<()> {
+    fn write_batch(&mut self, jobs: &[WriteJob]) -> io::Result<()> {
         let log = database::family(&self.database, keys::CF_LOG);
         let meta = database::family(&self.database, keys::CF_META);
         let mut batch = WriteBatch::default();
@@ -226,28 +228,28 @@ impl State {
         let mut n_entries = 0;
         for job in jobs {
             match job {
-                Job::Append { entries, .. } => {
+                WriteJob::Append { entries, .. } => {
                     for (index, bytes) in entries {
                         batch.put_cf(log, keys::entry(*index), bytes);
                         last = Some(*index);
                         n_entries += 1;
                     }
                 }
-                Job::Truncate { from, until, .. } => {
+                WriteJob::Truncate { from, until, .. } => {
                     self.acked.lower(from.saturating_sub(1))?;
                     if from < until {
                         batch.delete_range_cf(log, keys::entry(*from), keys::entry(*until));
                     }
                     last = last.map(|last: u64| last.min(from.saturating_sub(1)));
                 }
-                Job::Purge { from, upto } => {
+                WriteJob::Purge { from, upto } => {
                     batch.put_cf(meta, keys::PURGED, wire::log_id_to(upto).encode_to_vec());
                     if *from <= upto.index {
                         batch.delete_range_cf(log, keys::entry(*from), keys::entry(upto.index + 1));
                     }
                 }
-                Job::PutMeta { key, value, .. } => batch.put_cf(meta, key, value),
-                Job::SaveVote { vote: saved, .. } => {
+                WriteJob::PutMeta { key, value, .. } => batch.put_cf(meta, key, value),
+                WriteJob::SaveVote { vote: saved, .. } => {
                     batch.put_cf(meta, keys::VOTE, wire::vote_to(saved).encode_to_vec());
                     vote = Some(*saved);
                 }

@@ -25,7 +25,7 @@ use openraft::{
 };
 use tonic::{Code, Status};
 
-use super::{Client, Peers, Traffic};
+use super::{PeerClient, Peers, Traffic};
 use crate::{
     entry_codec,
     types::{LogId, MasterNode, Snapshot, TypeConfig, Vote},
@@ -75,7 +75,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn client(&self, traffic: Traffic) -> Result<Client, Status> {
+    fn client(&self, traffic: Traffic) -> Result<PeerClient, Status> {
         self.peers.client(&self.addr, traffic).map_err(|error| Status::internal(error.to_string()))
     }
 

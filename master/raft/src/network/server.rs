@@ -25,8 +25,8 @@ use crate::{
     disk::Disk,
     entry_codec,
     error::Corrupt,
-    state_machine::{Applied, Raft, hashes::Hashes},
     snapshot_store,
+    state_machine::{AppliedState, Raft, hashes::Hashes},
     types::{MasterNode, Proposal, Snapshot, TypeConfig},
     wire,
 };
@@ -37,17 +37,17 @@ const MAX_SNAPSHOT_BYTES: usize = 512 * 1024 * 1024;
 const PROMOTE_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(crate) struct Service {
+pub(crate) struct PeerService {
     pub(crate) raft: Raft,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) applied: Arc<Applied>,
+    pub(crate) applied: Arc<AppliedState>,
     pub(crate) hashes: Arc<Hashes>,
     pub(crate) disk: Arc<Disk>,
     /// Ends streams of entries, which would otherwise keep connections to a stopped node open.
     pub(crate) stop: CancellationToken,
 }
 
-impl Service {
+impl PeerService {
     /// Where the leader is, as far as this node knows; `None` when it is this node, or unknown.
     fn leader_elsewhere(&self) -> Option<MasterNode> {
         let metrics = self.raft.metrics().borrow_watched().clone();
@@ -141,7 +141,7 @@ fn requests(
             let message = stop.run_until_cancelled(messages.next()).await??;
             let request = message
                 .map_err(|status| status.to_string())
-                .and_then(|message| Service::append_request(message).map_err(|error| error.to_string()));
+                .and_then(|message| PeerService::append_request(message).map_err(|error| error.to_string()));
             match request {
                 Ok(request) => {
                     peers.heard_leader();
@@ -157,7 +157,7 @@ fn requests(
 }
 
 #[tonic::async_trait]
-impl RaftPeer for Service {
+impl RaftPeer for PeerService {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloReply>, Status> {
         let request = request.into_inner();
         let identity = self.peers.identity();

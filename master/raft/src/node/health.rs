@@ -24,11 +24,11 @@ use super::{Node, identity};
 use crate::{
     disk::Disk,
     error::Error,
+    network::{Peers, Traffic},
     state_machine::{
         Raft,
         hashes::{Hashes, StateHashes},
     },
-    network::{Peers, Traffic},
 };
 
 /// Pause between two looks.
@@ -60,7 +60,7 @@ impl From<pb::PingReply> for Told {
 
 /// What is known of all others.
 #[derive(Default)]
-pub(super) struct Health {
+pub(super) struct GroupHealth {
     told: Mutex<BTreeMap<u64, Told>>,
     agreement: Mutex<Agreement>,
 }
@@ -82,7 +82,7 @@ pub struct Alarm {
     pub text: String,
 }
 
-impl Health {
+impl GroupHealth {
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Told>> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,7 +153,7 @@ pub(super) struct Watched {
     pub(super) peers: Arc<Peers>,
     pub(super) hashes: Arc<Hashes>,
     pub(super) disk: Arc<Disk>,
-    pub(super) health: Arc<Health>,
+    pub(super) health: Arc<GroupHealth>,
     /// Why this node must end.
     pub(super) broken: watch::Sender<Option<Arc<Error>>>,
 }

@@ -16,8 +16,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::{
     error::Error,
+    network::{self, PeerClient, Peers, Traffic},
     state_machine::Raft,
-    network::{self, Client, Peers, Traffic},
     wire,
 };
 
@@ -67,7 +67,7 @@ async fn ask_callers(peers: &Peers, believe: Believe) -> Result<(), Error> {
     ask(peers, clients.collect(), believe).await
 }
 
-async fn ask(peers: &Peers, clients: Vec<(String, Client)>, believe: Believe) -> Result<(), Error> {
+async fn ask(peers: &Peers, clients: Vec<(String, PeerClient)>, believe: Believe) -> Result<(), Error> {
     let identity = peers.identity();
     let asked = clients.into_iter().map(|(addr, mut client)| async move {
         let request = pb::HelloRequest {

@@ -13,7 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Node, Profile};
-use crate::{state_machine::Raft, network::Peers};
+use crate::{network::Peers, state_machine::Raft};
 
 /// One leadership. With it [`Node::propose_as`] refuses commands that were made under an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

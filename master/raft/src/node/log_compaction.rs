@@ -10,14 +10,14 @@ use std::{sync::Arc, time::Duration};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio_util::sync::CancellationToken;
 
-use crate::{state_machine::Raft, network::Peers};
+use crate::{network::Peers, state_machine::Raft};
 
 /// Pause between two looks.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// What to do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum CompactionStep {
     Nothing,
     Snapshot,
     /// Delete the entries up to this one.
@@ -26,14 +26,14 @@ enum Step {
 
 /// `in_memory`: the oldest entry there. `snapshot` and `purged`: the last entry in the newest snapshot, and the last
 /// deleted one.
-fn step(in_memory: Option<u64>, snapshot: Option<u64>, purged: Option<u64>) -> Step {
-    let Some(before) = in_memory.and_then(|first| first.checked_sub(1)) else { return Step::Nothing };
+fn step(in_memory: Option<u64>, snapshot: Option<u64>, purged: Option<u64>) -> CompactionStep {
+    let Some(before) = in_memory.and_then(|first| first.checked_sub(1)) else { return CompactionStep::Nothing };
     if snapshot < Some(before) {
-        Step::Snapshot
+        CompactionStep::Snapshot
     } else if purged < Some(before) {
-        Step::Purge(before)
+        CompactionStep::Purge(before)
     } else {
-        Step::Nothing
+        CompactionStep::Nothing
     }
 }
 
@@ -47,10 +47,10 @@ pub(super) async fn keep_compact(raft: Raft, peers: Arc<Peers>, stop: Cancellati
         let in_memory = peers.log().first_in_memory();
         let metrics = raft.metrics().borrow_watched().clone();
         let done = match step(in_memory, metrics.snapshot.map(|id| id.index), metrics.purged.map(|id| id.index)) {
-            Step::Nothing => Ok(()),
+            CompactionStep::Nothing => Ok(()),
             // ignored while a snapshot is being made
-            Step::Snapshot => raft.trigger().snapshot().await,
-            Step::Purge(upto) => raft.trigger().purge_log(upto).await,
+            CompactionStep::Snapshot => raft.trigger().snapshot().await,
+            CompactionStep::Purge(upto) => raft.trigger().purge_log(upto).await,
         };
         if done.is_err() {
             return;
@@ -65,14 +65,14 @@ mod tests {
     #[test]
     fn what_does_not_fit_into_memory_goes_into_a_snapshot_and_then_away() {
         for (in_memory, snapshot, purged, expected) in [
-            (None, None, None, Step::Nothing),
-            (Some(0), None, None, Step::Nothing),
-            (Some(1), None, None, Step::Snapshot),
-            (Some(50), Some(48), Some(10), Step::Snapshot),
-            (Some(50), Some(49), Some(10), Step::Purge(49)),
-            (Some(50), Some(90), Some(48), Step::Purge(49)),
-            (Some(50), Some(90), Some(49), Step::Nothing),
-            (Some(50), Some(90), None, Step::Purge(49)),
+            (None, None, None, CompactionStep::Nothing),
+            (Some(0), None, None, CompactionStep::Nothing),
+            (Some(1), None, None, CompactionStep::Snapshot),
+            (Some(50), Some(48), Some(10), CompactionStep::Snapshot),
+            (Some(50), Some(49), Some(10), CompactionStep::Purge(49)),
+            (Some(50), Some(90), Some(48), CompactionStep::Purge(49)),
+            (Some(50), Some(90), Some(49), CompactionStep::Nothing),
+            (Some(50), Some(90), None, CompactionStep::Purge(49)),
         ] {
             assert_eq!(step(in_memory, snapshot, purged), expected, "{in_memory:?} {snapshot:?} {purged:?}");
         }

@@ -11,7 +11,7 @@ use crate::types::MasterNode;
 
 /// One master of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct RaftMember {
     pub node: u64,
     /// As the membership has it. Empty fields are filled with what the master has told about itself.
     pub master: MasterNode,
@@ -20,7 +20,7 @@ pub struct Member {
 
 impl Node {
     /// The members as this node knows them, by node id.
-    pub fn members(&self) -> Vec<Member> {
+    pub fn members(&self) -> Vec<RaftMember> {
         let membership = self.shared.raft.metrics().borrow_watched().membership_config.clone();
         let voters: Vec<u64> = membership.voter_ids().collect();
         let peers = &self.shared.peers;
@@ -34,7 +34,7 @@ impl Node {
                     master.store_uuid = told.store_uuid;
                     master.version = told.version;
                 }
-                Member { node: *node, master, voter: voters.contains(node) }
+                RaftMember { node: *node, master, voter: voters.contains(node) }
             })
             .collect()
     }

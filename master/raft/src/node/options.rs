@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// What [`super::Node::open`] needs.
-pub struct Options {
+pub struct NodeOptions {
     /// This master's name, unique in the cluster.
     pub name: String,
     /// The folder of the store; created if missing.
@@ -29,7 +29,7 @@ pub struct Options {
     pub knows_version: u32,
     pub listen: Listen,
     /// How an empty store gets a cluster. Ignored when the store belongs to one.
-    pub start: Start,
+    pub start: NodeStart,
     pub profile: Profile,
     /// How long [`super::Node::propose`] and [`super::Node::read`] wait.
     pub timeout: Duration,
@@ -44,13 +44,13 @@ pub struct Options {
     pub(crate) medium: Option<Box<dyn Medium>>,
 }
 
-impl Options {
+impl NodeOptions {
     /// The usual values, for a node that others reach under `peer_addr`.
     pub fn new(
         name: impl Into<String>,
         data_dir: impl Into<PathBuf>,
         peer_addr: impl Into<String>,
-        start: Start,
+        start: NodeStart,
     ) -> Self {
         Self {
             name: name.into(),
@@ -81,7 +81,7 @@ pub enum Listen {
 
 /// How an empty store gets a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Start {
+pub enum NodeStart {
     Bootstrap(InitialCluster),
     /// Ask one of these peers (`host:port`) to join.
     Join(Vec<String>),

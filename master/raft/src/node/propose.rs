@@ -16,8 +16,8 @@ use openraft::{
 use super::{LeaderHint, LeaderToken, Node};
 use crate::{
     codec,
-    state_machine::SLOW_KINDS,
     network::Traffic,
+    state_machine::SLOW_KINDS,
     types::{LeaderId, Proposal, TypeConfig},
 };
 

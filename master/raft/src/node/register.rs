@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::{
-    network::{Traffic, server::Service},
+    network::{Traffic, server::PeerService},
     types::MasterNode,
 };
 
@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Longest wait for the leader's answer.
 const ANSWER: Duration = Duration::from_secs(2);
 
-pub(super) async fn keep_registered(service: Service, stop: CancellationToken) {
+pub(super) async fn keep_registered(service: PeerService, stop: CancellationToken) {
     let mut told: Option<String> = None;
     loop {
         if !is_registered(&service) {
@@ -45,7 +45,7 @@ pub(super) async fn keep_registered(service: Service, stop: CancellationToken) {
 
 /// Whether the address book has the right entry for this master. Also true when there is none: a learner is added when
 /// it joins, and a removed master must not come back.
-fn is_registered(service: &Service) -> bool {
+fn is_registered(service: &PeerService) -> bool {
     let me = service.peers.me();
     let state = service.applied.state();
     let node = service.peers.identity().node_id;
@@ -58,7 +58,7 @@ fn is_registered(service: &Service) -> bool {
 }
 
 /// Writes this master's own entry, through the leader.
-pub(super) async fn tell(service: &Service) -> Result<(), Status> {
+pub(super) async fn tell(service: &PeerService) -> Result<(), Status> {
     let peers = &service.peers;
     let me = peers.identity().node_id;
     let metrics = service.raft.metrics().borrow_watched().clone();

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    state_machine::Raft,
     network::{Peers, Traffic},
+    state_machine::Raft,
     wire,
 };
 

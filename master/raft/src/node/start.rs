@@ -18,16 +18,16 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use super::{
-    InitialCluster, Leadership, Listen, Node, Options, Shared, Start, health, identity, leadership, log_compaction,
-    options, register, removed as removal_watch, voters,
+    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, health, identity, leadership,
+    log_compaction, options, register, removed as removal_watch, voters,
 };
 use crate::{
     disk::Disk,
     error::Error,
     log_store::{self, LogStore, StoreIdentity, writer},
-    state_machine::{Machine, Raft},
-    network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, server::Service},
+    network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, server::PeerService},
     snapshot_store::SnapshotStore,
+    state_machine::{Machine, Raft},
     types::{MasterNode, TypeConfig},
     wire,
 };
@@ -45,11 +45,11 @@ enum Duty {
     Initialize(BTreeMap<u64, MasterNode>),
 }
 
-pub(super) async fn open(mut options: Options) -> Result<Node, Error> {
+pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
     let directory = options.data_dir.join("raft");
     let store = {
         let directory = directory.clone();
-        let medium = options.medium.take().unwrap_or_else(|| Box::new(writer::Disk));
+        let medium = options.medium.take().unwrap_or_else(|| Box::new(writer::RocksDbDisk));
         tokio::task::spawn_blocking(move || {
             let log = LogStore::open_on(&directory, medium, options.log_bytes)?;
             let snapshots = SnapshotStore::open(&directory.join("snapshots"))?;
@@ -90,7 +90,7 @@ pub(super) async fn open(mut options: Options) -> Result<Node, Error> {
     let (removal, removed) = watch::channel(false);
     let (shown, leadership) = watch::channel(Leadership::NoLeader { since: Instant::now() });
     let disk = Arc::new(Disk::new(&directory, options.disk));
-    let service = Service {
+    let service = PeerService {
         raft: raft.clone(),
         peers: Arc::clone(&peers),
         applied: Arc::clone(&applied),
@@ -98,7 +98,7 @@ pub(super) async fn open(mut options: Options) -> Result<Node, Error> {
         disk: Arc::clone(&disk),
         stop: stop.clone(),
     };
-    let health = Arc::new(health::Health::default());
+    let health = Arc::new(health::GroupHealth::default());
     let (broken, why_broken) = watch::channel(None);
     let watched = health::Watched {
         raft: raft.clone(),
@@ -212,25 +212,25 @@ async fn store_uuid(log: &LogStore) -> Result<String, Error> {
 }
 
 /// Finds out which node of which cluster this is.
-async fn identify(log: &LogStore, options: &Options, me: &MasterNode) -> Result<(StoreIdentity, Duty), Error> {
+async fn identify(log: &LogStore, options: &NodeOptions, me: &MasterNode) -> Result<(StoreIdentity, Duty), Error> {
     let tls = options.tls.as_ref();
     if let Some(identity) = log.identity().filter(|identity| identity.node_id != 0) {
         let duty = match &options.start {
-            Start::Bootstrap(founders) if !log.has_log() && founders.cluster_id() == identity.cluster_id => {
+            NodeStart::Bootstrap(founders) if !log.has_log() && founders.cluster_id() == identity.cluster_id => {
                 founding(founders, me, tls).await?
             }
-            Start::Bootstrap(_) | Start::Join(_) => Duty::Nothing,
+            NodeStart::Bootstrap(_) | NodeStart::Join(_) => Duty::Nothing,
         };
         return Ok((identity, duty));
     }
     let (cluster_id, node_id, duty) = match &options.start {
-        Start::Bootstrap(founders) => {
+        NodeStart::Bootstrap(founders) => {
             let node_id = founders
                 .node_id(&options.name)
                 .ok_or_else(|| Error::NotInInitialCluster { name: options.name.clone() })?;
             (founders.cluster_id(), node_id, founding(founders, me, tls).await?)
         }
-        Start::Join(peers) => {
+        NodeStart::Join(peers) => {
             let (cluster_id, node_id) = join(peers, me, tls).await?;
             (cluster_id, node_id, Duty::Nothing)
         }
@@ -351,7 +351,7 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
 }
 
 /// Serves peers until `stop`. Then the remaining connections are dropped.
-async fn answer_peers(listener: TcpListener, service: Service, tls: Option<Tls>, stop: CancellationToken) {
+async fn answer_peers(listener: TcpListener, service: PeerService, tls: Option<Tls>, stop: CancellationToken) {
     let service = RaftPeerServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);

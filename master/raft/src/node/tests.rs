@@ -58,10 +58,10 @@ impl Cluster {
         }
     }
 
-    fn options(&self, name: &str, start: Start) -> Options {
+    fn options(&self, name: &str, start: NodeStart) -> NodeOptions {
         let listener = &self.listeners[name];
         let addr = listener.local_addr().unwrap().to_string();
-        let mut options = Options::new(name, self.dir.path().join(name), addr.clone(), start);
+        let mut options = NodeOptions::new(name, self.dir.path().join(name), addr.clone(), start);
         options.api_addr = format!("api-of-{name}");
         options.listen = Listen::Bound(listener.try_clone().unwrap());
         options.snapshots = self.snapshots;
@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     async fn open(&self, name: &str) -> Result<Node, Error> {
-        Node::open(self.options(name, Start::Bootstrap(self.initial.clone()))).await
+        Node::open(self.options(name, NodeStart::Bootstrap(self.initial.clone()))).await
     }
 
     async fn start(&mut self, name: &str) {
@@ -338,7 +338,7 @@ async fn a_wiped_store_is_refused_and_so_is_an_unknown_founder() {
 impl Cluster {
     async fn open_as_absent(&self) -> Error {
         let founders = InitialCluster::new([("x".to_owned(), "127.0.0.1:1".to_owned())]);
-        let mut options = self.options("m9", Start::Bootstrap(founders));
+        let mut options = self.options("m9", NodeStart::Bootstrap(founders));
         options.data_dir = self.dir.path().join("absent");
         Node::open(options).await.err().unwrap()
     }
@@ -350,7 +350,7 @@ async fn a_master_joins_votes_and_is_removed() {
     put_somewhere(&cluster, "k", "v").await;
     cluster.listeners.insert("m4".into(), TcpListener::bind("127.0.0.1:0").unwrap());
     let peers = cluster.initial.members.values().cloned().collect();
-    let joined = timeout(LIMIT, Node::open(cluster.options("m4", Start::Join(peers)))).await.unwrap().unwrap();
+    let joined = timeout(LIMIT, Node::open(cluster.options("m4", NodeStart::Join(peers)))).await.unwrap().unwrap();
     joined.wait_voter(LIMIT).await.unwrap();
     assert!(joined.node_id() > 1000);
     assert_eq!(value(&joined.read().await.unwrap(), "k").as_deref(), Some("v"));
@@ -359,7 +359,7 @@ async fn a_master_joins_votes_and_is_removed() {
 
     // It stays so after a restart.
     cluster.stop("m4").await;
-    let again = Node::open(cluster.options("m4", Start::Join(Vec::new()))).await.unwrap();
+    let again = Node::open(cluster.options("m4", NodeStart::Join(Vec::new()))).await.unwrap();
     assert_eq!(again.node_id(), id);
     again.shutdown().await;
 
@@ -398,7 +398,7 @@ async fn without_a_majority_nothing_is_promised() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_refuses_what_adds_and_takes_what_keeps_things_running() {
     let cluster = Cluster::new(&["m1"]);
-    let mut options = cluster.options("m1", Start::Bootstrap(cluster.initial.clone()));
+    let mut options = cluster.options("m1", NodeStart::Bootstrap(cluster.initial.clone()));
     options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes: u64::MAX };
     let node = Node::open(options).await.unwrap();
     timeout(LIMIT, node.leadership().wait_for(Leadership::is_leader)).await.unwrap().unwrap();

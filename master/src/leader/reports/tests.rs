@@ -1,13 +1,13 @@
 use dm_model::{BinlogPosition, ClusterId, Location, Revision, TaskName, UnixMillis, WorkerName};
 use dm_proto::pb;
 use dm_state::{
-    Stamp, apply,
-    apply::session::Takeover,
+    EntryMetadata, apply,
+    apply::session::SessionTakeover,
     command::{
         Assign, BeginMove, Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutOperator, PutSource,
         RegisterWorker, SetDesiredStage,
     },
-    record::{ConfigText, OperatorAction, OperatorAt, StartArguments, Watermark},
+    record::{ConfigText, OperatorAction, OperatorAt, StartArguments, WatermarkRecord},
 };
 
 use super::*;
@@ -21,7 +21,7 @@ fn id() -> SubtaskId {
 
 fn run(state: &mut State, command: Command) -> Revision {
     let index = Revision(state.applied().0 + 1);
-    let applied = apply(state, Stamp::new(index, UnixMillis(0)), command);
+    let applied = apply(state, EntryMetadata::new(index, UnixMillis(0)), command);
     assert_eq!(applied.reply.rejection(), None);
     index
 }
@@ -37,7 +37,7 @@ fn state() -> State {
         instance_uuid: "i".into(),
         addr: "h:1".into(),
         version: String::new(),
-        takeover: Takeover::Refuse,
+        takeover: SessionTakeover::Refuse,
         keepalive_ms: 0,
     };
     run(&mut state, Command::OpenSession(open));
@@ -66,12 +66,12 @@ fn owner(state: &State) -> Epoch {
     state.subtask(&id()).unwrap().owner.unwrap().epoch
 }
 
-fn report(epoch: Epoch) -> Report {
-    Report::new(id(), epoch)
+fn report(epoch: Epoch) -> ObservedSubtask {
+    ObservedSubtask::new(id(), epoch)
 }
 
 /// What a worker says that has acted on the assignments of a revision.
-fn heartbeat(revision: u64, subtasks: &[Report]) -> Heartbeat {
+fn heartbeat(revision: u64, subtasks: &[ObservedSubtask]) -> Heartbeat {
     Heartbeat { revision, subtasks: subtasks.to_vec(), ..Heartbeat::default() }
 }
 
@@ -90,11 +90,11 @@ fn an_assignment_has_all_a_worker_needs() {
 fn a_successor_is_told_how_far_its_task_is() {
     let mut state = state();
     let location = Location::new(BinlogPosition::new("b.000001", 9), None);
-    let report = Report {
+    let report = ObservedSubtask {
         stage: Some(Stage::Running),
         unit: Some(UnitKind::Sync),
         seconds_behind: Some(70),
-        low_watermark: Some(Watermark { sequence_number: 5, location }),
+        low_watermark: Some(WatermarkRecord { sequence_number: 5, location }),
         ..report(owner(&state))
     };
     let heartbeat = heartbeat(0, &[report]);
@@ -123,7 +123,7 @@ fn what_is_used_up_is_forgotten_once_and_only_for_the_owner() {
     let operator = *state.subtask(&id()).unwrap().operators.keys().next().unwrap();
     let used = |epoch| {
         let consumed_operators = vec![operator, OperatorId(Revision(999))];
-        let report = Report { consumed_operators, start_time_consumed: true, ..report(epoch) };
+        let report = ObservedSubtask { consumed_operators, start_time_consumed: true, ..report(epoch) };
         commands(&state, SESSION, &heartbeat(0, &[report]), &BTreeMap::new())
     };
     let epoch = owner(&state);
@@ -175,7 +175,7 @@ fn a_draining_source_is_released_after_assignments_without_it() {
 fn a_leaving_worker_releases_what_it_reports_no_more_without_being_told() {
     let state = state();
     let epoch = owner(&state);
-    let leaving = |subtasks: &[Report]| Heartbeat { leaving: true, ..heartbeat(0, subtasks) };
+    let leaving = |subtasks: &[ObservedSubtask]| Heartbeat { leaving: true, ..heartbeat(0, subtasks) };
     assert_eq!(commands(&state, SESSION, &leaving(&[report(epoch)]), &BTreeMap::new()), [], "it is still at it");
     let release = [Command::Release(Release { subtask: id(), epoch })];
     assert_eq!(commands(&state, SESSION, &leaving(&[]), &BTreeMap::new()), release);
@@ -186,7 +186,7 @@ fn a_leaving_worker_releases_what_it_reports_no_more_without_being_told() {
 fn reports_of_other_sessions_and_of_other_epochs_are_ignored() {
     let state = state();
     let epoch = owner(&state);
-    let present = heartbeat(0, &[Report { start_time_consumed: true, ..report(epoch) }]);
+    let present = heartbeat(0, &[ObservedSubtask { start_time_consumed: true, ..report(epoch) }]);
     let forged = heartbeat(0, &[report(Epoch(epoch.0 + 1)), report(Epoch(epoch.0 - 1))]);
     assert_eq!(n_ignored(&state, SESSION, &present), 0);
     assert_eq!(n_ignored(&state, SESSION, &forged), 2);
@@ -201,7 +201,7 @@ fn a_forged_report_hides_nothing_and_is_not_kept() {
     let epoch = owner(&state);
     let unknown = SubtaskId::new(TaskName::parse("nope").unwrap(), id().source);
     let forged = report(Epoch(u64::MAX));
-    let foreign = [forged.clone(), report(epoch), Report::new(unknown.clone(), epoch)];
+    let foreign = [forged.clone(), report(epoch), ObservedSubtask::new(unknown.clone(), epoch)];
     statuses.take(&state, SessionId(77), &heartbeat(0, &foreign));
     statuses.take(&state, SESSION, &heartbeat(0, &[forged]));
     assert!(statuses.latest(&id()).is_none() && statuses.latest(&unknown).is_none());
@@ -213,13 +213,13 @@ fn a_forged_report_hides_nothing_and_is_not_kept() {
 fn a_goodbye_does_not_settle_what_a_target_has_not_answered() {
     let (mut state, statuses) = (state(), Statuses::default());
     let epoch = owner(&state);
-    let farewell_after = |state: &State, report: Report| {
+    let farewell_after = |state: &State, report: ObservedSubtask| {
         statuses.take(state, SESSION, &heartbeat(0, &[report]));
         farewell(state, SESSION, &statuses)
     };
     let close = farewell_after(&state, report(epoch));
     assert_eq!(close, Command::CloseSession(CloseSession { session: SESSION }));
-    let expire = farewell_after(&state, Report { unsettled: true, ..report(epoch) });
+    let expire = farewell_after(&state, ObservedSubtask { unsettled: true, ..report(epoch) });
     run(&mut state, expire);
     assert_eq!(state.subtask(&id()).unwrap().unfenced, Some(epoch), "its successor has to fence it");
 }

@@ -8,10 +8,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_model::{Epoch, SessionId, SourceId, SubtaskId, WorkerName};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
-    record::{Ownership, Placement},
+    record::{OwnershipRecord, Placement},
     reply::{Expired, Grant},
 };
 
@@ -75,7 +75,7 @@ impl Transition for Assign {
         format!("{} to session {}", self.source, self.session)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(source) = change.state.sources.get(&self.source) else {
             return Err(Rejection::SourceUnknown { source_id: self.source });
         };
@@ -95,7 +95,7 @@ impl Transition for ExpireAndAssign {
         format!("{} sessions, {} sources", self.sessions.len(), self.places.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let mut reply = Expired { sessions: change.end_sessions(self.sessions), ..Expired::default() };
         for Place { source, session } in self.places {
             let unplaced = change.state.sources.get(&source).is_some_and(|source| source.placement.is_none());
@@ -114,7 +114,7 @@ impl Transition for BeginMove {
         self.source.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(source) = change.state.sources.get(&self.source) else {
             return Err(Rejection::SourceUnknown { source_id: self.source });
         };
@@ -142,7 +142,7 @@ impl Transition for Release {
         format!("{} epoch {}", self.subtask, self.epoch)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
         change.touch_subtask(&self.subtask);
         if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&self.subtask) {
@@ -157,7 +157,7 @@ impl Transition for FenceOff {
         format!("{} subtasks", self.subtasks.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let ids: BTreeSet<_> = self.subtasks.into_iter().collect();
         let epoch = change.epoch();
         let mut granted = Vec::new();
@@ -180,7 +180,7 @@ impl Transition for ConfirmFence {
         format!("{} epoch {}", self.subtask, self.epoch)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let subtask = change.subtask(&self.subtask)?;
         let Some(unfenced) = subtask.unfenced else { return Ok(Reply::Done) };
         if self.epoch <= unfenced || self.epoch > subtask.last_epoch {
@@ -198,7 +198,7 @@ impl Transition for ConfirmFence {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     /// Places an existing source on a live session.
     fn place(&mut self, id: &SourceId, session: SessionId) -> Vec<Grant> {
         let index = self.index();
@@ -263,7 +263,7 @@ impl Change<'_> {
         let epoch = self.epoch();
         self.touch_subtask(id);
         let subtask = Arc::make_mut(&mut self.state.subtasks).get_mut(id)?;
-        subtask.owner = Some(Ownership { epoch, session });
+        subtask.owner = Some(OwnershipRecord { epoch, session });
         subtask.last_epoch = epoch;
         Some(Grant { subtask: id.clone(), epoch })
     }

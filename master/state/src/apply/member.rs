@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_model::{ClusterId, Incarnation, MasterName, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition, session::Letting};
+use super::{StateUpdate, Transition, session::Letting};
 use crate::{
     Rejection, Reply,
     record::{DesiredStage, Master, MasterAddresses},
@@ -81,7 +81,7 @@ impl Transition for Bootstrap {
         self.cluster_id.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if let Some(present) = change.state.cluster_id() {
             return if *present == self.cluster_id {
                 Ok(Reply::Done)
@@ -97,7 +97,7 @@ impl Transition for Bootstrap {
         }
         let cluster = Arc::make_mut(&mut change.state.cluster);
         cluster.id = Some(self.cluster_id);
-        cluster.bootstrapped_at = change.stamp.time;
+        cluster.bootstrapped_at = change.metadata.time;
         let by_name: BTreeMap<_, _> =
             self.founders.into_iter().map(|founder| (founder.name, founder.addresses)).collect();
         let masters = Arc::make_mut(&mut change.state.masters);
@@ -115,7 +115,7 @@ impl Transition for SetClusterVersion {
         self.version.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let present = change.state.cluster.version;
         if self.version < present {
             return Err(Rejection::ClusterVersionFalls { asked: self.version, present });
@@ -133,7 +133,7 @@ impl Transition for BumpIncarnation {
         String::new()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let next = change.state.cluster.incarnation.0 + 1;
         if next > MAX_INCARNATION.0 {
             return Err(Rejection::IncarnationsUsedUp);
@@ -171,7 +171,7 @@ impl Transition for RegisterMaster {
         self.name.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if change.state.is_store_retired(&self.store_uuid) {
             return Err(Rejection::MasterStoreRetired { store_uuid: self.store_uuid });
         }
@@ -209,7 +209,7 @@ impl Transition for SetEvicted {
         format!("{} {}", self.name, self.evicted)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(master) = Arc::make_mut(&mut change.state.masters).get_mut(&self.name) else {
             return Err(Rejection::MasterUnknown { name: self.name });
         };
@@ -226,7 +226,7 @@ impl Transition for RetireMaster {
         self.name.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if !change.state.masters.contains_key(&self.name) {
             return Err(Rejection::MasterUnknown { name: self.name });
         }

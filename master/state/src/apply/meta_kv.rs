@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
     state::{
@@ -39,7 +39,7 @@ impl Transition for PutMeta {
         format!("{:?}", self.key)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.write_meta(self.key, self.value)
     }
 }
@@ -49,7 +49,7 @@ impl Transition for CasMeta {
         format!("{:?}", self.key)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let present = change.state.meta(&self.key);
         if present.map(|present| &present.value) != self.expect.as_ref() {
             return Err(Rejection::MetaDiffers { present: present.map(|present| present.revision) });
@@ -63,7 +63,7 @@ impl Transition for DeleteMeta {
         format!("{:?}", self.key)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if change.state.meta.contains_key(&self.key) {
             let old = Arc::make_mut(&mut change.state.meta).remove(&self.key);
             change.state.meta_bytes -= n_bytes(&self.key, old.as_ref());
@@ -73,7 +73,7 @@ impl Transition for DeleteMeta {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     fn write_meta(&mut self, key: String, value: Vec<u8>) -> Result<Reply, Rejection> {
         for (what, n_bytes, max_bytes) in [("key", key.len(), MAX_KEY_BYTES), ("value", value.len(), MAX_VALUE_BYTES)] {
             if n_bytes > max_bytes {

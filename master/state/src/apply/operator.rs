@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_model::{BinlogPosition, Epoch, SubtaskId};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
     record::{Operator, OperatorAction, OperatorAt, OperatorId},
@@ -49,7 +49,7 @@ impl Transition for PutOperator {
         format!("{} {}", self.subtask, self.action)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let subtask = change.subtask(&self.subtask)?;
         match &self.action {
             OperatorAction::Replace(statements) | OperatorAction::Inject(statements) if statements.is_empty() => {
@@ -76,7 +76,7 @@ impl Transition for RemoveOperators {
         self.subtask.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let subtask = change.subtask(&self.subtask)?;
         let ids: Vec<_> = subtask
             .operators
@@ -97,7 +97,7 @@ impl Transition for ConsumeOperators {
         self.subtask.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
         let subtask = change.subtask(&self.subtask)?;
         let ids: BTreeSet<_> = self.ids.into_iter().filter(|id| subtask.is_pending(*id)).collect();
@@ -118,7 +118,7 @@ impl Selection {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     fn drop_operators(&mut self, id: &SubtaskId, ids: &[OperatorId]) {
         if ids.is_empty() {
             return;

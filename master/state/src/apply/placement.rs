@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_model::WorkerName;
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{Rejection, Reply};
 
 /// `drain-worker`. It also holds after a restart of the worker, until it is cancelled or the worker is removed from the
@@ -27,7 +27,7 @@ impl Transition for SetDrained {
         format!("{} {}", self.worker, self.drained)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(worker) = Arc::make_mut(&mut change.state.workers).get_mut(&self.worker) else {
             return Err(Rejection::WorkerUnknown { name: self.worker });
         };
@@ -44,7 +44,7 @@ impl Transition for SetRebalancing {
         self.enabled.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if change.state.cluster.rebalancing_off == self.enabled {
             Arc::make_mut(&mut change.state.cluster).rebalancing_off = !self.enabled;
             change.touched.cluster = true;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use dm_model::{Epoch, Stage, SubtaskId, UnitKind};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Reply,
-    record::{Chunks, ReportedProgress, Watermark},
+    record::{Chunks, ReportedProgress, WatermarkRecord},
 };
 
 /// Progress that the leader has collected from workers. Reports of old epochs are ignored. A lower watermark never
@@ -25,7 +25,7 @@ pub struct ProgressReport {
     pub stage: Stage,
     pub unit: UnitKind,
     /// `None`: nothing new.
-    pub low_watermark: Option<Watermark>,
+    pub low_watermark: Option<WatermarkRecord>,
     pub chunks: Chunks,
     /// The task is of mode `full` and its copy is complete.
     pub finished: bool,
@@ -36,7 +36,7 @@ impl Transition for ReportProgress {
         format!("of {} subtasks", self.reports.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, crate::Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, crate::Rejection> {
         let (mut n_taken, mut n_ignored) = (0, 0);
         for report in self.reports {
             if change.check_epoch(&report.subtask, report.epoch).is_err() {
@@ -50,9 +50,9 @@ impl Transition for ReportProgress {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     fn take_report(&mut self, report: ProgressReport) {
-        let reported_at = self.stamp.time;
+        let reported_at = self.metadata.time;
         let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(&report.subtask) else { return };
         let known = subtask.progress.take();
         // after a restore the target decides how far the subtask is, so the watermark of an older incarnation does not

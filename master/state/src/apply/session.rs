@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_model::{SessionId, WorkerName};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
     record::{Session, Worker},
@@ -35,13 +35,13 @@ pub struct OpenSession {
     pub instance_uuid: String,
     pub addr: String,
     pub version: String,
-    pub takeover: Takeover,
+    pub takeover: SessionTakeover,
     /// How long the worker may be silent, in milliseconds; 0: as long as the cluster says.
     pub keepalive_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Takeover {
+pub enum SessionTakeover {
     Refuse,
     EndOther,
 }
@@ -72,7 +72,7 @@ impl Transition for RegisterWorker {
         format!("{} {}", self.name, self.addr)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if let Some(known) = change.state.workers.get(&self.name) {
             return if known.addr == self.addr {
                 Ok(Reply::Done)
@@ -93,7 +93,7 @@ impl Transition for RetireWorker {
         self.name.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(worker) = change.state.workers.get(&self.name) else {
             return Err(Rejection::WorkerUnknown { name: self.name });
         };
@@ -122,7 +122,7 @@ impl Transition for OpenSession {
         format!("{} {}", self.worker, self.instance_uuid)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(worker) = change.state.workers.get(&self.worker) else {
             return Err(Rejection::WorkerUnknown { name: self.worker });
         };
@@ -133,10 +133,10 @@ impl Transition for OpenSession {
                 return Ok(Reply::SessionOpened { session: other, opened: Opened::Resumed });
             }
             match self.takeover {
-                Takeover::Refuse => {
+                SessionTakeover::Refuse => {
                     return Err(Rejection::SessionOfOtherInstance { worker: self.worker, session: other });
                 }
-                Takeover::EndOther => change.end_session(other, Letting::Unheard),
+                SessionTakeover::EndOther => change.end_session(other, Letting::Unheard),
             }
         }
         let id = SessionId(change.index().0);
@@ -146,7 +146,7 @@ impl Transition for OpenSession {
             instance_uuid: self.instance_uuid,
             addr: self.addr,
             version: self.version,
-            opened_at: change.stamp.time,
+            opened_at: change.metadata.time,
             keepalive_ms: self.keepalive_ms,
         };
         Arc::make_mut(&mut change.state.sessions).insert(id, session);
@@ -164,7 +164,7 @@ impl Transition for CloseSession {
         self.session.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.end_session(self.session, Letting::InOrder);
         Ok(Reply::Done)
     }
@@ -175,12 +175,12 @@ impl Transition for ExpireSessions {
         format!("{} sessions", self.sessions.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         Ok(Reply::Expired(Expired { sessions: change.end_sessions(self.sessions), ..Expired::default() }))
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     /// Ends the sessions that are alive, and returns them.
     pub(super) fn end_sessions(&mut self, sessions: Vec<SessionId>) -> Vec<SessionId> {
         let live: BTreeSet<_> = sessions.into_iter().filter(|id| self.state.sessions.contains_key(id)).collect();

@@ -8,7 +8,7 @@ use dm_model::{Epoch, SourceId, SubtaskId, TableName, TaskName};
 use dm_shard::{Locks, Mode, Report, Unlock};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{Rejection, Reply};
 
 /// What the locks need from the task file.
@@ -40,7 +40,7 @@ impl Transition for ReportShards {
         format!("{} with {} tables", self.subtask, self.report.members.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
         let locks = change.locks(&self.subtask.task)?;
         if !locks.has_report(&self.subtask.source, self.epoch, self.report.version) {
@@ -56,7 +56,7 @@ impl Transition for UnlockShards {
         format!("{} {}", self.task, self.target)
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let done = change.locks(&self.task)?.unlock(&self.target, &self.unlock);
         let done = done.map_err(|error| Rejection::NotUnlocked { reason: error.to_string() })?;
         change.touched.tasks.insert(self.task);
@@ -64,7 +64,7 @@ impl Transition for UnlockShards {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     fn locks(&mut self, task: &TaskName) -> Result<&mut Locks, Rejection> {
         let locks = Arc::make_mut(&mut self.state.tasks).get_mut(task).and_then(|task| task.locks.as_mut());
         locks.map(Arc::make_mut).ok_or_else(|| Rejection::NotSharded { task: task.clone() })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_model::{Revision, SourceId};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
     record::{ConfigText, Source},
@@ -41,7 +41,7 @@ impl Transition for PutSource {
         self.source.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let present = change.state.sources.get(&self.source).map(|source| source.config_revision);
         match (self.expect, present) {
             (Expect::Any, _) | (Expect::Absent, None) | (Expect::Present, Some(_)) => {}
@@ -54,7 +54,7 @@ impl Transition for PutSource {
                 return Err(Rejection::SourceChanged { source_id: self.source, expected, present });
             }
         }
-        let (revision, time) = (change.index(), change.stamp.time);
+        let (revision, time) = (change.index(), change.metadata.time);
         let source = Arc::make_mut(&mut change.state.sources).entry(self.source.clone()).or_insert_with(|| Source {
             id: self.source.clone(),
             config: ConfigText::default(),
@@ -81,7 +81,7 @@ impl Transition for DeleteSource {
         self.source.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if !change.state.sources.contains_key(&self.source) {
             return Err(Rejection::SourceUnknown { source_id: self.source });
         }
@@ -96,7 +96,7 @@ impl Transition for DeleteSource {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     /// Notes that a source has changed, and the worker that has it.
     pub(super) fn touch_source(&mut self, source: &SourceId) {
         if let Some(worker) = self.state.worker_of(source) {

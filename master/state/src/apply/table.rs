@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_model::{Epoch, Revision, SubtaskId};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition};
+use super::{StateUpdate, Transition};
 use crate::{
     Rejection, Reply,
     record::{OperatorId, TableCommand},
@@ -24,14 +24,14 @@ impl Transition for PutTableCommands {
         format!("{} for {} tables", self.subtask, self.commands.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_room(&self.subtask, self.commands.len())?;
         change.push_table_commands(&self.subtask, self.commands);
         Ok(Reply::Done)
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     pub(super) fn check_room(&self, id: &SubtaskId, n_commands: usize) -> Result<(), Rejection> {
         let n_all = self.subtask(id)?.table_commands.len() + n_commands;
         if n_all > MAX_TABLE_COMMANDS {

@@ -8,7 +8,7 @@ use std::{
 use dm_model::{Epoch, Revision, SourceId, SubtaskId, TableName, TaskName};
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Transition, shard::Sharding};
+use super::{StateUpdate, Transition, shard::Sharding};
 use crate::{
     Rejection, Reply,
     record::{ConfigText, DesiredStage, StartArguments, Subtask, TableAction, TableCommand, Task},
@@ -88,7 +88,7 @@ impl Transition for CreateTask {
         format!("{} on {} sources", self.task, self.subtasks.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         if self.subtasks.is_empty() {
             return Err(Rejection::NoSources { task: self.task });
         }
@@ -107,7 +107,7 @@ impl Transition for CreateTask {
             let sources = existed.into_iter().map(|id| id.source).collect();
             return Err(Rejection::SubtasksExist { task: self.task, sources });
         }
-        let (revision, time) = (change.index(), change.stamp.time);
+        let (revision, time) = (change.index(), change.metadata.time);
         let task = Arc::make_mut(&mut change.state.tasks).entry(self.task.clone()).or_insert_with(|| Task {
             name: self.task.clone(),
             config: ConfigText::default(),
@@ -152,7 +152,7 @@ impl Transition for UpdateTask {
         self.task.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let Some(task) = change.state.tasks.get(&self.task) else {
             return Err(Rejection::TaskUnknown { task: self.task });
         };
@@ -191,7 +191,7 @@ impl Transition for DeleteSubtasks {
         format!("{} on {} sources", self.task, self.sources.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let ids = change.select(&self.task, self.sources)?;
         for id in &ids {
             change.touch_subtask(id);
@@ -209,7 +209,7 @@ impl Transition for SetDesiredStage {
         format!("{} {} on {} sources", self.task, self.wanted, self.sources.len())
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         let ids = change.select(&self.task, self.sources)?;
         let revision = change.index();
         let mut granted = Vec::new();
@@ -230,7 +230,7 @@ impl Transition for ClearStartTime {
         self.subtask.to_string()
     }
 
-    fn apply(self, change: &mut Change<'_>) -> Result<Reply, Rejection> {
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
         change.check_epoch(&self.subtask, self.epoch)?;
         if change.state.subtasks.get(&self.subtask).is_some_and(|subtask| subtask.start.is_some()) {
             change.touch_subtask(&self.subtask);
@@ -242,7 +242,7 @@ impl Transition for ClearStartTime {
     }
 }
 
-impl Change<'_> {
+impl StateUpdate<'_> {
     /// The subtasks of the named sources, each once, or all when none is named. All must exist.
     fn select(&self, task: &TaskName, sources: Vec<SourceId>) -> Result<Vec<SubtaskId>, Rejection> {
         if !self.state.tasks.contains_key(task) {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Facts about the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Cluster {
+pub struct ClusterRecord {
     /// `None` until the first `Bootstrap`.
     pub id: Option<ClusterId>,
     /// The cluster version that every voter is known to understand. It only grows; 0 until it is set.

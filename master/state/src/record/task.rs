@@ -79,7 +79,7 @@ pub struct Subtask {
     /// subtask that should run but is paused by an error.
     pub desired_revision: Revision,
     /// Who may write for it. The owner always has the session on which the source is placed.
-    pub owner: Option<Ownership>,
+    pub owner: Option<OwnershipRecord>,
     /// The newest epoch that was ever given out, also to nobody (`FenceOff`). It never goes down.
     pub last_epoch: Epoch,
     /// The newest epoch that was taken from its owner without the owner's confirmation, while no later epoch is known
@@ -112,7 +112,7 @@ impl Subtask {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ownership {
+pub struct OwnershipRecord {
     pub epoch: Epoch,
     pub session: SessionId,
 }
@@ -132,7 +132,7 @@ pub struct ReportedProgress {
     pub stage: Stage,
     pub unit: UnitKind,
     /// It never goes down within an incarnation.
-    pub low_watermark: Option<Watermark>,
+    pub low_watermark: Option<WatermarkRecord>,
     pub chunks: Chunks,
     pub reported_at: UnixMillis,
 }
@@ -140,7 +140,7 @@ pub struct ReportedProgress {
 /// Every transaction up to `sequence_number` is committed in the target; `location` is where it ends in the source's
 /// binlog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watermark {
+pub struct WatermarkRecord {
     /// As in `dm_fence::SequenceNumber`.
     pub sequence_number: u64,
     pub location: Location,

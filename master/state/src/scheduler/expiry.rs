@@ -92,11 +92,11 @@ pub enum Expiry {
     Suspect {
         expires_at: Millis,
     },
-    Expired(Cause),
+    Expired(ExpiryCause),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum ExpiryCause {
     Silent,
     StreamBroken,
     ConnectionRefused,
@@ -104,7 +104,7 @@ pub enum Cause {
     NotSeenByNewLeader,
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for ExpiryCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Silent => "silent",
@@ -123,22 +123,22 @@ impl fmt::Display for Cause {
 pub fn expire_decision(heard: Heard, silence: Silence, now: Millis, ttl: &Ttl) -> Expiry {
     let (expires_at, cause, is_broken) = match (heard, silence) {
         (Heard::NotSince(start), Silence::Broken { at, redial: Redial::Refused }) => {
-            (start.plus(ttl.grace.min(ttl.silent)).max(at.plus(ttl.refused)), Cause::ConnectionRefused, true)
+            (start.plus(ttl.grace.min(ttl.silent)).max(at.plus(ttl.refused)), ExpiryCause::ConnectionRefused, true)
         }
         (Heard::NotSince(start), Silence::Quiet | Silence::Broken { .. }) => {
-            (start.plus(ttl.silent).plus(ttl.grace), Cause::NotSeenByNewLeader, false)
+            (start.plus(ttl.silent).plus(ttl.grace), ExpiryCause::NotSeenByNewLeader, false)
         }
-        (Heard::At(at), Silence::Quiet) => (at.plus(ttl.silent), Cause::Silent, false),
+        (Heard::At(at), Silence::Quiet) => (at.plus(ttl.silent), ExpiryCause::Silent, false),
         (Heard::At(at), Silence::Broken { at: broke, redial: _ }) if at > broke => {
-            (at.plus(ttl.silent), Cause::Silent, false)
+            (at.plus(ttl.silent), ExpiryCause::Silent, false)
         }
         (Heard::At(at), Silence::Broken { at: broke, redial }) => {
             let (span, cause) = match redial {
-                Redial::Refused => (ttl.refused, Cause::ConnectionRefused),
-                Redial::Pending | Redial::NoAnswer | Redial::Answered => (ttl.broken, Cause::StreamBroken),
+                Redial::Refused => (ttl.refused, ExpiryCause::ConnectionRefused),
+                Redial::Pending | Redial::NoAnswer | Redial::Answered => (ttl.broken, ExpiryCause::StreamBroken),
             };
             let (by_break, by_silence) = (broke.plus(span), at.plus(ttl.silent));
-            if by_break <= by_silence { (by_break, cause, true) } else { (by_silence, Cause::Silent, true) }
+            if by_break <= by_silence { (by_break, cause, true) } else { (by_silence, ExpiryCause::Silent, true) }
         }
     };
     if now >= expires_at {

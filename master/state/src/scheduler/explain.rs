@@ -5,20 +5,20 @@ use std::fmt;
 use dm_model::{SourceId, WorkerName};
 
 use super::{
-    plan::{Move, Reason, Step},
-    view::{Health, View},
+    plan::{Move, PlacementStep, Reason},
+    view::{Health, SchedulerView},
 };
 
 impl Move {
     /// The sources that this step places, with the reason for each.
     pub fn placed(&self) -> Vec<(SourceId, String)> {
         match &self.step {
-            Step::Expire { places, .. } => places
+            PlacementStep::Expire { places, .. } => places
                 .iter()
                 .map(|place| (place.source.clone(), format!("{}; {}", self.reason, place.choice)))
                 .collect(),
-            Step::Assign { source, .. } => vec![(source.clone(), self.reason.to_string())],
-            Step::BeginMove { .. } => Vec::new(),
+            PlacementStep::Assign { source, .. } => vec![(source.clone(), self.reason.to_string())],
+            PlacementStep::BeginMove { .. } => Vec::new(),
         }
     }
 }
@@ -26,17 +26,17 @@ impl Move {
 impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.step {
-            Step::Expire { sessions, places } => {
+            PlacementStep::Expire { sessions, places } => {
                 write!(f, "end {} sessions", sessions.len())?;
                 for place in places {
                     write!(f, ", place {} on {} ({})", place.source, place.worker, place.choice)?;
                 }
             }
-            Step::Assign { source, worker, session, expect: _ } => {
+            PlacementStep::Assign { source, worker, session, expect: _ } => {
                 write!(f, "place {source} on {worker} (session {session})")?;
             }
-            Step::BeginMove { source, to: Some(to) } => write!(f, "begin to move {source} to {to}")?,
-            Step::BeginMove { source, to: None } => write!(f, "take the move of {source} back")?,
+            PlacementStep::BeginMove { source, to: Some(to) } => write!(f, "begin to move {source} to {to}")?,
+            PlacementStep::BeginMove { source, to: None } => write!(f, "take the move of {source} back")?,
         }
         write!(f, ": {}", self.reason)
     }
@@ -86,7 +86,7 @@ pub enum Explanation {
     },
 }
 
-pub fn explain(view: &View, source: &SourceId) -> Explanation {
+pub fn explain(view: &SchedulerView, source: &SourceId) -> Explanation {
     let Some(source) = view.sources.get(source) else { return Explanation::UnknownSource };
     let owner = source.on.as_ref().and_then(|on| Some((on.clone(), view.health(on)?)));
     match (owner, &source.moving_to) {

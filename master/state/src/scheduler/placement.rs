@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 
 use dm_model::WorkerName;
 
-use super::view::{Health, SourceView, View};
+use super::view::{Health, SchedulerView, SourceView};
 
 /// Why this worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl fmt::Display for Choice {
 pub(super) struct Loads(BTreeMap<WorkerName, usize>);
 
 impl Loads {
-    pub(super) fn of(view: &View) -> Self {
+    pub(super) fn of(view: &SchedulerView) -> Self {
         let mut loads = Self(view.workers.keys().map(|name| (name.clone(), 0)).collect());
         for source in view.sources.values() {
             for worker in source.on.iter().chain(&source.moving_to) {
@@ -53,7 +53,7 @@ impl Loads {
     }
 
     /// Healthy workers with room.
-    pub(super) fn open<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (&'a WorkerName, usize)> {
+    pub(super) fn open<'a>(&'a self, view: &'a SchedulerView) -> impl Iterator<Item = (&'a WorkerName, usize)> {
         view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy).filter_map(|(name, worker)| {
             let load = self.get(name);
             worker.capacity.is_none_or(|capacity| load < capacity as usize).then_some((name, load))
@@ -61,7 +61,7 @@ impl Loads {
     }
 
     /// The worker for a source that needs a new one; never its present worker.
-    pub(super) fn choose(&self, view: &View, source: &SourceView) -> Option<(WorkerName, Choice)> {
+    pub(super) fn choose(&self, view: &SchedulerView, source: &SourceView) -> Option<(WorkerName, Choice)> {
         let is_elsewhere = |name: &&WorkerName| source.on.as_ref() != Some(*name);
         // an ordered move has its place already, so only the worker's health counts
         let ordered = source.moving_to.as_ref().filter(|name| view.health(name) == Some(Health::Healthy));

@@ -9,7 +9,7 @@ use dm_model::{SessionId, SourceId, WorkerName};
 
 use super::{
     placement::{Choice, Loads},
-    view::{Health, SourceView, View},
+    view::{Health, SchedulerView, SourceView},
 };
 use crate::command::{Assign, BeginMove, Command, ExpireAndAssign, Place};
 
@@ -26,18 +26,18 @@ pub enum Balance {
 
 /// Moves, in the order in which they should be proposed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Plan {
+pub struct PlacementPlan {
     pub moves: Vec<Move>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    pub step: Step,
+    pub step: PlacementStep,
     pub reason: Reason,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum PlacementStep {
     /// All sessions that have to end, and new places for their sources, in one entry.
     Expire {
         sessions: Vec<SessionId>,
@@ -93,7 +93,7 @@ pub enum Reason {
     },
 }
 
-impl Plan {
+impl PlacementPlan {
     pub fn is_empty(&self) -> bool {
         self.moves.is_empty()
     }
@@ -107,7 +107,7 @@ impl Plan {
 impl Move {
     pub fn command(&self) -> Command {
         match &self.step {
-            Step::Expire { sessions, places } => Command::ExpireAndAssign(ExpireAndAssign {
+            PlacementStep::Expire { sessions, places } => Command::ExpireAndAssign(ExpireAndAssign {
                 sessions: sessions.clone(),
                 places: places
                     .iter()
@@ -115,18 +115,20 @@ impl Move {
                     .collect(),
                 reason: self.reason.to_string(),
             }),
-            Step::Assign { source, worker: _, session, expect } => {
+            PlacementStep::Assign { source, worker: _, session, expect } => {
                 Command::Assign(Assign { source: source.clone(), session: *session, expect: *expect })
             }
-            Step::BeginMove { source, to } => Command::BeginMove(BeginMove { source: source.clone(), to: to.clone() }),
+            PlacementStep::BeginMove { source, to } => {
+                Command::BeginMove(BeginMove { source: source.clone(), to: to.clone() })
+            }
         }
     }
 }
 
 /// The next moves. Pure: the same view gives the same plan. When all moves are applied and nothing else changes, the
 /// plan is empty after a few rounds.
-pub fn plan(view: &View, balance: Balance) -> Plan {
-    let mut planner = Planner { view, loads: Loads::of(view), plan: Plan::default() };
+pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
+    let mut planner = Planner { view, loads: Loads::of(view), plan: PlacementPlan::default() };
     planner.expire();
     for (id, source) in &view.sources {
         match source.on.as_ref().and_then(|name| Some((name, view.workers.get(name)?.health))) {
@@ -145,13 +147,13 @@ pub fn plan(view: &View, balance: Balance) -> Plan {
 }
 
 struct Planner<'a> {
-    view: &'a View,
+    view: &'a SchedulerView,
     loads: Loads,
-    plan: Plan,
+    plan: PlacementPlan,
 }
 
 impl Planner<'_> {
-    fn push(&mut self, step: Step, reason: Reason) {
+    fn push(&mut self, step: PlacementStep, reason: Reason) {
         self.plan.moves.push(Move { step, reason });
     }
 
@@ -182,7 +184,7 @@ impl Planner<'_> {
         }
         let workers = lost.keys().map(|name| (*name).clone()).collect();
         self.push(
-            Step::Expire { sessions: lost.values().copied().collect(), places },
+            PlacementStep::Expire { sessions: lost.values().copied().collect(), places },
             Reason::SessionsLost { workers },
         );
     }
@@ -191,7 +193,10 @@ impl Planner<'_> {
         let Some((worker, choice)) = self.loads.choose(self.view, source) else { return };
         let Some(session) = self.session(&worker) else { return };
         self.take_load(&worker, choice);
-        self.push(Step::Assign { source: id.clone(), worker, session, expect: None }, Reason::Unplaced { choice });
+        self.push(
+            PlacementStep::Assign { source: id.clone(), worker, session, expect: None },
+            Reason::Unplaced { choice },
+        );
     }
 
     /// An ordered move counts as load from the time of the order.
@@ -212,12 +217,15 @@ impl Planner<'_> {
                         (_, true) => Reason::DrainOverdue,
                         (_, false) => return,
                     };
-                    self.push(Step::Assign { source: id.clone(), worker: to.clone(), session, expect }, reason);
+                    self.push(
+                        PlacementStep::Assign { source: id.clone(), worker: to.clone(), session, expect },
+                        reason,
+                    );
                 }
                 (Some(Health::Suspect), _) => {}
                 (Some(Health::Healthy | Health::Draining | Health::Lost) | None, _) => {
                     self.push(
-                        Step::BeginMove { source: id.clone(), to: None },
+                        PlacementStep::BeginMove { source: id.clone(), to: None },
                         Reason::TargetGone { worker: to.clone() },
                     );
                 }
@@ -228,13 +236,13 @@ impl Planner<'_> {
         {
             self.loads.add(&worker);
             let reason = Reason::WorkerDraining { worker: here.clone(), choice };
-            return self.push(Step::BeginMove { source: id.clone(), to: Some(worker) }, reason);
+            return self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(worker) }, reason);
         }
         if source.n_waiting > 0
             && let Some(session) = expect
         {
             self.push(
-                Step::Assign { source: id.clone(), worker: here.clone(), session, expect },
+                PlacementStep::Assign { source: id.clone(), worker: here.clone(), session, expect },
                 Reason::SubtasksWaiting { n_subtasks: source.n_waiting },
             );
         }
@@ -257,12 +265,12 @@ impl Planner<'_> {
         let to = to.clone();
         let source = self.view.sources.iter().find(|(_, source)| source.on.as_ref() == Some(from) && !source.unsettled);
         if let Some((id, _)) = source {
-            self.push(Step::BeginMove { source: id.clone(), to: Some(to) }, Reason::Uneven { most, least });
+            self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(to) }, Reason::Uneven { most, least });
         }
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for PlacementPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.moves {
             writeln!(f, "{step}")?;

@@ -8,7 +8,7 @@ use crate::State;
 
 /// What the leader knows besides the state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Facts {
+pub struct LeaderFacts {
     /// A live session that is missing here counts as healthy, without a limit.
     pub sessions: BTreeMap<SessionId, SessionFacts>,
     /// Ordered moves whose owner has not released the source in time. They go on without it; the fence makes that safe.
@@ -60,13 +60,13 @@ pub struct SourceView {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct View {
+pub struct SchedulerView {
     pub workers: BTreeMap<WorkerName, WorkerView>,
     pub sources: BTreeMap<SourceId, SourceView>,
 }
 
-impl View {
-    pub fn of(state: &State, facts: &Facts) -> Self {
+impl SchedulerView {
+    pub fn of(state: &State, facts: &LeaderFacts) -> Self {
         let workers = state
             .sessions()
             .map(|session| {

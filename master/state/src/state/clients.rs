@@ -20,7 +20,7 @@ pub const MAX_CLIENT_ID_BYTES: usize = 128;
 
 /// A client's recent requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Client {
+pub struct ClientRequests {
     pub id: ClientId,
     /// The index of its last request.
     pub last_seen: Revision,
@@ -32,7 +32,7 @@ pub struct Client {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Clients {
-    by_id: BTreeMap<ClientId, Client>,
+    by_id: BTreeMap<ClientId, ClientRequests>,
     /// The same clients, sorted by when they were last seen.
     by_age: BTreeSet<(Revision, ClientId)>,
 }
@@ -59,7 +59,7 @@ impl Clients {
 
     pub(crate) fn remember(&mut self, request: &ClientSeq, index: Revision, reply: Reply) {
         let id = &request.client;
-        let client = self.by_id.entry(id.clone()).or_insert_with(|| Client {
+        let client = self.by_id.entry(id.clone()).or_insert_with(|| ClientRequests {
             id: id.clone(),
             last_seen: index,
             forgotten: 0,
@@ -86,15 +86,15 @@ impl Clients {
         self.by_id.len()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Client> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ClientRequests> {
         self.by_id.values()
     }
 
-    pub(crate) fn to_list(&self) -> Vec<Client> {
+    pub(crate) fn to_list(&self) -> Vec<ClientRequests> {
         self.by_id.values().cloned().collect()
     }
 
-    pub(crate) fn of_list(list: Vec<Client>) -> Self {
+    pub(crate) fn of_list(list: Vec<ClientRequests>) -> Self {
         let by_age = list.iter().map(|client| (client.last_seen, client.id.clone())).collect();
         Self { by_age, by_id: list.into_iter().map(|client| (client.id.clone(), client)).collect() }
     }

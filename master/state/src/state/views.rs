@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use crate::{
-    record::{Cluster, Master, Session, Source, Subtask, Task, Worker},
     entry_metadata::ClientSeq,
+    record::{ClusterRecord, Master, Session, Source, Subtask, Task, Worker},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct MetaValue {
 
 /// A source that a session has, with its subtasks. It is computed and never stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Assignment<'a> {
+pub struct SourceAssignment<'a> {
     pub source: &'a Source,
     /// The source is being moved away: the worker drains it and releases every subtask.
     pub draining: bool,
@@ -54,7 +54,7 @@ impl State {
         self.applied
     }
 
-    pub fn cluster(&self) -> &Cluster {
+    pub fn cluster(&self) -> &ClusterRecord {
         &self.cluster
     }
 
@@ -173,9 +173,9 @@ impl State {
     /// ended.
     ///
     /// The worker has to stop every subtask that is not in this list.
-    pub fn assignment_for(&self, session: SessionId) -> Vec<Assignment<'_>> {
+    pub fn assignment_for(&self, session: SessionId) -> Vec<SourceAssignment<'_>> {
         self.sources_on(session)
-            .map(|source| Assignment {
+            .map(|source| SourceAssignment {
                 source,
                 draining: source.moving_to.is_some(),
                 owned: self

@@ -7,9 +7,9 @@ use dm_fence::SequenceNumber;
 use dm_model::TableName;
 use dm_sync_core::{
     batch::Limit,
-    cascade::{Action, Cascades, CopyTime, Link, Reach, Walk},
-    chunk::family::{CopyState, Families},
-    graph::{Access, Graph, Load, Resource},
+    cascade::{CascadeAction, Cascades, CopyTime, Link, Reach, Walk},
+    chunk::family::{CopyFamilies, CopyState},
+    graph::{Access, Graph, Resource, TransactionLoad},
 };
 
 use super::source::{Change, Rows, Schema};
@@ -64,7 +64,7 @@ pub(super) struct Replica {
     mutant: Option<Mutant>,
     names: [TableName; 3],
     cascades: Arc<Cascades>,
-    families: Families,
+    families: CopyFamilies,
 }
 
 fn number(table: &TableName) -> usize {
@@ -87,7 +87,7 @@ impl Replica {
             table
         });
         let links = names.iter().zip(&tables).flat_map(|(name, table)| Link::all(name, table));
-        let (cascades, families) = (Arc::new(Cascades::new(links)), Families::new(names.iter().zip(&tables)));
+        let (cascades, families) = (Arc::new(Cascades::new(links)), CopyFamilies::new(names.iter().zip(&tables)));
         Self { mutant, names, cascades, families }
     }
 
@@ -140,7 +140,7 @@ impl Replica {
                 action.and_then(|action| self.reach(change, &action, [CopyTime::Before; 3])).unwrap_or_default();
             uses.extend(reach.targets.iter().map(|table| (Resource(number(table) as u32), Access::Exclusive)));
             let keys = ids.map(|id| (change.table * 2 + id) as u64).collect();
-            graph.add(SequenceNumber(n), Load::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
+            graph.add(SequenceNumber(n), TransactionLoad::Rows { n_rows: 1, n_bytes: 1 }, keys, uses);
         }
         let (mut ends, mut open) = (Vec::new(), vec![(graph, Vec::new(), first)]);
         while let Some((mut graph, mut sent, rows)) = open.pop() {
@@ -159,15 +159,17 @@ impl Replica {
         ends
     }
 
-    fn action(&self, change: &Change) -> Option<Action> {
+    fn action(&self, change: &Change) -> Option<CascadeAction> {
         let acts = (change.is_checked || self.is(Mutant::IgnoresSession)) && !self.is(Mutant::NoCascade);
         match (change.old.filter(|_| acts)?, change.new) {
-            (_, None) => Some(Action::Delete),
-            (old, Some((new, _))) => (old != new).then(|| Action::Set(vec![("id".to_owned(), Some(literal(new)))])),
+            (_, None) => Some(CascadeAction::Delete),
+            (old, Some((new, _))) => {
+                (old != new).then(|| CascadeAction::Set(vec![("id".to_owned(), Some(literal(new)))]))
+            }
         }
     }
 
-    fn reach(&self, change: &Change, action: &Action, copied: [CopyTime; 3]) -> Option<Reach> {
+    fn reach(&self, change: &Change, action: &CascadeAction, copied: [CopyTime; 3]) -> Option<Reach> {
         match self.cascades.reach(&self.names[change.table], action, |link| copied[number(&link.child)]) {
             Ok(reach) if self.is(Mutant::ChangesNewerChildren) => Some(Reach { copied_after: [].into(), ..reach }),
             Ok(reach) => Some(reach),
@@ -191,8 +193,8 @@ impl Replica {
                 if row.flatten().is_some_and(|up| step.parents.contains(&vec![literal(up)])) {
                     found.push(vec![Some(literal(id))]);
                     *row = match &step.action {
-                        Action::Delete => None,
-                        Action::Set(values) => Some(values[0].1.as_ref().map(|up| usize::from(up[0]))),
+                        CascadeAction::Delete => None,
+                        CascadeAction::Set(values) => Some(values[0].1.as_ref().map(|up| usize::from(up[0]))),
                     };
                 }
             }

@@ -10,7 +10,7 @@ use dm_sync_core::{
     coordinator::Coordinator,
     engine::{Config, Held},
     literal::Dialect,
-    sqlgen::Mode,
+    sqlgen::WriteMode,
     table_stream::{Owner, TableState, TableStream},
 };
 
@@ -185,7 +185,7 @@ fn config() -> Config {
         translator: Arc::new(Translator { servers, policy: CollationPolicy::Loose }),
         parent_keys: false,
         cascades: false,
-        mode: Mode::NORMAL,
+        mode: WriteMode::NORMAL,
         safe_mode: Vec::new(),
         replay: None,
         slicing: Slicing::FIRST,

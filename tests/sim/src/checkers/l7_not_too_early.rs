@@ -71,8 +71,8 @@ mod tests {
     use dm_model::{ClusterId, Revision, SessionId, UnixMillis, WorkerName};
     use dm_raft::types::{LeaderId, LogId};
     use dm_state::{
-        Command, Entry, Stamp, State, apply,
-        apply::session::Takeover,
+        Command, Entry, EntryMetadata, State, apply,
+        apply::session::SessionTakeover,
         command::{Bootstrap, ExpireAndAssign, OpenSession, RegisterWorker},
     };
 
@@ -89,7 +89,7 @@ mod tests {
             instance_uuid: "i".into(),
             addr: "w1:8262".into(),
             version: String::new(),
-            takeover: Takeover::Refuse,
+            takeover: SessionTakeover::Refuse,
             keepalive_ms: 0,
         };
         let commands = [
@@ -99,7 +99,7 @@ mod tests {
         ];
         let mut state = State::default();
         for (index, command) in (1..).zip(commands) {
-            apply(&mut state, Stamp::new(Revision(index), UnixMillis(0)), command);
+            apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
         }
         state
     }
@@ -119,7 +119,7 @@ mod tests {
         let before = state();
         let mut after = before.clone();
         let entry = Entry { time: UnixMillis(PROPOSAL as i64), client: None, command: command.clone() };
-        let reply = apply(&mut after, Stamp::new(Revision(4), entry.time), command).reply;
+        let reply = apply(&mut after, EntryMetadata::new(Revision(4), entry.time), command).reply;
         assert!(after.session(SessionId(SESSION)).is_none(), "{reply:?}");
         let applied = AppliedEntry {
             node: 2,

@@ -3,11 +3,11 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use dm_master::leader::{moves::Moves, pusher::concerned};
-use dm_raft::Change;
+use dm_raft::StateChange;
 use dm_state::{
     Command,
     command::ReportProgress,
-    scheduler::{Balance, Millis, Redial, Ttl, View, plan},
+    scheduler::{Balance, Millis, Redial, SchedulerView, Ttl, plan},
 };
 use tokio::sync::broadcast::error::RecvError;
 
@@ -60,7 +60,7 @@ async fn turn(leading: &Leading, at: Millis, moves: &mut Moves) {
     let ttl = if mutants::is(Mutant::Impatient) { Millis(300) } else { TTL };
     let (mut facts, lost) = leading.sessions.facts(&state, at, ttl);
     facts.overdue_moves = moves.overdue(&state, at);
-    let plan = plan(&View::of(&state, &facts), BALANCE);
+    let plan = plan(&SchedulerView::of(&state, &facts), BALANCE);
     for step in &plan.moves {
         if leading.propose(step.command()).await.is_none() {
             return;
@@ -79,10 +79,10 @@ pub(super) async fn push(leading: Arc<Leading>) {
             return;
         }
         match timeout(PROGRESS, changes.recv()).await {
-            Ok(Ok(Change::Applied { touched, .. })) => {
+            Ok(Ok(StateChange::Applied { touched, .. })) => {
                 leading.sessions.wake(&concerned(&leading.service.local(), &touched));
             }
-            Ok(Ok(Change::Replaced { .. })) | Ok(Err(RecvError::Lagged(_))) => leading.sessions.wake_all(),
+            Ok(Ok(StateChange::Replaced { .. })) | Ok(Err(RecvError::Lagged(_))) => leading.sessions.wake_all(),
             Ok(Err(RecvError::Closed)) => return,
             Err(_) => {}
         }

@@ -1,11 +1,11 @@
-//! One worker's stream at the leader, with the same structure as `dm_master::leader::worker_stream`. Assignments, commands and
-//! progress are computed by production code.
+//! One worker's stream at the leader, with the same structure as `dm_master::leader::worker_stream`. Assignments,
+//! commands and progress are computed by production code.
 
 use std::{sync::Arc, time::Duration};
 
 use dm_master::{
     leader::{assignments, heartbeat, reports},
-    leader_state::sessions::Stream,
+    leader_state::sessions::SessionStream,
 };
 use dm_model::{SessionId, WorkerName};
 use dm_proto::session::{
@@ -14,7 +14,7 @@ use dm_proto::session::{
 };
 use dm_state::{
     Command, Reply,
-    apply::session::Takeover,
+    apply::session::SessionTakeover,
     command::{CloseSession, OpenSession, RegisterWorker},
     scheduler::Redial,
 };
@@ -87,7 +87,7 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reas
         instance_uuid: hello.instance_uuid.clone(),
         addr: hello.advertise_addr.clone(),
         version: String::new(),
-        takeover: Takeover::EndOther,
+        takeover: SessionTakeover::EndOther,
         keepalive_ms: 0,
     };
     match leading.propose(Command::OpenSession(open)).await {
@@ -96,7 +96,7 @@ async fn admit(leading: &Leading, hello: &wire::Hello) -> Result<SessionId, Reas
     }
 }
 
-async fn converse(leading: &Arc<Leading>, stream: &Stream, inbox: &mut Inbox, outbox: &Outbox) -> End {
+async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut Inbox, outbox: &Outbox) -> End {
     let welcome = wire::Welcome {
         session_id: stream.session.0,
         cluster_id: "sim".to_owned(),
@@ -177,7 +177,7 @@ fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Hea
     LeaderMessage { body: Some(Down::Ack(ack)) }
 }
 
-async fn finish(leading: &Arc<Leading>, stream: &Stream, addr: &str, outbox: &Outbox, end: End) {
+async fn finish(leading: &Arc<Leading>, stream: &SessionStream, addr: &str, outbox: &Outbox, end: End) {
     match end {
         End::Goodbye => {
             leading.propose(Command::CloseSession(CloseSession { session: stream.session })).await;

@@ -19,10 +19,10 @@ use crate::{
     history::{self, Event},
     leader,
     log::LogStore,
-    state_machine::Machine,
     network::{self, Addr},
     raft_network::Factory,
     runtime::{self, timeout},
+    state_machine::Machine,
     types::Raft,
 };
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_fence::session::Session;
+use dm_fence::session::RegisteredSession;
 use dm_model::Epoch;
 
 use super::{Reply, Request, SqlError, Target, requests::session_of};
@@ -29,7 +29,7 @@ impl Connection {
         }
     }
 
-    pub fn session(&self, epoch: Epoch, applier: Option<u16>) -> Session {
+    pub fn session(&self, epoch: Epoch, applier: Option<u16>) -> RegisteredSession {
         session_of(self.id, epoch, applier)
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dm_fence::{FenceUpdate, ProgressRow, Slicing, StreamId, session::Session};
+use dm_fence::{FenceUpdate, ProgressRow, Slicing, StreamId, session::RegisteredSession};
 use dm_model::{ClusterId, Epoch, SubtaskId};
 
 use super::{ApplierKey, Open, SqlError, Target, Transaction, server};
@@ -26,7 +26,7 @@ pub enum Request {
         n_rows: usize,
         insert: Vec<u16>,
         slicing: Slicing,
-        session: Session,
+        session: RegisteredSession,
     },
     RollBack,
     Forget(SubtaskId, u64),
@@ -35,7 +35,7 @@ pub enum Request {
     OpenApplier {
         key: ApplierKey,
         epoch: Epoch,
-        session: Session,
+        session: RegisteredSession,
     },
     /// BEGIN; one row FOR UPDATE.
     LockRow(ApplierKey),
@@ -62,7 +62,7 @@ pub enum Request {
 pub enum Reply {
     Done,
     Connected(u64),
-    Sessions(Vec<Session>),
+    Sessions(Vec<RegisteredSession>),
     Gone(bool),
     Rows(Vec<ProgressRow>),
     Row(Option<ProgressRow>),
@@ -182,7 +182,7 @@ impl Target {
         n_rows: usize,
         insert: &[u16],
         slicing: Slicing,
-        session: Session,
+        session: RegisteredSession,
     ) -> Result<Reply, SqlError> {
         let mut rows = self.rows_of(connection, subtask);
         let is_taken = insert.iter().any(|applier| rows.iter().any(|row| row.applier == *applier));
@@ -241,8 +241,8 @@ impl Target {
 }
 
 /// How a connection shows itself when it registers.
-pub(super) fn session_of(connection: u64, epoch: Epoch, applier: Option<u16>) -> Session {
-    Session {
+pub(super) fn session_of(connection: u64, epoch: Epoch, applier: Option<u16>) -> RegisteredSession {
+    RegisteredSession {
         server: server(),
         connection,
         alias: None,

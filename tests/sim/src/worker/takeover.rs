@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dm_fence::{
     Slicing,
-    session::Ending,
-    takeover::{Answer, Claim, Step, TakenOver, Takeover, TakeoverError},
+    session::KillMethod,
+    takeover::{Claim, TakenOver, Takeover, TakeoverAnswer, TakeoverError, TakeoverStep},
 };
 use dm_model::{ClusterId, Epoch};
 
@@ -45,8 +45,8 @@ pub(super) async fn run(me: Addr, life: &Life) -> End {
             break (End::Again, "stopped".to_owned());
         }
         match takeover.step() {
-            Step::Finished(taken) => break (End::Ours(taken), "ours".to_owned()),
-            Step::Stopped(stop) => {
+            TakeoverStep::Finished(taken) => break (End::Ours(taken), "ours".to_owned()),
+            TakeoverStep::Stopped(stop) => {
                 let text = stop.to_string();
                 let is_over = matches!(stop, TakeoverError::Superseded { .. });
                 break (if is_over { End::Superseded } else { End::Again }, text);
@@ -71,37 +71,39 @@ async fn execute(
     life: &Life,
     takeover: &Takeover,
     connection: &mut Option<Connection>,
-    step: Step,
-) -> Answer {
-    if step == Step::Connect {
+    step: TakeoverStep,
+) -> TakeoverAnswer {
+    if step == TakeoverStep::Connect {
         *connection = Connection::open(me).await;
         return match connection {
-            Some(open) => Answer::Connected(open.session(Epoch(life.epoch), None)),
+            Some(open) => TakeoverAnswer::Connected(open.session(Epoch(life.epoch), None)),
             None => {
                 sleep(Duration::from_millis(200)).await;
-                Answer::Lost
+                TakeoverAnswer::Lost
             }
         };
     }
-    let Some(open) = connection.as_ref() else { return Answer::Lost };
+    let Some(open) = connection.as_ref() else { return TakeoverAnswer::Lost };
     let subtask = life.subtask.clone();
     let claim = takeover.claim();
-    if let Step::End(victim, Ending::Kill) = &step {
+    if let TakeoverStep::End(victim, KillMethod::Kill) = &step {
         return match kill_and_wait(open, victim.connection).await {
-            Ok(true) => Answer::Gone,
-            Ok(false) => Answer::StillThere,
+            Ok(true) => TakeoverAnswer::Gone,
+            Ok(false) => TakeoverAnswer::StillThere,
             Err(_) => {
                 *connection = None;
-                Answer::Lost
+                TakeoverAnswer::Lost
             }
         };
     }
     let request = match &step {
-        Step::ReadSessions => Request::ReadSessions(subtask),
-        Step::Kill(session) | Step::End(session, Ending::Kill) => Request::Kill(session.connection),
-        Step::End(session, Ending::DeadAlready | Ending::WaitOut) => Request::IsGone(session.connection),
-        Step::LockRows => Request::LockRows(subtask),
-        Step::Claim { n_rows, insert } => Request::Claim {
+        TakeoverStep::ReadSessions => Request::ReadSessions(subtask),
+        TakeoverStep::Kill(session) | TakeoverStep::End(session, KillMethod::Kill) => Request::Kill(session.connection),
+        TakeoverStep::End(session, KillMethod::DeadAlready | KillMethod::WaitOut) => {
+            Request::IsGone(session.connection)
+        }
+        TakeoverStep::LockRows => Request::LockRows(subtask),
+        TakeoverStep::Claim { n_rows, insert } => Request::Claim {
             subtask,
             cluster_id: claim.cluster_id.clone(),
             epoch: claim.epoch,
@@ -110,30 +112,32 @@ async fn execute(
             slicing: claim.slicing,
             session: open.session(claim.epoch, None),
         },
-        Step::RollBack => Request::RollBack,
-        Step::Forget(session) => Request::Forget(subtask, session.connection),
-        Step::ReadRows => Request::ReadRows(subtask),
+        TakeoverStep::RollBack => Request::RollBack,
+        TakeoverStep::Forget(session) => Request::Forget(subtask, session.connection),
+        TakeoverStep::ReadRows => Request::ReadRows(subtask),
         // this world has no DDL
-        Step::ReadIntents => return Answer::Intents(Vec::new()),
-        Step::Connect | Step::EndDdl(_) | Step::Finished(_) | Step::Stopped(_) => return Answer::Lost,
+        TakeoverStep::ReadIntents => return TakeoverAnswer::Intents(Vec::new()),
+        TakeoverStep::Connect | TakeoverStep::EndDdl(_) | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
+            return TakeoverAnswer::Lost;
+        }
     };
     let reply = open.execute(request).await;
     match (step, reply) {
         (_, Err(SqlError::Lost)) => {
             *connection = None;
-            Answer::Lost
+            TakeoverAnswer::Lost
         }
-        (_, Err(SqlError::LockTimeout)) => Answer::LockTimeout,
-        (_, Err(SqlError::Conflict)) => Answer::Conflict,
-        (Step::ReadSessions, Ok(Reply::Sessions(sessions))) => Answer::Sessions(sessions),
-        (Step::Kill(_), Ok(_)) => Answer::Killed,
-        (Step::End(..), Ok(Reply::Gone(false))) => Answer::StillThere,
-        (Step::End(..), Ok(_)) => Answer::Gone,
-        (Step::Claim { .. }, Ok(_)) => Answer::Claimed,
-        (Step::RollBack, Ok(_)) => Answer::RolledBack,
-        (Step::Forget(_), Ok(_)) => Answer::Deleted,
-        (_, Ok(Reply::Rows(rows))) => Answer::Rows(rows),
-        (_, Ok(_)) => Answer::Lost,
+        (_, Err(SqlError::LockTimeout)) => TakeoverAnswer::LockTimeout,
+        (_, Err(SqlError::Conflict)) => TakeoverAnswer::Conflict,
+        (TakeoverStep::ReadSessions, Ok(Reply::Sessions(sessions))) => TakeoverAnswer::Sessions(sessions),
+        (TakeoverStep::Kill(_), Ok(_)) => TakeoverAnswer::Killed,
+        (TakeoverStep::End(..), Ok(Reply::Gone(false))) => TakeoverAnswer::StillThere,
+        (TakeoverStep::End(..), Ok(_)) => TakeoverAnswer::Gone,
+        (TakeoverStep::Claim { .. }, Ok(_)) => TakeoverAnswer::Claimed,
+        (TakeoverStep::RollBack, Ok(_)) => TakeoverAnswer::RolledBack,
+        (TakeoverStep::Forget(_), Ok(_)) => TakeoverAnswer::Deleted,
+        (_, Ok(Reply::Rows(rows))) => TakeoverAnswer::Rows(rows),
+        (_, Ok(_)) => TakeoverAnswer::Lost,
     }
 }
 

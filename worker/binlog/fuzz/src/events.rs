@@ -4,11 +4,11 @@
 #[path = "exhaust.rs"]
 mod exhaust;
 
-use dm_binlog::{Decoder, EventType, Header, Limits, Tables};
+use dm_binlog::{DecodeLimits, Decoder, EventType, Header, Tables};
 use dm_model::Flavor;
 use exhaust::exhaust;
 
-const LIMITS: Limits = Limits { event_bytes: 1 << 20, unpacked_bytes: 1 << 20 };
+const LIMITS: DecodeLimits = DecodeLimits { event_bytes: 1 << 20, unpacked_bytes: 1 << 20 };
 
 /// Decodes all events in the bytes. Every error must have a code.
 pub fn run(bytes: &[u8]) {

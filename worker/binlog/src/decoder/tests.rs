@@ -19,7 +19,7 @@ fn checksums_are_verified_from_the_format_description_on() {
     assert_eq!(decoder.checksum(), Some(ChecksumAlgorithm::Crc32));
 
     let mut event = raw(EventType::XID, 0, &7_u64.to_le_bytes(), true);
-    assert!(matches!(body(&mut decoder, &event), Body::Xid(crate::event::Xid(7))));
+    assert!(matches!(body(&mut decoder, &event), Body::Xid(crate::event::XidEvent(7))));
     event[20] ^= 1;
     assert!(matches!(decoder.decode(&event), Err(Error::Checksum { log_pos: 1000, .. })));
     let short = raw(EventType::STOP, 0, &[], false);
@@ -58,7 +58,7 @@ fn the_first_rotate_is_read_with_and_without_checksum() {
 
 #[test]
 fn sizes_must_agree() {
-    let mut decoder = Decoder::with_limits(Flavor::MySql, Limits { event_bytes: 40, unpacked_bytes: 40 });
+    let mut decoder = Decoder::with_limits(Flavor::MySql, DecodeLimits { event_bytes: 40, unpacked_bytes: 40 });
     let event = raw(EventType::XID, 0, &[0; 8], false);
     assert!(matches!(decoder.decode(&event[..20]), Err(Error::Truncated { .. })));
     let mut longer = event.clone();
@@ -261,7 +261,7 @@ fn a_payload_may_not_unpack_to_more_than_the_limit() {
     content.extend(packed);
     let event = raw(EventType::TRANSACTION_PAYLOAD, 0, &content, false);
     let Body::TransactionPayload(payload) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
-    let limits = |unpacked_bytes| Limits { unpacked_bytes, ..Limits::default() };
+    let limits = |unpacked_bytes| DecodeLimits { unpacked_bytes, ..DecodeLimits::default() };
     let mut events = payload.events(limits(200_000)).unwrap();
     assert_eq!(events.next_raw().unwrap().map(<[u8]>::len), Some(inner.len()));
     assert!(events.next_raw().unwrap().is_none());

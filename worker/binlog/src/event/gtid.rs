@@ -9,7 +9,7 @@ use crate::{
 
 /// Opens a transaction (or stands before a single DDL statement).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gtid {
+pub struct GtidEvent {
     /// `None`: anonymous, the server runs without GTIDs.
     pub id: Option<Id>,
     /// Bit 0: the transaction may hold statements in statement format.
@@ -26,7 +26,7 @@ pub struct Gtid {
     pub transaction_length: Option<u64>,
 }
 
-impl Gtid {
+impl GtidEvent {
     pub(crate) fn read(mut cursor: Cursor<'_>, anonymous: bool) -> Result<Self, Error> {
         const LOGICAL_CLOCK: u8 = 2;
         const HAS_ORIGINAL: u64 = 1 << 55;

@@ -29,7 +29,7 @@ impl<'a> Rotate<'a> {
 
 /// A transaction of a transactional engine is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Xid(pub u64);
+pub struct XidEvent(pub u64);
 
 /// An XA transaction is prepared, or committed in one phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,12 +56,12 @@ impl<'a> XaPrepare<'a> {
 
 /// No change; it reports the server's position. Never part of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Heartbeat<'a> {
+pub struct HeartbeatEvent<'a> {
     pub file: &'a [u8],
     pub position: u64,
 }
 
-impl<'a> Heartbeat<'a> {
+impl<'a> HeartbeatEvent<'a> {
     /// MariaDB puts a position that does not fit into the header in front of the name, and 0 into the header.
     pub(crate) fn read(header: &Header, mut cursor: Cursor<'a>, flavor: Flavor) -> Result<Self, Error> {
         let position = match (header.log_pos, flavor) {

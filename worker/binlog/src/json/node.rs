@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Node<'a> {
+pub(super) enum JsonNode<'a> {
     Scalar(Scalar<'a>),
     Container(Container<'a>),
 }
@@ -63,18 +63,18 @@ impl Budget {
     }
 }
 
-pub(super) fn read(document: &[u8]) -> Result<Node<'_>, Error> {
+pub(super) fn read(document: &[u8]) -> Result<JsonNode<'_>, Error> {
     match document.split_first() {
-        None => Ok(Node::Scalar(Scalar::Null)),
+        None => Ok(JsonNode::Scalar(Scalar::Null)),
         Some((kind, bytes)) => read_kind(*kind, bytes),
     }
 }
 
-fn read_kind(kind: u8, bytes: &[u8]) -> Result<Node<'_>, Error> {
+fn read_kind(kind: u8, bytes: &[u8]) -> Result<JsonNode<'_>, Error> {
     let what = "a JSON value";
     let mut cursor = Cursor::new(bytes);
-    Ok(Node::Scalar(match kind {
-        0..=3 => return Container::read(bytes, kind & 1 != 0, kind < 2).map(Node::Container),
+    Ok(JsonNode::Scalar(match kind {
+        0..=3 => return Container::read(bytes, kind & 1 != 0, kind < 2).map(JsonNode::Container),
         4 => literal(cursor.u8(what)?)?,
         5 => Scalar::Int(i64::from(cursor.u16(what)? as i16)),
         6 => Scalar::UInt(u64::from(cursor.u16(what)?)),
@@ -166,7 +166,7 @@ impl<'a> Container<'a> {
     }
 
     /// The value of element `index < len`.
-    pub(super) fn value(&self, index: usize) -> Result<Node<'a>, Error> {
+    pub(super) fn value(&self, index: usize) -> Result<JsonNode<'a>, Error> {
         let what = "an entry of a JSON object or array";
         let entries = 2 * self.width() + self.len * self.key_entry_bytes();
         let mut entry = self.at(entries + index * self.value_entry_bytes())?;

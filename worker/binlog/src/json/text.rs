@@ -4,18 +4,18 @@ use std::fmt::Write;
 
 use super::{
     MAX_DEPTH,
-    node::{Budget, Node, Scalar},
+    node::{Budget, JsonNode, Scalar},
 };
 use crate::{Error, cursor::Cursor, decimal::read_decimal};
 
-pub(super) fn write_node(node: Node<'_>, budget: &mut Budget, depth: usize, out: &mut String) -> Result<(), Error> {
+pub(super) fn write_node(node: JsonNode<'_>, budget: &mut Budget, depth: usize, out: &mut String) -> Result<(), Error> {
     budget.node()?;
     let container = match node {
-        Node::Scalar(scalar) => {
+        JsonNode::Scalar(scalar) => {
             budget.bytes(scalar.data_bytes())?;
             return write_scalar(scalar, out);
         }
-        Node::Container(container) => container,
+        JsonNode::Container(container) => container,
     };
     if depth >= MAX_DEPTH {
         return Err(Error::Corrupt { what: "a JSON document is nested too deeply" });

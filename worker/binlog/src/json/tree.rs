@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{
     MAX_DEPTH,
-    node::{Budget, Node, Scalar},
+    node::{Budget, JsonNode, Scalar},
     text::{write_scalar, write_string},
 };
 use crate::Error;
@@ -18,14 +18,14 @@ pub(super) enum Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    pub(super) fn read(node: Node<'a>, budget: &mut Budget, depth: usize) -> Result<Self, Error> {
+    pub(super) fn read(node: JsonNode<'a>, budget: &mut Budget, depth: usize) -> Result<Self, Error> {
         budget.node()?;
         let container = match node {
-            Node::Scalar(scalar) => {
+            JsonNode::Scalar(scalar) => {
                 budget.bytes(scalar.data_bytes())?;
                 return Ok(Self::Scalar(scalar));
             }
-            Node::Container(container) => container,
+            JsonNode::Container(container) => container,
         };
         if depth >= MAX_DEPTH {
             return Err(Error::Corrupt { what: "a JSON document is nested too deeply" });

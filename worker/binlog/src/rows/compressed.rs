@@ -6,10 +6,10 @@
 use crate::{
     cursor::Cursor,
     payload,
-    value::{Reason, Value},
+    value::{Value, ValueProblem},
 };
 
-pub(super) fn unpack(packed: &[u8], limit: u64) -> Result<Value<'_>, Reason> {
+pub(super) fn unpack(packed: &[u8], limit: u64) -> Result<Value<'_>, ValueProblem> {
     const STORED: u8 = 0;
     const DEFLATE: u8 = 8;
     let Some((head, body)) = packed.split_first() else { return Ok(Value::Bytes(&[])) };

@@ -1,6 +1,6 @@
 //! A row that exists longer than its event.
 
-use super::{Plan, Present, RowReader, Rows, RowsKind};
+use super::{DecodePlan, Present, RowReader, Rows, RowsKind};
 
 /// The images of one row as the event has them, to be decoded later.
 #[derive(Debug, Clone)]
@@ -16,7 +16,7 @@ pub struct KeptRow {
 
 impl KeptRow {
     /// Reads the row by the plan that its event was read with. Columns that an image lacks are NULL.
-    pub fn reader<'r>(&'r self, plan: &'r Plan) -> RowReader<'r> {
+    pub fn reader<'r>(&'r self, plan: &'r DecodePlan) -> RowReader<'r> {
         let reader = RowReader::new(plan, self.kind, self.partial_json, &self.data, self.unpacked_bytes);
         reader.with_partial([self.present(0), self.present(1)])
     }

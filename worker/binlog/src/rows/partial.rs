@@ -1,14 +1,14 @@
 //! After images of MySQL's partial updates: JSON values as differences to the before image.
 
 use super::{
-    Plan,
+    DecodePlan,
     plan::{bit, failed, read_value},
 };
 use crate::{Error, cursor::Cursor, json, table_map::ColumnType, value::Value};
 
 /// Reads the after image; values given as differences come out as whole texts.
 pub(super) fn read_after_image<'r>(
-    plan: &Plan,
+    plan: &DecodePlan,
     cursor: &mut Cursor<'r>,
     before: &[Value<'r>],
     after: &mut Vec<Value<'r>>,

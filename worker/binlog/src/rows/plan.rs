@@ -6,17 +6,17 @@ use crate::{
     cursor::{Cursor, uint_le},
     decimal::read_decimal,
     table_map::ColumnType,
-    value::{Reason, SHORT, Value},
+    value::{SHORT, Value, ValueProblem},
 };
 
 /// A table's columns in the order of its images.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct DecodePlan {
     columns: Vec<ColumnType>,
     n_json: usize,
 }
 
-impl Plan {
+impl DecodePlan {
     pub fn new(columns: Vec<ColumnType>) -> Self {
         let n_json = columns.iter().filter(|column| matches!(column, ColumnType::Json { .. })).count();
         Self { columns, n_json }
@@ -37,7 +37,11 @@ impl Plan {
 
 /// Reads one value that is not NULL. `limit` bounds what a compressed value may unpack to.
 #[inline]
-pub(super) fn read_value<'a>(column: ColumnType, cursor: &mut Cursor<'a>, limit: u64) -> Result<Value<'a>, Reason> {
+pub(super) fn read_value<'a>(
+    column: ColumnType,
+    cursor: &mut Cursor<'a>,
+    limit: u64,
+) -> Result<Value<'a>, ValueProblem> {
     Ok(match column {
         ColumnType::Null => Value::Null,
         ColumnType::Int { width } => {
@@ -87,7 +91,7 @@ pub(super) fn read_value<'a>(column: ColumnType, cursor: &mut Cursor<'a>, limit:
 
 /// Bytes behind a little-endian length of `prefix` bytes.
 #[inline(always)]
-fn counted<'a>(cursor: &mut Cursor<'a>, prefix: u8) -> Result<&'a [u8], Reason> {
+fn counted<'a>(cursor: &mut Cursor<'a>, prefix: u8) -> Result<&'a [u8], ValueProblem> {
     let len = match prefix {
         1 => usize::from(cursor.get_array::<1>().ok_or(SHORT)?[0]),
         2 => usize::from(u16::from_le_bytes(cursor.get_array().ok_or(SHORT)?)),
@@ -101,6 +105,6 @@ pub(super) fn bit(bitmap: &[u8], index: usize) -> bool {
 }
 
 #[cold]
-pub(super) fn failed(column: usize, reason: Reason) -> Error {
+pub(super) fn failed(column: usize, reason: ValueProblem) -> Error {
     if reason == SHORT { Error::Truncated { what: "a value of a row" } } else { Error::Value { column, reason } }
 }

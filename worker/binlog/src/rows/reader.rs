@@ -1,7 +1,7 @@
 //! Reads the rows of an event one after the other.
 
 use super::{
-    Plan, Present, RowsKind, partial,
+    DecodePlan, Present, RowsKind, partial,
     plan::{bit, failed, read_value},
 };
 use crate::{Error, cursor::Cursor, value::Value};
@@ -9,7 +9,7 @@ use crate::{Error, cursor::Cursor, value::Value};
 /// Reads row after row into vectors that the caller keeps.
 #[derive(Debug, Clone)]
 pub struct RowReader<'r> {
-    plan: &'r Plan,
+    plan: &'r DecodePlan,
     kind: RowsKind,
     partial_json: bool,
     cursor: Cursor<'r>,
@@ -19,7 +19,13 @@ pub struct RowReader<'r> {
 }
 
 impl<'r> RowReader<'r> {
-    pub(super) fn new(plan: &'r Plan, kind: RowsKind, partial_json: bool, data: &'r [u8], unpacked_bytes: u64) -> Self {
+    pub(super) fn new(
+        plan: &'r DecodePlan,
+        kind: RowsKind,
+        partial_json: bool,
+        data: &'r [u8],
+        unpacked_bytes: u64,
+    ) -> Self {
         Self { plan, kind, partial_json, cursor: Cursor::new(data), unpacked_bytes, partial: [None, None] }
     }
 

@@ -3,7 +3,7 @@
 
 use crate::{
     cursor::Cursor,
-    value::{Reason, SHORT, Value},
+    value::{SHORT, Value, ValueProblem},
 };
 
 /// Bytes of the fraction, and what one unit of it is in microseconds.
@@ -16,7 +16,7 @@ fn fraction(fsp: u8) -> (usize, u32) {
     }
 }
 
-fn read_micros(cursor: &mut Cursor<'_>, fsp: u8) -> Result<u32, Reason> {
+fn read_micros(cursor: &mut Cursor<'_>, fsp: u8) -> Result<u32, ValueProblem> {
     let (n, unit) = fraction(fsp);
     let fraction = cursor.get_uint_be(n).ok_or(SHORT)? as u32;
     if fraction.saturating_mul(unit) >= 1_000_000 {
@@ -25,13 +25,13 @@ fn read_micros(cursor: &mut Cursor<'_>, fsp: u8) -> Result<u32, Reason> {
     Ok(fraction * unit)
 }
 
-pub(super) fn date<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Reason> {
+pub(super) fn date<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValueProblem> {
     let packed = cursor.get_uint_le(3).ok_or(SHORT)?;
     Ok(Value::Date { year: (packed >> 9) as u16, month: (packed >> 5) as u8 & 15, day: packed as u8 & 31 })
 }
 
 /// Decimal digits HHMMSS, signed.
-pub(super) fn old_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Reason> {
+pub(super) fn old_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValueProblem> {
     let [a, b, c] = cursor.get_array().ok_or(SHORT)?;
     let value = i32::from_le_bytes([0, a, b, c]) >> 8;
     let digits = value.unsigned_abs();
@@ -46,7 +46,7 @@ pub(super) fn old_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Reason>
 }
 
 /// Big-endian with the sign bit inverted; a negative time is the complement over the whole value, fraction included.
-pub(super) fn time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, Reason> {
+pub(super) fn time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, ValueProblem> {
     let (n, unit) = fraction(fsp);
     let packed = cursor.get_uint_be(3 + n).ok_or(SHORT)? as i64;
     let value = packed - (1 << (8 * (3 + n) - 1));
@@ -67,7 +67,7 @@ pub(super) fn time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, Re
 }
 
 /// Decimal digits YYYYMMDDHHMMSS.
-pub(super) fn old_date_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Reason> {
+pub(super) fn old_date_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, ValueProblem> {
     let digits = cursor.get_uint_le(8).ok_or(SHORT)?;
     let (date, time) = (digits / 1_000_000, digits % 1_000_000);
     if date > 99_991_231 {
@@ -86,7 +86,7 @@ pub(super) fn old_date_time<'a>(cursor: &mut Cursor<'a>) -> Result<Value<'a>, Re
 }
 
 /// Five bytes big-endian with the top bit set, then the fraction.
-pub(super) fn date_time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, Reason> {
+pub(super) fn date_time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, ValueProblem> {
     let packed = cursor.get_uint_be(5).ok_or(SHORT)?.checked_sub(1 << 39).ok_or("it is negative")?;
     let micros = read_micros(cursor, fsp)?;
     let months = packed >> 22;
@@ -102,7 +102,7 @@ pub(super) fn date_time<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a
     })
 }
 
-pub(super) fn timestamp<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, Reason> {
+pub(super) fn timestamp<'a>(cursor: &mut Cursor<'a>, fsp: u8) -> Result<Value<'a>, ValueProblem> {
     let seconds = u32::from_be_bytes(cursor.get_array().ok_or(SHORT)?);
     Ok(Value::Timestamp { seconds, micros: read_micros(cursor, fsp)?, fsp })
 }

@@ -12,7 +12,7 @@ use crate::{
 /// Properties by column index. What the server did not log is `None`; a column to which a property does not apply has
 /// an entry `None`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Metadata {
+pub struct OptionalMetadata {
     /// `Some(true)`: UNSIGNED.
     pub unsigned: Option<Vec<Option<bool>>>,
     pub names: Option<Vec<String>>,
@@ -35,7 +35,7 @@ pub struct PrimaryKeyPart {
 const WHAT: &str = "the optional metadata of a table map event";
 const NAMES: u8 = 4;
 
-impl Metadata {
+impl OptionalMetadata {
     pub(crate) fn read(optional: &[u8], columns: &[ColumnType]) -> Result<Self, Error> {
         let mut metadata = Self::default();
         let mut cursor = Cursor::new(optional);
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_year_has_a_sign_bit_and_a_bit_column_has_none() {
         let int = ColumnType::Int { width: 4 };
-        let signs = |bits: u8, first| Metadata::read(&[1, 1, bits], &[first, int]).unwrap().unsigned.unwrap();
+        let signs = |bits: u8, first| OptionalMetadata::read(&[1, 1, bits], &[first, int]).unwrap().unsigned.unwrap();
         assert_eq!(signs(0x80, ColumnType::Year), [None, Some(false)]);
         assert_eq!(signs(0x00, ColumnType::Bit { bits: 1 }), [None, Some(false)]);
         assert_eq!(signs(0x40, int), [Some(false), Some(true)]);
@@ -171,9 +171,9 @@ mod tests {
         let (int, point, blob) =
             (ColumnType::Int { width: 4 }, ColumnType::Geometry { prefix: 4 }, ColumnType::Blob { prefix: 2 });
         let columns = [int, point, text, text, text, text, blob];
-        let minimal = Metadata::read(MINIMAL, &columns).unwrap();
+        let minimal = OptionalMetadata::read(MINIMAL, &columns).unwrap();
         assert_eq!((minimal.unsigned.unwrap()[0], minimal.geometry_types), (Some(false), Some(vec![1])));
-        let full = Metadata::read(&[MINIMAL, MORE].concat(), &columns).unwrap();
+        let full = OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns).unwrap();
         assert_eq!(full.names.unwrap(), ["id", "pos", "a", "b", "c", "d", "raw"]);
     }
 }

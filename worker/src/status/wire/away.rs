@@ -5,7 +5,7 @@ use dm_proto::{convert::position_text, pb};
 use jiff::Timestamp;
 
 use super::MAX_TABLES;
-use crate::status::view::{AwayState, AwayTable, View};
+use crate::status::view::{AwayState, AwayTable, StatusView};
 
 const MAX_DDLS: usize = 5;
 const MAX_TEXT_CHARS: usize = 1_000;
@@ -17,7 +17,7 @@ pub(super) fn tables(away: &[AwayTable]) -> Vec<pb::AwayTable> {
 }
 
 /// The leader adds who has come and who is missing.
-pub(super) fn groups(view: &View) -> Vec<pb::ShardingGroup> {
+pub(super) fn groups(view: &StatusView) -> Vec<pb::ShardingGroup> {
     let group = |tables: Vec<&AwayTable>| {
         let first = tables.into_iter().min_by(|a, b| a.position.cmp(&b.position))?;
         Some(pb::ShardingGroup {

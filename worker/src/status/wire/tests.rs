@@ -18,7 +18,7 @@ fn id() -> SubtaskId {
     SubtaskId::new(TaskName::parse("shop").unwrap(), SourceId::parse("s1").unwrap())
 }
 
-fn view(unit_view: UnitView) -> View {
+fn view(unit_view: UnitView) -> StatusView {
     let mut view = Board::new().open(id(), Epoch(3), 1).read();
     view.stage = Stage::Running;
     view.unit = Some(UnitKind::Sync);
@@ -26,21 +26,21 @@ fn view(unit_view: UnitView) -> View {
     view
 }
 
-fn sync_of(view: &View, now_secs: i64) -> pb::SyncStatus {
+fn sync_of(view: &StatusView, now_secs: i64) -> pb::SyncStatus {
     match status(&id(), view, UnixMillis(now_secs * 1_000)).status {
         Some(Status::Sync(sync)) => sync,
         other => panic!("{other:?}"),
     }
 }
 
-fn load_of(view: &View) -> pb::LoadStatus {
+fn load_of(view: &StatusView) -> pb::LoadStatus {
     match status(&id(), view, UnixMillis(0)).status {
         Some(Status::Load(load)) => load,
         other => panic!("{other:?}"),
     }
 }
 
-fn caught_up() -> View {
+fn caught_up() -> StatusView {
     let place = Location::new(BinlogPosition { file: "bin.000003".into(), offset: 1234 }, None);
     let mut view = view(UnitView::Sync(SyncView {
         source: place.clone(),

@@ -20,7 +20,7 @@ use dm_mysql::{
 use dm_sync_core::{
     chunk::{
         copy::{Copy, Verb},
-        ledger::{Job, Ledger},
+        ledger::{ChunkJob, Ledger},
         timeline::SnapshotPosition,
     },
     sqlgen,
@@ -31,14 +31,14 @@ use tracing::{debug, warn};
 
 use super::{
     error::Error,
-    identity::{self, Identity},
-    source::{MAX_KEY_BYTES, values},
+    identity::{self, TableIdentity},
     read_view,
+    source::{MAX_KEY_BYTES, values},
 };
 use crate::unit::{
     end::{Leave, Stop},
     table_snapshot::RowBatch,
-    target::writer::{Refusal, Writer},
+    target::writer::{WriteRefusal, Writer},
 };
 
 /// A transaction is full at so many bytes of statements …
@@ -58,13 +58,13 @@ const QUEUE: usize = 2;
 pub(super) struct TableCopy {
     pub(super) copy: Copy,
     /// As it was in the list of tables.
-    pub(super) identity: Identity,
+    pub(super) identity: TableIdentity,
     pub(super) verb: Verb,
 }
 
 /// What all pairs of connections of a round share.
 #[derive(Debug)]
-pub(super) struct Round {
+pub(super) struct CopyRound {
     pub(super) target: Arc<FenceTarget>,
     pub(super) stop: Stop,
     pub(super) filter: Option<String>,
@@ -74,7 +74,7 @@ pub(super) struct Round {
     pub(super) statement_bytes: usize,
     /// See [`MAX_SHRINKS`].
     pub(super) n_shrinks: u32,
-    pub(super) jobs: Mutex<VecDeque<Job>>,
+    pub(super) jobs: Mutex<VecDeque<ChunkJob>>,
     /// Tables whose structure has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
@@ -95,7 +95,7 @@ pub(super) enum PairEnd {
 
 /// Rows of one target transaction.
 #[derive(Debug)]
-struct Batch {
+struct ChunkBatch {
     statements: Vec<SqlWrite>,
     n_rows: u64,
     n_bytes: u64,
@@ -128,7 +128,7 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Copies chunks until there is none left, or until something ends it.
-pub(super) async fn pair(round: Arc<Round>, mut reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
+pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
     let end = loop {
         if round.stop.is_requested() {
             break PairEnd::Drained;
@@ -150,9 +150,9 @@ pub(super) async fn pair(round: Arc<Round>, mut reader: Conn, mut writer: Writer
 }
 
 async fn chunk_pair(
-    round: &Round,
+    round: &CopyRound,
     table: &TableCopy,
-    job: Job,
+    job: ChunkJob,
     reader: &mut Conn,
     writer: &mut Writer,
 ) -> Option<PairEnd> {
@@ -187,12 +187,12 @@ async fn chunk_pair(
 }
 
 async fn read_chunk(
-    round: &Round,
+    round: &CopyRound,
     table: &TableCopy,
     chunk: &dm_sync_core::chunk::Chunk,
     number: u32,
     reader: &mut Conn,
-    tx: mpsc::Sender<Batch>,
+    tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
     let sql = table.copy.select(chunk, round.filter.as_deref(), table.copy.key().is_some());
     let mut answer = match reader.query_iter(sql).await {
@@ -320,9 +320,9 @@ impl OpenBatch {
         RowBatch { inserts: self.statements, conditions: self.conditions, n_rows: self.n_rows as u64 }
     }
 
-    fn finish(mut self, last_key: Option<Vec<u8>>, is_last: bool) -> Batch {
+    fn finish(mut self, last_key: Option<Vec<u8>>, is_last: bool) -> ChunkBatch {
         self.close_statement();
-        Batch {
+        ChunkBatch {
             statements: self.statements,
             n_rows: self.n_rows as u64,
             n_bytes: self.n_bytes as u64,
@@ -333,11 +333,11 @@ impl OpenBatch {
 }
 
 async fn write_chunk(
-    round: &Round,
-    mut job: Job,
+    round: &CopyRound,
+    mut job: ChunkJob,
     is_resumable: bool,
     writer: &mut Writer,
-    mut rx: mpsc::Receiver<Batch>,
+    mut rx: mpsc::Receiver<ChunkBatch>,
 ) -> WriteEnd {
     let stop = async {
         round.stop.requested().await;
@@ -373,8 +373,8 @@ async fn write_chunk(
         crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
         if let Err(refusal) = writer.write(&statements).await {
             return WriteEnd::Left(match refusal {
-                Refusal::Leave(leave) => leave,
-                Refusal::Data { number, message } => {
+                WriteRefusal::Leave(leave) => leave,
+                WriteRefusal::Data { number, message } => {
                     let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
                     if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {
                         return WriteEnd::TooLarge(error);

@@ -6,7 +6,7 @@ use dm_model::{
 };
 use dm_mysql::workaround;
 use dm_sync_core::{
-    chunk::{self, ledger::Corrupt, timeline::Unordered},
+    chunk::{self, ledger::CorruptPlan, timeline::Unordered},
     literal, mapping,
 };
 
@@ -159,7 +159,7 @@ pub enum Error {
     #[error("`{option}` in extra-args cannot be honoured")]
     Option { option: String },
     #[error(transparent)]
-    Corrupt(#[from] Corrupt),
+    Corrupt(#[from] CorruptPlan),
 }
 
 impl Error {

@@ -16,14 +16,14 @@ use super::error::Error;
 
 /// What identifies a table. Parts that are not known count as equal.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Identity {
+pub(super) struct TableIdentity {
     /// When it was created or altered last, in the server's words.
     pub(super) created: Option<String>,
     /// The table's number in the storage engine. It changes with TRUNCATE, with a rebuild, and when names are swapped.
     pub(super) number: Option<u64>,
 }
 
-impl Identity {
+impl TableIdentity {
     /// False when the other one is certainly another table, or was altered since.
     pub(super) fn may_be(&self, other: &Self) -> bool {
         fn is_same<T: PartialEq>(a: &Option<T>, b: &Option<T>) -> bool {
@@ -44,7 +44,7 @@ impl Identity {
 }
 
 /// All tables as they are now: these lists of the server do not depend on the connection's view.
-pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, Identity>, Error> {
+pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
     let sql = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema \
                NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
     let times: Vec<(String, String, Option<String>)> = conn.query(sql).await.map_err(Error::Read)?;
@@ -52,21 +52,21 @@ pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, Identity>
     let identity = |(schema, table, created): (String, String, Option<String>)| {
         let table = TableName { schema, table };
         let number = innodb_name(&table).and_then(|name| numbers.get(&name).copied());
-        (table, Identity { created, number })
+        (table, TableIdentity { created, number })
     };
     Ok(times.into_iter().map(identity).collect())
 }
 
 /// When the table was altered last, as this connection's server says now. A reader asks at the end of a chunk, while it
 /// still holds the metadata lock: MariaDB shows new columns to an older view, with values that never existed.
-pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option<Identity>, mysql_async::Error> {
+pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option<TableIdentity>, mysql_async::Error> {
     let sql = format!(
         "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
         literal(&table.schema),
         literal(&table.table)
     );
     let created: Option<Option<String>> = conn.query_first(sql).await?;
-    Ok(created.map(|created| Identity { created, number: None }))
+    Ok(created.map(|created| TableIdentity { created, number: None }))
 }
 
 async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, Error> {
@@ -98,8 +98,8 @@ fn without_partition(name: &str) -> &str {
 mod tests {
     use super::*;
 
-    fn identity(created: Option<&str>, number: Option<u64>) -> Identity {
-        Identity { created: created.map(str::to_owned), number }
+    fn identity(created: Option<&str>, number: Option<u64>) -> TableIdentity {
+        TableIdentity { created: created.map(str::to_owned), number }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Options that change which rows are copied are followed or refused. Options that only concern files are listed in
 //! `ignored`, for the log. Pure.
 
-pub(super) use dm_config::task::extra_args::Consistency;
+pub(super) use dm_config::task::extra_args::SnapshotConsistency;
 use dm_config::{
     SubtaskConfig,
     task::{OnDuplicate, extra_args::ExtraArgs},
@@ -14,20 +14,20 @@ use super::error::Error;
 use crate::unit::config::n_appliers;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Options {
+pub(super) struct CopyOptions {
     /// How many chunks are copied at the same time. Each has a source connection and a target connection.
     pub(super) n_pairs: usize,
     pub(super) chunk_bytes: u64,
     pub(super) chunk_rows: u64,
     /// The task's `where`.
     pub(super) filter: Option<String>,
-    pub(super) consistency: Consistency,
+    pub(super) consistency: SnapshotConsistency,
     pub(super) on_duplicate: OnDuplicate,
     /// Settings that have no effect here.
     pub(super) ignored: Vec<String>,
 }
 
-impl Options {
+impl CopyOptions {
     /// More connections do not make the copy faster, because the target is the bottleneck.
     pub(super) const MAX_PAIRS: usize = 8;
 
@@ -69,12 +69,12 @@ mod tests {
 
     #[test]
     fn both_limits_bound_a_chunk() {
-        let options = Options {
+        let options = CopyOptions {
             n_pairs: 1,
             chunk_bytes: 64 << 20,
             chunk_rows: 1000,
             filter: None,
-            consistency: Consistency::Auto,
+            consistency: SnapshotConsistency::Auto,
             on_duplicate: OnDuplicate::Replace,
             ignored: Vec::new(),
         };

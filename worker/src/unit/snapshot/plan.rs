@@ -19,10 +19,10 @@ use dm_mysql::{
     },
     schema::TableEntry,
 };
-use dm_rules::route::{Target, Way};
+use dm_rules::route::{Reachability, RouteTarget};
 use dm_sync_core::chunk::{
     ChunkKey,
-    family::{CopyState, Families},
+    family::{CopyFamilies, CopyState},
     ledger::planned,
     revision::{self, Clearing, CopyDecision, Leftover, OwnRows, SameTable, Unfinished},
     timeline::SnapshotPosition,
@@ -31,12 +31,13 @@ use mysql_async::Conn;
 use tracing::{info, warn};
 
 use super::{
-    Estimated, Snapshot, copy::locked, error::Error, identity::Identity, planned_table::PlannedTable, source, target, read_view,
+    Estimated, SnapshotRun, copy::locked, error::Error, identity::TableIdentity, planned_table::PlannedTable,
+    read_view, source, target,
 };
 use crate::unit::{
     config::checks_foreign_keys,
     end::{Leave, UnitEnd},
-    target::writer::{Refusal, Writer},
+    target::writer::{WriteRefusal, Writer},
 };
 
 /// Rows that one DELETE removes while a table is emptied.
@@ -44,10 +45,10 @@ const EMPTY_ROWS: u64 = 10_000;
 
 /// A source table and its target table.
 #[derive(Debug)]
-pub(super) struct Routed {
+pub(super) struct RoutedTable {
     pub(super) entry: TableEntry,
-    pub(super) identity: Identity,
-    pub(super) target: Target,
+    pub(super) identity: TableIdentity,
+    pub(super) target: RouteTarget,
     /// No other table of this task feeds the target table, neither from this source nor from another. Other tasks may.
     pub(super) is_alone: bool,
 }
@@ -60,12 +61,12 @@ struct TablePlan {
     known: PlannedTable,
 }
 
-impl Snapshot<'_> {
+impl SnapshotRun<'_> {
     pub(super) fn route(
         &self,
         entries: Vec<TableEntry>,
-        mut identities: BTreeMap<TableName, Identity>,
-    ) -> Result<BTreeMap<TableName, Routed>, Error> {
+        mut identities: BTreeMap<TableName, TableIdentity>,
+    ) -> Result<BTreeMap<TableName, RoutedTable>, Error> {
         let context = &self.ownership.context;
         let mut n_feeders: BTreeMap<TableName, u32> = BTreeMap::new();
         let mut routed = Vec::with_capacity(entries.len());
@@ -75,10 +76,10 @@ impl Snapshot<'_> {
             routed.push((entry, to));
         }
         let with_feeders = routed.into_iter().map(|(entry, target)| {
-            let has_others = self.ownership.others.way_to(&target.table) != Way::None;
+            let has_others = self.ownership.others.way_to(&target.table) != Reachability::None;
             let is_alone = !has_others && n_feeders.get(&target.table) == Some(&1);
             let identity = identities.remove(&entry.name).unwrap_or_default();
-            (entry.name.clone(), Routed { entry, identity, target, is_alone })
+            (entry.name.clone(), RoutedTable { entry, identity, target, is_alone })
         });
         Ok(with_feeders.collect())
     }
@@ -86,7 +87,7 @@ impl Snapshot<'_> {
     /// Makes the whole plan, with the view at `from`.
     pub(super) async fn plan_all(
         &mut self,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
@@ -106,7 +107,7 @@ impl Snapshot<'_> {
     async fn plan_tables(
         &mut self,
         old: &[TableName],
-        tables: Vec<(&TableName, &Routed)>,
+        tables: Vec<(&TableName, &RoutedTable)>,
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
@@ -136,7 +137,7 @@ impl Snapshot<'_> {
     async fn plan_table(
         &self,
         name: &TableName,
-        routed: &Routed,
+        routed: &RoutedTable,
         (create_sql, structure): (String, Table),
         from: &mut Conn,
         to: &mut Conn,
@@ -165,7 +166,7 @@ impl Snapshot<'_> {
             statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
         }
         if !statements.is_empty() {
-            writer.write(&statements).await.map_err(Refusal::into_leave)?;
+            writer.write(&statements).await.map_err(WriteRefusal::into_leave)?;
         }
         let mut ledger = locked(&self.ledger);
         for table in old {
@@ -184,7 +185,7 @@ impl Snapshot<'_> {
     /// cannot be continued, begin again.
     pub(super) async fn revise(
         &mut self,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
@@ -223,7 +224,7 @@ impl Snapshot<'_> {
     /// The verdict about each unfinished table; `None` for one that is gone.
     async fn judge_unfinished(
         &self,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
     ) -> Result<BTreeMap<TableName, Option<CopyDecision>>, Error> {
@@ -244,8 +245,8 @@ impl Snapshot<'_> {
         Ok(verdicts)
     }
 
-    pub(super) fn families(&self) -> Families {
-        Families::new(self.known.iter().map(|(name, known)| (name, &known.structure)))
+    pub(super) fn families(&self) -> CopyFamilies {
+        CopyFamilies::new(self.known.iter().map(|(name, known)| (name, &known.structure)))
     }
 
     /// Stores which tables have to begin again because of their foreign keys, and returns whether there are any. A
@@ -253,7 +254,7 @@ impl Snapshot<'_> {
     async fn mark_children(
         &self,
         verdicts: &BTreeMap<TableName, Option<CopyDecision>>,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         to: &mut Conn,
         writer: &mut Writer,
     ) -> Result<bool, Leave> {
@@ -273,7 +274,7 @@ impl Snapshot<'_> {
             }
             let Some(row) = ledger.row_to_begin_again(name) else { continue };
             info!(table = %name, "foreign keys need the table at the new snapshot position");
-            writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(Refusal::into_leave)?;
+            writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_leave)?;
             locked(&self.ledger).put(row);
             is_any_marked = true;
         }
@@ -282,7 +283,7 @@ impl Snapshot<'_> {
 
     /// All rows of the target table are this copy's if it was empty when the copy was planned, and has no more rows than the copy
     /// has written.
-    async fn own_rows(&self, name: &TableName, routed: &Routed, to: &mut Conn) -> Result<OwnRows, Error> {
+    async fn own_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<OwnRows, Error> {
         let may_be_ours = routed.is_alone && self.known.get(name).is_some_and(|known| known.found_empty);
         let n_written = locked(&self.ledger).n_written(name);
         let are_ours = may_be_ours && !target::has_more_than(to, &routed.target.table, n_written).await?;
@@ -296,9 +297,9 @@ impl Snapshot<'_> {
     async fn judge(
         &self,
         name: &TableName,
-        routed: &Routed,
+        routed: &RoutedTable,
         now: &Table,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         to: &mut Conn,
     ) -> Result<CopyDecision, Error> {
         let then = self.known.get(name);
@@ -338,7 +339,7 @@ impl Snapshot<'_> {
     async fn clear(
         &self,
         name: &TableName,
-        routed: &Routed,
+        routed: &RoutedTable,
         now: &Table,
         to: &mut Conn,
         writer: &mut Writer,
@@ -361,7 +362,7 @@ impl Snapshot<'_> {
             Clearing::Nothing => Ok(()),
             Clearing::Drop => {
                 warn!(table = %name, %target, "the source's structure has changed: the target table is made again");
-                writer.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(Refusal::into_leave)
+                writer.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_leave)
             }
             Clearing::Delete => {
                 warn!(table = %name, %target, "emptying the target table to copy it again");
@@ -373,7 +374,7 @@ impl Snapshot<'_> {
     async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), Leave> {
         let delete = SqlWrite::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"));
         loop {
-            let affected = writer.write(std::slice::from_ref(&delete)).await.map_err(Refusal::into_leave)?;
+            let affected = writer.write(std::slice::from_ref(&delete)).await.map_err(WriteRefusal::into_leave)?;
             if affected.first() == Some(&0) {
                 return Ok(());
             }
@@ -383,7 +384,7 @@ impl Snapshot<'_> {
         }
     }
 
-    pub(super) fn estimate(&self, tables: &BTreeMap<TableName, Routed>, view: &SnapshotPosition) {
+    pub(super) fn estimate(&self, tables: &BTreeMap<TableName, RoutedTable>, view: &SnapshotPosition) {
         let mut estimated = Estimated { view: view.clone(), ..Estimated::default() };
         let ledger = locked(&self.ledger);
         for routed in ledger.tables().filter_map(|table| tables.get(table)) {

@@ -3,13 +3,13 @@
 use dm_ddl::table::Table;
 use dm_mysql::fence::structure::{CopiedTable, StructureRow};
 
-use super::{error::Error, identity::Identity, source};
+use super::{error::Error, identity::TableIdentity, source};
 
 /// A source table as it was when its copy was planned.
 #[derive(Debug, Clone)]
 pub(super) struct PlannedTable {
     pub(super) structure: Table,
-    pub(super) identity: Identity,
+    pub(super) identity: TableIdentity,
     /// The target table had no rows then. So all its rows come from this copy, unless others have written to it since.
     /// False when that is not known.
     pub(super) found_empty: bool,
@@ -30,7 +30,7 @@ impl PlannedTable {
         let copied = row.copied.clone().unwrap_or_default();
         Ok(Self {
             structure: source::parse(&row.table, &row.create_sql)?,
-            identity: Identity { created: copied.created, number: copied.table_id },
+            identity: TableIdentity { created: copied.created, number: copied.table_id },
             found_empty: copied.target_was_empty,
         })
     }

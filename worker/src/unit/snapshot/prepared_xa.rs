@@ -9,8 +9,8 @@ use tracing::warn;
 
 use super::{
     error::Error,
-    options::Consistency,
-    read_view::{self, View},
+    options::SnapshotConsistency,
+    read_view::{self, ReadView},
 };
 use crate::unit::source::Source;
 
@@ -26,9 +26,9 @@ pub(super) async fn open_view(
     source: &Source,
     conn: &mut Conn,
     n: usize,
-    consistency: Consistency,
+    consistency: SnapshotConsistency,
     tables: &[TableName],
-) -> Result<View, Error> {
+) -> Result<ReadView, Error> {
     let mut names = Vec::new();
     for _ in 0..TRIES {
         let view = read_view::open(source, n, consistency, tables).await?;

@@ -21,12 +21,12 @@ const MIN_ROWS: u64 = 20;
 const MAX_TABLES: usize = 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Meter {
+pub(super) struct CopyMeter {
     /// Times and bytes, oldest first.
     seen: VecDeque<(u64, u64)>,
 }
 
-impl Meter {
+impl CopyMeter {
     /// The view at `now_ms` of any clock that does not go back. `estimated`: rows and bytes of each table, as the
     /// source estimates them.
     pub(super) fn view(
@@ -137,14 +137,14 @@ mod tests {
         }
     }
 
-    fn view(meter: &mut Meter, now_ms: u64, tables: Vec<TableCounts>) -> LoadView {
+    fn view(meter: &mut CopyMeter, now_ms: u64, tables: Vec<TableCounts>) -> LoadView {
         let estimated = BTreeMap::from([(TableName::new("s", "t"), (100, 7_777))]);
         meter.view(now_ms, &counts(tables), &estimated, Location::default())
     }
 
     #[test]
     fn the_rate_is_recent_and_tells_when_it_ends() {
-        let mut meter = Meter::default();
+        let mut meter = CopyMeter::default();
         let first = view(&mut meter, 0, vec![table("t", 0, 0)]);
         assert_eq!((first.eta_seconds, first.total_rows, first.total_bytes), (None, 100, 7_777));
         let next = view(&mut meter, 2_000, vec![table("t", 20, 1)]);
@@ -157,21 +157,21 @@ mod tests {
 
     #[test]
     fn chunks_that_are_done_say_more_than_the_source() {
-        let view = view(&mut Meter::default(), 0, vec![table("t", 600, 3)]);
+        let view = view(&mut CopyMeter::default(), 0, vec![table("t", 600, 3)]);
         assert_eq!((view.total_rows, view.total_bytes), (800, 8_000));
     }
 
     #[test]
     fn low_guesses_never_show_more_than_all_and_done_is_done() {
-        let more = view(&mut Meter::default(), 0, vec![table("t", 500, 2)]);
+        let more = view(&mut CopyMeter::default(), 0, vec![table("t", 500, 2)]);
         assert_eq!(more.total_rows, 500);
-        let done = view(&mut Meter::default(), 0, vec![table("t", 50, 4)]);
+        let done = view(&mut CopyMeter::default(), 0, vec![table("t", 50, 4)]);
         assert_eq!((done.total_rows, done.total_bytes), (50, 500));
     }
 
     #[test]
     fn tables_being_copied_come_first() {
-        let view = view(&mut Meter::default(), 0, vec![table("a", 5, 4), table("b", 0, 0), table("c", 5, 1)]);
+        let view = view(&mut CopyMeter::default(), 0, vec![table("a", 5, 4), table("b", 0, 0), table("c", 5, 1)]);
         let names: Vec<_> = view.tables.iter().map(|table| table.table.table.as_str()).collect();
         assert_eq!(names, ["c", "b", "a"]);
     }

@@ -11,12 +11,12 @@ use dm_sync_core::chunk::timeline::SnapshotPosition;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
 
-use super::{error::Error, options::Consistency};
+use super::{error::Error, options::SnapshotConsistency};
 use crate::unit::source::Source;
 
 /// Connections with one snapshot position.
 #[derive(Debug)]
-pub(super) struct View {
+pub(super) struct ReadView {
     pub(super) readers: Vec<Conn>,
     pub(super) snapshot_position: SnapshotPosition,
 }
@@ -32,24 +32,26 @@ const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 pub(super) async fn open(
     source: &Source,
     n: usize,
-    consistency: Consistency,
+    consistency: SnapshotConsistency,
     tables: &[TableName],
-) -> Result<View, Error> {
+) -> Result<ReadView, Error> {
     let Source { connector: source, facts, .. } = source;
     let mut readers = Vec::with_capacity(n);
     for _ in 0..n.max(1) {
         readers.push(reader(source).await?);
     }
     let server = one_server(&mut readers).await?;
-    let view =
-        |readers, location| View { readers, snapshot_position: SnapshotPosition { server: server.clone(), location } };
-    let without_lock = matches!(consistency, Consistency::Auto | Consistency::None);
+    let view = |readers, location| ReadView {
+        readers,
+        snapshot_position: SnapshotPosition { server: server.clone(), location },
+    };
+    let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
     if without_lock && facts.flavor == Flavor::MariaDb && facts.log_bin {
         if let Some(location) = told_by_server(&mut readers).await? {
             info!(%location, "consistent view without a lock");
             return Ok(view(readers, location));
         }
-        if consistency == Consistency::None {
+        if consistency == SnapshotConsistency::None {
             // With a single connection its position is always right.
             readers.truncate(1);
             if let Some(location) = told_by_server(&mut readers).await? {
@@ -166,15 +168,15 @@ async fn told_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error>
 }
 
 /// True when the source is locked against writes that concern this copy.
-async fn lock(conn: &mut Conn, consistency: Consistency, tables: &[TableName]) -> Result<bool, Error> {
-    if consistency == Consistency::None {
+async fn lock(conn: &mut Conn, consistency: SnapshotConsistency, tables: &[TableName]) -> Result<bool, Error> {
+    if consistency == SnapshotConsistency::None {
         return Ok(false);
     }
     conn.query_drop(format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_SECONDS}")).await.map_err(Error::Read)?;
-    if matches!(consistency, Consistency::Auto | Consistency::Flush) {
+    if matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::Flush) {
         match conn.query_drop("FLUSH TABLES WITH READ LOCK").await {
             Ok(()) => return Ok(true),
-            Err(error) if consistency == Consistency::Auto && is_refusal(&error) => {
+            Err(error) if consistency == SnapshotConsistency::Auto && is_refusal(&error) => {
                 warn!(%error, "no global read lock; trying to lock the tables");
             }
             Err(error) => return Err(Error::NoView(Some(error))),
@@ -186,7 +188,7 @@ async fn lock(conn: &mut Conn, consistency: Consistency, tables: &[TableName]) -
     let names: Vec<String> = tables.iter().map(|table| format!("{table} READ")).collect();
     match conn.query_drop(format!("LOCK TABLES {}", names.join(", "))).await {
         Ok(()) => Ok(true),
-        Err(error) if consistency == Consistency::Auto && is_refusal(&error) => {
+        Err(error) if consistency == SnapshotConsistency::Auto && is_refusal(&error) => {
             warn!(%error, "no table locks");
             Ok(false)
         }

@@ -28,14 +28,15 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use super::{
-    Snapshot,
-    copy::{PairEnd, Round, TableCopy, locked, pair},
+    SnapshotRun,
+    copy::{CopyRound, PairEnd, TableCopy, locked, pair},
     error::Error,
     identity,
+    plan::RoutedTable,
     planned_table::PlannedTable,
-    plan::Routed,
-    prepared_xa, source, target,
-    read_view::{self, View},
+    prepared_xa,
+    read_view::{self, ReadView},
+    source, target,
 };
 use crate::unit::{
     end::{Failure, Leave, Stop, UnitEnd},
@@ -55,7 +56,7 @@ pub(super) enum RoundEnd {
     Again(Option<Error>),
 }
 
-impl Snapshot<'_> {
+impl SnapshotRun<'_> {
     pub(super) async fn round(&mut self) -> Result<RoundEnd, Leave> {
         let (mut view, tables) = match self.open_view().await {
             Ok(opened) => opened,
@@ -85,7 +86,7 @@ impl Snapshot<'_> {
     }
 
     /// Opens a view for which the list of tables is complete.
-    async fn open_view(&self) -> Result<(View, BTreeMap<TableName, Routed>), Error> {
+    async fn open_view(&self) -> Result<(ReadView, BTreeMap<TableName, RoutedTable>), Error> {
         let ownership = self.ownership;
         let mut conn = ownership.source.connector.connect().await?;
         match conn.query_drop("SET SESSION information_schema_stats_expiry = 0").await {
@@ -130,7 +131,7 @@ impl Snapshot<'_> {
     /// Plans, and prepares the copy of what is left.
     async fn prepare(
         &mut self,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
     ) -> Result<BTreeMap<TableName, TableCopy>, Leave> {
@@ -166,8 +167,8 @@ impl Snapshot<'_> {
     pub(super) fn begun(
         &self,
         name: &TableName,
-        routed: &Routed,
-        tables: &BTreeMap<TableName, Routed>,
+        routed: &RoutedTable,
+        tables: &BTreeMap<TableName, RoutedTable>,
     ) -> PartiallyCopied {
         let ledger = locked(&self.ledger);
         let is_shard = |other: &&TableName| tables.get(*other).is_some_and(|it| it.target.table == routed.target.table);
@@ -178,7 +179,7 @@ impl Snapshot<'_> {
 
     async fn plan(
         &mut self,
-        tables: &BTreeMap<TableName, Routed>,
+        tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
@@ -195,7 +196,7 @@ impl Snapshot<'_> {
     fn compile(
         &self,
         name: &TableName,
-        routed: &Routed,
+        routed: &RoutedTable,
         known: &PlannedTable,
         target_structure: &Table,
         begun: PartiallyCopied,
@@ -233,7 +234,7 @@ impl Snapshot<'_> {
         Ok(TableCopy { copy, identity: routed.identity.clone(), verb })
     }
 
-    async fn copy(&mut self, view: View, tables: BTreeMap<TableName, TableCopy>) -> Result<RoundEnd, Leave> {
+    async fn copy(&mut self, view: ReadView, tables: BTreeMap<TableName, TableCopy>) -> Result<RoundEnd, Leave> {
         let mut jobs = VecDeque::new();
         {
             let ledger = locked(&self.ledger);
@@ -245,7 +246,7 @@ impl Snapshot<'_> {
         let statement_bytes = super::options::statement_bytes(&self.ownership.config);
         // Ends the pairs of this round, but not the unit.
         let stop = Stop { drain: self.stop.drain.child_token(), kill: self.stop.kill.clone() };
-        let round = Arc::new(Round {
+        let round = Arc::new(CopyRound {
             target: Arc::clone(&self.ownership.target),
             stop: stop.clone(),
             filter: self.options.filter.clone(),

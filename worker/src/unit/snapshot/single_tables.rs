@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::Purpose;
-use dm_rules::route::Target;
+use dm_rules::route::RouteTarget;
 use dm_sync_core::chunk::{copy::Verb, timeline::SnapshotPosition};
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
@@ -15,9 +15,9 @@ use mysql_async::{Conn, prelude::Queryable};
 use super::{
     copy::{OpenBatch, TableCopy},
     error::Error,
-    identity::{self, Identity},
-    options::{self, Options},
-    prepared_xa, source, target, read_view,
+    identity::{self, TableIdentity},
+    options::{self, CopyOptions},
+    prepared_xa, read_view, source, target,
 };
 use crate::unit::{
     end::Leave,
@@ -29,20 +29,20 @@ use crate::unit::{
 #[derive(Debug)]
 pub struct SingleTables;
 
-struct Opened {
+struct OpenedSnapshot {
     ownership: Arc<Ownership>,
-    options: Options,
+    options: CopyOptions,
     reader: Conn,
     position: SnapshotPosition,
     tables: SourceTables,
     /// From before the view.
-    identities: BTreeMap<TableName, Identity>,
+    identities: BTreeMap<TableName, TableIdentity>,
     create_sqls: BTreeMap<TableName, String>,
 }
 
 impl Snapshots for SingleTables {
     fn has_condition(&self, ownership: &Ownership) -> bool {
-        Options::of(&ownership.config).is_ok_and(|options| options.filter.is_some())
+        CopyOptions::of(&ownership.config).is_ok_and(|options| options.filter.is_some())
     }
 
     fn open(
@@ -50,16 +50,20 @@ impl Snapshots for SingleTables {
         ownership: Arc<Ownership>,
         tables: SourceTables,
     ) -> BoxFuture<'static, Result<Box<dyn TableSnapshot>, Leave>> {
-        Box::pin(async move { Ok(Box::new(Opened::new(ownership, tables).await?) as Box<dyn TableSnapshot>) })
+        Box::pin(async move { Ok(Box::new(OpenedSnapshot::new(ownership, tables).await?) as Box<dyn TableSnapshot>) })
     }
 }
 
-impl TableSnapshot for Opened {
+impl TableSnapshot for OpenedSnapshot {
     fn position(&self) -> SnapshotPosition {
         self.position.clone()
     }
 
-    fn ensure_target<'a>(&'a mut self, table: &'a TableName, to: &'a Target) -> BoxFuture<'a, Result<Table, Leave>> {
+    fn ensure_target<'a>(
+        &'a mut self,
+        table: &'a TableName,
+        to: &'a RouteTarget,
+    ) -> BoxFuture<'a, Result<Table, Leave>> {
         Box::pin(async move {
             let mut conn = self.ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?;
             let schemas = [(table.schema.clone(), to.table.schema.clone())];
@@ -76,9 +80,9 @@ impl TableSnapshot for Opened {
     }
 }
 
-impl Opened {
+impl OpenedSnapshot {
     async fn new(ownership: Arc<Ownership>, tables: SourceTables) -> Result<Self, Error> {
-        let options = Options::of(&ownership.config)?;
+        let options = CopyOptions::of(&ownership.config)?;
         let mut conn = ownership.source.connector.connect().await?;
         let identities = identity::all(&mut conn).await?;
         let names: Vec<TableName> = tables.values().flatten().map(|(entry, _)| entry.name.clone()).collect();

@@ -14,12 +14,12 @@ use dm_rules::online_ddl::{OnlineDdl, TableKind};
 use dm_sync_core::chunk::{
     Chunk, ChunkKey, Estimate, Order, from_bounds,
     probe::Probes,
-    ranges::{Question, Ranges},
+    ranges::{RangeQuestion, Ranges},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use tracing::warn;
 
-use super::{error::Error, options::Options};
+use super::{error::Error, options::CopyOptions};
 use crate::unit::target::is_not_transactional;
 
 /// The size of the columns `lower_key` and `upper_key`.
@@ -69,7 +69,7 @@ pub(super) async fn split(
     table: &TableName,
     structure: &Table,
     entry: &TableEntry,
-    options: &Options,
+    options: &CopyOptions,
 ) -> Result<Vec<Chunk>, Error> {
     if entry.engine.as_deref().is_some_and(is_not_transactional) {
         warn!(%table, engine = ?entry.engine, "the source table belongs to no consistent view: do not write to it while it is copied");
@@ -83,11 +83,11 @@ pub(super) async fn split(
         let mut ranges = Ranges::new(table, structure, &key, estimate, chunk_bytes);
         while let Some(question) = ranges.question() {
             let numbers = match question {
-                Question::MinMax(sql) => {
+                RangeQuestion::MinMax(sql) => {
                     let row = ask(conn, sql).await?;
                     row.as_ref().map(|row| values(row).into_iter().map(number).collect()).unwrap_or_default()
                 }
-                Question::Rows(sql) => expected_rows(ask(conn, sql).await?.as_ref()),
+                RangeQuestion::Rows(sql) => expected_rows(ask(conn, sql).await?.as_ref()),
             };
             ranges.answer(&numbers);
         }

@@ -6,7 +6,7 @@
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
 use dm_mysql::{ServerFacts, schema};
-use dm_rules::route::Target;
+use dm_rules::route::RouteTarget;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
 
@@ -79,7 +79,7 @@ pub(super) async fn ensure_table(
     to: &mut Conn,
     table: &TableName,
     create_sql: &str,
-    target: &Target,
+    target: &RouteTarget,
     ownership: &Ownership,
 ) -> Result<Table, Error> {
     let mut found = schema::create_table(to, &target.table).await?;

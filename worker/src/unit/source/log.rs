@@ -13,7 +13,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Connector, Purpose, ServerFacts, facts,
-    replica::{Begin, Events, Replica},
+    replica::{DumpStart, Events, Replica},
 };
 use mysql_async::{Conn, GnoInterval, Sid, prelude::Queryable};
 use tokio::{
@@ -55,7 +55,7 @@ pub enum FromSource {
 
 /// Which stream to open, and under which ids.
 #[derive(Debug, Clone)]
-pub struct Request {
+pub struct BinlogRequest {
     pub source: Connector,
     pub flavor: Flavor,
     pub location: Location,
@@ -90,7 +90,7 @@ fn stable_hash(text: &str) -> u64 {
 }
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
-pub async fn read(request: Request, events: mpsc::Sender<FromSource>) {
+pub async fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) {
     let opened = tokio::select! {
         biased;
         () = events.closed() => return,
@@ -142,7 +142,7 @@ async fn forward(mut stream: Events, events: &mpsc::Sender<FromSource>) -> Optio
     }
 }
 
-async fn open(request: &Request) -> Result<(Events, String), Report> {
+async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
     let of_ours = |error: dm_mysql::Error| Report::of(&error, error.retry());
     let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
     let found = facts(&mut conn).await.map_err(of_ours)?;
@@ -167,12 +167,12 @@ async fn open(request: &Request) -> Result<(Events, String), Report> {
     info!(location = %request.location, by_gtid, server_id = request.server_id, server = %found.server_uuid, "opening the binlog stream");
     let position = &request.location.position;
     let begin = match (&request.location.gtid, by_gtid) {
-        (Some(GtidSet::MySql(set)), true) => Begin::Gtids(sids(set)?),
+        (Some(GtidSet::MySql(set)), true) => DumpStart::Gtids(sids(set)?),
         // MariaDB takes the GTID set from a session variable and no file
         (Some(GtidSet::MariaDb(_)), true) => {
-            Begin::Position { file: String::new(), offset: dm_model::BinlogPosition::FIRST_OFFSET }
+            DumpStart::Position { file: String::new(), offset: dm_model::BinlogPosition::FIRST_OFFSET }
         }
-        (Some(_) | None, _) => Begin::Position { file: position.file.clone(), offset: position.offset },
+        (Some(_) | None, _) => DumpStart::Position { file: position.file.clone(), offset: position.offset },
     };
     let stream = replica.dump(request.server_id, &begin).await.map_err(|error| of_library(&error))?;
     Ok((stream, found.server_uuid))
@@ -190,7 +190,7 @@ async fn identity(conn: &mut Conn, flavor: Flavor) -> mysql_async::Result<Option
     conn.query_first::<Option<String>, _>(identity_sql(flavor)).await.map(Option::flatten)
 }
 
-async fn prepare(replica: &mut Replica, request: &Request, found: &ServerFacts) -> mysql_async::Result<()> {
+async fn prepare(replica: &mut Replica, request: &BinlogRequest, found: &ServerFacts) -> mysql_async::Result<()> {
     let period_ns = HEARTBEAT.as_nanos();
     replica
         .execute(&format!("SET @master_heartbeat_period = {period_ns}, @source_heartbeat_period = {period_ns}"))
@@ -255,7 +255,7 @@ mod tests {
             session: Default::default(),
             tls: None,
         };
-        let request = Request {
+        let request = BinlogRequest {
             source: Connector::new(&config, Purpose::Check),
             flavor: Flavor::MySql,
             location: Location::default(),

@@ -42,7 +42,7 @@ pub struct SourceEnd {
 pub async fn follow(source: Connector, facts: ServerFacts, end: watch::Sender<SourceEnd>) {
     let source = source.for_purpose(Purpose::Check);
     let mut conn: Option<Conn> = None;
-    let mut files = Files::default();
+    let mut files = BinlogFiles::default();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -76,12 +76,12 @@ pub async fn follow(source: Connector, facts: ServerFacts, end: watch::Sender<So
 }
 
 #[derive(Debug, Default)]
-struct Files {
+struct BinlogFiles {
     known: Arc<Vec<BinlogFile>>,
     asked_at: Option<Instant>,
 }
 
-impl Files {
+impl BinlogFiles {
     fn is_good_for(&self, file: &str) -> bool {
         self.asked_at.is_some_and(|at| at.elapsed() < FILES_PERIOD)
             && self.known.last().is_some_and(|newest| newest.name == file)
@@ -92,7 +92,7 @@ async fn ask(
     source: &Connector,
     facts: &ServerFacts,
     conn: &mut Option<Conn>,
-    files: &mut Files,
+    files: &mut BinlogFiles,
 ) -> dm_mysql::Result<SourceEnd> {
     let conn = match conn {
         Some(conn) => conn,

@@ -91,19 +91,19 @@ fn open(source: &Source, file: &str) -> mpsc::Receiver<FromSource> {
     events
 }
 
-enum Next {
+enum NextEvent {
     Event(Vec<u8>),
     /// The end of what the source has at present.
     End,
 }
 
-async fn next(events: &mut mpsc::Receiver<FromSource>) -> Result<Next, Report> {
+async fn next(events: &mut mpsc::Receiver<FromSource>) -> Result<NextEvent, Report> {
     loop {
         match timeout(IDLE_LIMIT, events.recv()).await {
             Ok(Some(FromSource::Started { .. })) => {}
-            Ok(Some(FromSource::Event(raw, _))) => return Ok(Next::Event(raw)),
+            Ok(Some(FromSource::Event(raw, _))) => return Ok(NextEvent::Event(raw)),
             Ok(Some(FromSource::Ended(report))) => return Err(report),
-            Ok(None) | Err(_) => return Ok(Next::End),
+            Ok(None) | Err(_) => return Ok(NextEvent::End),
         }
     }
 }
@@ -116,7 +116,7 @@ fn undecodable(error: dm_binlog::Error) -> Report {
 pub async fn first_time(source: &Source, file: &str) -> Result<UnixMillis, Report> {
     let mut events = open(source, file);
     let mut decoder = Decoder::new(source.flavor);
-    while let Next::Event(raw) = next(&mut events).await? {
+    while let NextEvent::Event(raw) = next(&mut events).await? {
         let event = decoder.decode(&raw).map_err(undecodable)?;
         if event.header.timestamp > 0 {
             return Ok(UnixMillis(i64::from(event.header.timestamp) * 1_000));
@@ -130,11 +130,11 @@ pub async fn first_time(source: &Source, file: &str) -> Result<UnixMillis, Repor
 async fn scan(source: &Source, file: &str, wanted: Option<UnixMillis>) -> Result<Location, Report> {
     let mut events = open(source, file);
     let mut decoder = Decoder::new(source.flavor);
-    let mut place = Place::new(source.flavor, file);
+    let mut place = TransactionBoundary::new(source.flavor, file);
     loop {
         let raw = match next(&mut events).await? {
-            Next::Event(raw) => raw,
-            Next::End => return end(place, wanted),
+            NextEvent::Event(raw) => raw,
+            NextEvent::End => return end(place, wanted),
         };
         let event = decoder.decode(&raw).map_err(undecodable)?;
         if matches!(event.body, Body::Heartbeat { .. }) {
@@ -153,7 +153,7 @@ async fn scan(source: &Source, file: &str, wanted: Option<UnixMillis>) -> Result
 }
 
 /// The source has no further transaction.
-fn end(place: Place, wanted: Option<UnixMillis>) -> Result<Location, Report> {
+fn end(place: TransactionBoundary, wanted: Option<UnixMillis>) -> Result<Location, Report> {
     match wanted {
         Some(_) => Err(too_late("the start time is later than the source's last transaction")),
         None => Ok(place.end),
@@ -161,7 +161,7 @@ fn end(place: Place, wanted: Option<UnixMillis>) -> Result<Location, Report> {
 }
 
 /// Up to where transactions are complete.
-struct Place {
+struct TransactionBoundary {
     end: Location,
     offset: u64,
     current: Option<Gtid>,
@@ -170,7 +170,7 @@ struct Place {
     in_rows: bool,
 }
 
-impl Place {
+impl TransactionBoundary {
     fn new(flavor: Flavor, file: &str) -> Self {
         Self {
             end: Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), Some(GtidSet::empty(flavor))),

@@ -17,7 +17,9 @@ use dm_model::{
     error::{Report, Retry, Scope},
 };
 use dm_mysql::{
-    fence::{Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, Part, RunningDdl, SqlWrite, prepared_xa},
+    fence::{
+        Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart, prepared_xa,
+    },
     time_zone::offset_at,
 };
 use dm_sync_core::{
@@ -38,7 +40,7 @@ use super::{
     cascade,
     config::BUG,
     divergence::{self, Diverged},
-    running_ddls::RunningDdls,
+    running_ddls::DdlStatuses,
     structures,
 };
 
@@ -53,7 +55,7 @@ const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_sec
 
 /// What an applier is given to do.
 #[derive(Debug)]
-pub(super) enum Job {
+pub(super) enum ApplierJob {
     Run(Batch),
     IdleProgress {
         batch: BatchId,
@@ -79,7 +81,7 @@ pub(super) struct Spent {
     /// The time to make the text of the statements.
     pub(super) writing: Option<Duration>,
     pub(super) n_statements: usize,
-    pub(super) parts: Vec<(Part, Duration)>,
+    pub(super) parts: Vec<(TimedPart, Duration)>,
     /// Rows that were not as the source's changes expected them.
     pub(super) diverged: Option<Diverged>,
 }
@@ -116,7 +118,7 @@ pub(super) struct Shared {
     pub(super) target: Arc<FenceTarget>,
     /// Intents that the takeover has found, by transaction and piece.
     pub(super) intents: BTreeMap<(SequenceNumber, u32), Intent>,
-    pub(super) running_ddls: RunningDdls,
+    pub(super) running_ddls: DdlStatuses,
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
     /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not checked.
@@ -147,7 +149,7 @@ impl ApplierTask {
 
     /// Connects, then works until the channel of jobs closes or the applier ends. Closes its connection at the end,
     /// unless it is killed.
-    pub(super) async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+    pub(super) async fn run(mut self, mut jobs: mpsc::Receiver<ApplierJob>) {
         let kill = self.shared.kill.clone();
         tokio::select! {
             biased;
@@ -159,7 +161,7 @@ impl ApplierTask {
         }
     }
 
-    async fn work(&mut self, jobs: &mut mpsc::Receiver<Job>) {
+    async fn work(&mut self, jobs: &mut mpsc::Receiver<ApplierJob>) {
         if let Err(end) = self.open().await {
             self.answer(What::Ended(end)).await;
             return;
@@ -200,7 +202,7 @@ impl ApplierTask {
     }
 
     async fn open(&mut self) -> Result<(), ApplierEnd> {
-        let mut retry = Retries::new(None);
+        let mut retry = TransactionRetries::new(None);
         loop {
             match self.applier.open().await {
                 Ok(()) => return Ok(()),
@@ -209,15 +211,15 @@ impl ApplierTask {
         }
     }
 
-    async fn act(&mut self, job: Job) -> What {
+    async fn act(&mut self, job: ApplierJob) -> What {
         let done = match job {
-            Job::Run(batch) => self.run_batch(batch).await,
-            Job::IdleProgress { batch, progress, structures, obsolete } => {
+            ApplierJob::Run(batch) => self.run_batch(batch).await,
+            ApplierJob::IdleProgress { batch, progress, structures, obsolete } => {
                 let statements = structures::put(&self.shared.target, &structures, &obsolete);
                 self.commit(Some(batch), progress, &statements).await.map(|_| What::Committed(batch))
             }
-            Job::Ddl(command) => self.ddl(&command).await,
-            Job::SkipDdl(skip) => self.skip(&skip).await,
+            ApplierJob::Ddl(command) => self.ddl(&command).await,
+            ApplierJob::SkipDdl(skip) => self.skip(&skip).await,
         };
         done.unwrap_or_else(What::Ended)
     }
@@ -290,7 +292,7 @@ impl ApplierTask {
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, NotCommitted> {
         let update = self.update(batch, progress)?;
-        let mut retry = Retries::new(batch);
+        let mut retry = TransactionRetries::new(batch);
         loop {
             let outcome = self.applier.execute(&update, statements).await;
             self.spent.parts.append(&mut self.applier.take_spent());
@@ -330,7 +332,7 @@ impl ApplierTask {
         let found = self.shared.intents.get(&(command.transaction, command.piece));
         let found = found.filter(|it| it.state != dm_fence::IntentState::Done || it.statement == command.sql);
         let mut run = DdlRun::new(found.cloned());
-        let mut retry = Retries::new(None);
+        let mut retry = TransactionRetries::new(None);
         let outcome = loop {
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
                 ApplierOutcome::Committed { batch_crc, .. } => {
@@ -372,7 +374,7 @@ impl ApplierTask {
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;
-        let mut retry = Retries::new(None);
+        let mut retry = TransactionRetries::new(None);
         loop {
             match self.applier.skip_ddl(&piece, found, &update, &also).await {
                 ApplierOutcome::Committed { batch_crc, .. } => {
@@ -438,13 +440,13 @@ impl NotCommitted {
 
 /// How often the target has refused a transaction for reasons that pass.
 #[derive(Debug)]
-struct Retries {
+struct TransactionRetries {
     batch: Option<BatchId>,
     n_tries: u32,
     pauses: Pauses,
 }
 
-impl Retries {
+impl TransactionRetries {
     fn new(batch: Option<BatchId>) -> Self {
         Self { batch, n_tries: 0, pauses: PAUSES }
     }

@@ -7,7 +7,7 @@ use dm_mysql::{
     script::{LiteralRows, Script},
 };
 use dm_sync_core::{
-    cascade::{Step, Walk},
+    cascade::{CascadeStep, Walk},
     sqlgen::Dml,
 };
 
@@ -15,7 +15,7 @@ use dm_sync_core::{
 struct Cascade {
     walk: Walk,
     /// The step whose rows are being read.
-    reading: Option<Step>,
+    reading: Option<CascadeStep>,
 }
 
 /// What an applier executes for a statement of a batch.

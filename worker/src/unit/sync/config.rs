@@ -7,12 +7,12 @@ use dm_model::{
     error::{Class, Code, Level, Scope},
 };
 use dm_sync_core::{
-    engine::{Config, Limits, Merges, Views},
     binlog_operator,
+    engine::{Config, Limits, Merges, Views},
     expression_filter::ExpressionFilters,
     literal::Dialect,
-    safe_mode::Holder,
-    sqlgen::Mode,
+    safe_mode::SafeModeReason,
+    sqlgen::WriteMode,
 };
 
 use crate::{
@@ -38,9 +38,9 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
     let config = &ownership.config;
     let parent_keys = checks_foreign_keys(config);
     let mode = match () {
-        () if config.sync.safe_mode => Mode::SAFE,
-        () if parent_keys => Mode::SINGLE,
-        () => Mode::NORMAL,
+        () if config.sync.safe_mode => WriteMode::SAFE,
+        () if parent_keys => WriteMode::SINGLE,
+        () => WriteMode::NORMAL,
     };
     Ok(Config {
         source: ownership.context.id.source.clone(),
@@ -82,14 +82,14 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
 }
 
 /// Why the task file asks for safe mode.
-fn safe_mode(config: &SubtaskConfig) -> Option<Holder> {
+fn safe_mode(config: &SubtaskConfig) -> Option<SafeModeReason> {
     if config.sync.safe_mode {
-        return Some(Holder::Task);
+        return Some(SafeModeReason::Task);
     }
     let duration_ms = i64::try_from(config.sync.safe_mode_duration.as_millis()).unwrap_or(i64::MAX);
     // In a target that checks foreign keys, a replaced row would lose its children.
     let is_wanted = duration_ms > 0 && !config.mode.has_load() && !checks_foreign_keys(config);
-    is_wanted.then(|| Holder::UntilTime(UnixMillis(dm_runtime::clock::wall().0.saturating_add(duration_ms))))
+    is_wanted.then(|| SafeModeReason::UntilTime(UnixMillis(dm_runtime::clock::wall().0.saturating_add(duration_ms))))
 }
 
 /// Which SQL the target understands.
@@ -111,9 +111,9 @@ pub(super) fn operators(wanted: &[Operator]) -> Vec<binlog_operator::Operator> {
         .map(|operator| binlog_operator::Operator {
             position: operator.position.clone(),
             action: match &operator.kind {
-                OperatorKind::Skip => binlog_operator::Action::Skip,
-                OperatorKind::Replace(sqls) => binlog_operator::Action::Replace(sqls.clone()),
-                OperatorKind::Inject(sqls) => binlog_operator::Action::Inject(sqls.clone()),
+                OperatorKind::Skip => binlog_operator::BinlogAction::Skip,
+                OperatorKind::Replace(sqls) => binlog_operator::BinlogAction::Replace(sqls.clone()),
+                OperatorKind::Inject(sqls) => binlog_operator::BinlogAction::Inject(sqls.clone()),
             },
         })
         .collect()

@@ -26,7 +26,7 @@ use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
     coordinator::RefusalKind,
     engine::{Command, Config, Engine, Held, Input, Start},
-    reconnect::{Cause, Next, Reconnects},
+    reconnect::{DisconnectCause, ReconnectStep, Reconnects},
     sharing::TargetObject,
     xa::Xid,
 };
@@ -39,14 +39,14 @@ use tracing::{info, warn};
 use self::handle::Request;
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent};
 use super::{
-    applier::{ApplierEnd, ApplierTask, FromApplier, Job, Shared, What},
-    xa_archive,
+    applier::{ApplierEnd, ApplierJob, ApplierTask, FromApplier, Shared, What},
     divergence::Teller,
     look_ahead::LogAhead,
     meter::Meter,
-    running_ddls::RunningDdls,
+    running_ddls::DdlStatuses,
     sharing,
-    structures::{self, Question, Side},
+    structures::{self, ServerSide, StructureQuestion},
+    xa_archive,
 };
 use crate::unit::{
     end::{Failure, Leave, Stop, UnitEnd},
@@ -69,12 +69,12 @@ const JOB_QUEUE: usize = 2;
 const TICK: Duration = Duration::from_millis(250);
 
 /// What the loop has received.
-enum Turn {
+enum DriverEvent {
     Kill,
     Drain,
     Applier(FromApplier),
-    Structure(structures::Answer),
-    Sharing(sharing::Answer),
+    Structure(structures::StructureAnswer),
+    Sharing(sharing::SharingAnswer),
     Archive(Result<Input, Report>),
     Request(Request),
     Tick,
@@ -93,12 +93,12 @@ pub(super) struct Driver {
     tasks: Tasks,
     shared: Arc<Shared>,
     rows: BTreeMap<u16, ProgressRow>,
-    appliers: BTreeMap<u16, mpsc::Sender<Job>>,
+    appliers: BTreeMap<u16, mpsc::Sender<ApplierJob>>,
     applier_answers: (mpsc::Sender<FromApplier>, mpsc::Receiver<FromApplier>),
-    questions: mpsc::UnboundedSender<Question>,
-    structure_answers: mpsc::Receiver<structures::Answer>,
+    questions: mpsc::UnboundedSender<StructureQuestion>,
+    structure_answers: mpsc::Receiver<structures::StructureAnswer>,
     sharing_questions: mpsc::UnboundedSender<TargetObject>,
-    sharing_answers: mpsc::Receiver<sharing::Answer>,
+    sharing_answers: mpsc::Receiver<sharing::SharingAnswer>,
     events: Option<mpsc::Receiver<FromSource>>,
     /// When to open the source's stream again. It is a point in time, because the loop may turn many times during the
     /// pause.
@@ -150,7 +150,7 @@ impl Driver {
         let shared = Arc::new(Shared {
             target: Arc::new(ownership.target.with_foreign_keys_as_configured()),
             intents,
-            running_ddls: RunningDdls::default(),
+            running_ddls: DdlStatuses::default(),
             source_zone,
             foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
             kill: stop.kill.clone(),
@@ -222,35 +222,35 @@ impl Driver {
         loop {
             let turn = self.next(stop, &mut ticks).await;
             match turn {
-                Turn::Kill => return Ok(UnitEnd::Drained),
-                Turn::Drain => {
+                DriverEvent::Kill => return Ok(UnitEnd::Drained),
+                DriverEvent::Drain => {
                     self.ending = true;
                     self.feed(Input::Drain)?;
                 }
-                Turn::Applier(from) => self.on_applier(from)?,
-                Turn::Structure(answer) => self.on_structure(answer)?,
-                Turn::Sharing(sharing::Answer { object, is_shared }) => {
+                DriverEvent::Applier(from) => self.on_applier(from)?,
+                DriverEvent::Structure(answer) => self.on_structure(answer)?,
+                DriverEvent::Sharing(sharing::SharingAnswer { object, is_shared }) => {
                     self.feed(Input::Sharing { object, is_shared: is_shared.map_err(Failure::new)? })?;
                 }
-                Turn::Archive(answer) => self.feed(answer?)?,
-                Turn::Request(Request::Input(input)) => self.feed(*input)?,
-                Turn::Request(Request::ReadUntil { limit, held }) => {
+                DriverEvent::Archive(answer) => self.feed(answer?)?,
+                DriverEvent::Request(Request::Input(input)) => self.feed(*input)?,
+                DriverEvent::Request(Request::ReadUntil { limit, held }) => {
                     self.wants_held = Some(held);
                     self.feed(Input::ReadUntil(Some(limit)))?;
                 }
-                Turn::Tick => {
+                DriverEvent::Tick => {
                     self.feed(Input::Tick)?;
                     self.show();
                 }
-                Turn::Reopen => self.open_stream(),
-                Turn::Source(from) => self.on_events(from)?,
-                Turn::SourceGone => self.on_broken(
+                DriverEvent::Reopen => self.open_stream(),
+                DriverEvent::Source(from) => self.on_events(from)?,
+                DriverEvent::SourceGone => self.on_broken(
                     log_error::failed(
                         "the reader of the source's stream ended unexpectedly",
                         "an event's frame may be damaged; see the log".to_owned(),
                         Retry::Backoff,
                     ),
-                    Cause::Contents,
+                    DisconnectCause::Contents,
                 )?,
             }
             self.execute()?;
@@ -261,7 +261,7 @@ impl Driver {
         }
     }
 
-    async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> Turn {
+    async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> DriverEvent {
         let wants_events = self.engine.wants_events();
         let reopen = async {
             match self.reopen_at {
@@ -278,18 +278,18 @@ impl Driver {
         // every branch is cancel safe: channels, timers and tokens keep what was not taken
         tokio::select! {
             biased;
-            () = stop.kill.cancelled() => Turn::Kill,
-            () = stop.drain.cancelled(), if !self.ending => Turn::Drain,
-            Some(from) = self.applier_answers.1.recv() => Turn::Applier(from),
-            Some(answer) = self.structure_answers.recv() => Turn::Structure(answer),
-            Some(answer) = self.sharing_answers.recv() => Turn::Sharing(answer),
-            Some(answer) = self.archive_answers.recv() => Turn::Archive(answer),
-            request = self.requests.recv() => request.map_or(Turn::Kill, Turn::Request),
-            _ = ticks.tick() => Turn::Tick,
-            () = reopen, if !self.ending => Turn::Reopen,
+            () = stop.kill.cancelled() => DriverEvent::Kill,
+            () = stop.drain.cancelled(), if !self.ending => DriverEvent::Drain,
+            Some(from) = self.applier_answers.1.recv() => DriverEvent::Applier(from),
+            Some(answer) = self.structure_answers.recv() => DriverEvent::Structure(answer),
+            Some(answer) = self.sharing_answers.recv() => DriverEvent::Sharing(answer),
+            Some(answer) = self.archive_answers.recv() => DriverEvent::Archive(answer),
+            request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
+            _ = ticks.tick() => DriverEvent::Tick,
+            () = reopen, if !self.ending => DriverEvent::Reopen,
             event = event => match event {
-                Some(from) => Turn::Source(from),
-                None => Turn::SourceGone,
+                Some(from) => DriverEvent::Source(from),
+                None => DriverEvent::SourceGone,
             },
         }
     }
@@ -337,13 +337,13 @@ impl Driver {
         }
     }
 
-    fn on_structure(&mut self, answer: structures::Answer) -> Result<(), Leave> {
+    fn on_structure(&mut self, answer: structures::StructureAnswer) -> Result<(), Leave> {
         self.meter.told();
         let structure = answer.structure.map_err(Failure::new)?;
         let table = answer.table;
         self.feed(match answer.side {
-            Side::Source => Input::SourceTable { table, structure, later: answer.later },
-            Side::Target => Input::TargetTable { table, structure },
+            ServerSide::Source => Input::SourceTable { table, structure, later: answer.later },
+            ServerSide::Target => Input::TargetTable { table, structure },
         })
     }
 
@@ -383,16 +383,16 @@ impl Driver {
             }
             FromSource::Ended(report) => {
                 let lacks = report.code == gtid_check::MISSING.number;
-                self.on_broken(report, if lacks { Cause::Contents } else { Cause::Connection })
+                self.on_broken(report, if lacks { DisconnectCause::Contents } else { DisconnectCause::Connection })
             }
         }
     }
 
-    fn on_broken(&mut self, report: Report, cause: Cause) -> Result<(), Leave> {
+    fn on_broken(&mut self, report: Report, cause: DisconnectCause) -> Result<(), Leave> {
         let at = self.engine.stream_location();
         match self.reconnects.broke(clock::monotonic_ms(), at, cause, report.retry) {
-            Next::GiveUp => Err(Failure::new(self.with_location(report)).into()),
-            Next::OpenAfter(pause) => {
+            ReconnectStep::GiveUp => Err(Failure::new(self.with_location(report)).into()),
+            ReconnectStep::OpenAfter(pause) => {
                 warn!(error = %report, "the source's stream broke");
                 self.events = None;
                 self.reopen_at = Some(Instant::now() + pause);
@@ -424,17 +424,17 @@ impl Driver {
             }
             match command {
                 Command::OpenApplier { applier } => self.open_applier(applier),
-                Command::Run { applier, batch } => self.give(applier, Job::Run(batch)),
+                Command::Run { applier, batch } => self.give(applier, ApplierJob::Run(batch)),
                 Command::IdleProgress { applier, batch, progress, structures, obsolete } => {
-                    self.give(applier, Job::IdleProgress { batch, progress, structures, obsolete });
+                    self.give(applier, ApplierJob::IdleProgress { batch, progress, structures, obsolete });
                 }
-                Command::Ddl(command) => self.give(command.applier, Job::Ddl(command)),
-                Command::SkipDdl(skip) => self.give(skip.applier, Job::SkipDdl(skip)),
+                Command::Ddl(command) => self.give(command.applier, ApplierJob::Ddl(command)),
+                Command::SkipDdl(skip) => self.give(skip.applier, ApplierJob::SkipDdl(skip)),
                 // the service lives as long as this driver
                 Command::ReadSource { table, from, server_uuid } => {
-                    drop(self.questions.send(Question::Source { table, from, server_uuid }));
+                    drop(self.questions.send(StructureQuestion::Source { table, from, server_uuid }));
                 }
-                Command::ReadTarget { table } => drop(self.questions.send(Question::Target { table })),
+                Command::ReadTarget { table } => drop(self.questions.send(StructureQuestion::Target { table })),
                 Command::ReadSharing { object } => drop(self.sharing_questions.send(object)),
                 Command::ReadArchived { number, xid } => drop(self.archive_questions.send((number, xid))),
                 Command::Report(_) => self.show(),
@@ -457,7 +457,7 @@ impl Driver {
         self.appliers.insert(number, jobs_tx);
     }
 
-    fn give(&mut self, applier: u16, job: Job) {
+    fn give(&mut self, applier: u16, job: ApplierJob) {
         let Some(jobs) = self.appliers.get(&applier) else {
             warn!(applier, "the engine gave work to an applier that is not open");
             return;

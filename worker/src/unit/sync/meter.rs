@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use dm_mysql::fence::Part;
+use dm_mysql::fence::TimedPart;
 use dm_sync_core::{
     batch::Batch,
     change::{ChangeKind, RowChange},
@@ -15,7 +15,7 @@ use dm_sync_core::{
 };
 use prometheus_client::metrics::histogram::Histogram;
 
-use super::applier::{Job, Spent, What};
+use super::applier::{ApplierJob, Spent, What};
 use crate::counters::SubtaskMetrics;
 
 /// One for each target ownership. The counters belong to the subtask and continue.
@@ -152,11 +152,11 @@ impl Meter {
     }
 
     /// An applier is given work.
-    pub(super) fn given(&mut self, applier: u16, job: &Job) {
+    pub(super) fn given(&mut self, applier: u16, job: &ApplierJob) {
         let (n_rows, counts, is_ddl) = match job {
-            Job::Run(batch) => (batch.n_rows as u64, counts(batch), false),
-            Job::IdleProgress { .. } => (0, vec![Count::plain("flush")], false),
-            Job::Ddl(command) => {
+            ApplierJob::Run(batch) => (batch.n_rows as u64, counts(batch), false),
+            ApplierJob::IdleProgress { .. } => (0, vec![Count::plain("flush")], false),
+            ApplierJob::Ddl(command) => {
                 let table = command.targets.first();
                 let count = Count {
                     kind: "ddl",
@@ -166,7 +166,7 @@ impl Meter {
                 };
                 (0, vec![count], true)
             }
-            Job::SkipDdl(_) => (0, vec![Count::plain("ddl")], true),
+            ApplierJob::SkipDdl(_) => (0, vec![Count::plain("ddl")], true),
         };
         let queue = format!("q_{applier}");
         for count in &counts {
@@ -227,9 +227,9 @@ impl Meter {
         }
         for (part, took) in &spent.parts {
             let histogram = match part {
-                Part::Statements => &self.often.statements,
-                Part::Commit => &self.often.commit,
-                Part::Rollback => &self.often.rollback,
+                TimedPart::Statements => &self.often.statements,
+                TimedPart::Commit => &self.often.commit,
+                TimedPart::Rollback => &self.often.rollback,
             };
             observe(histogram.as_ref(), took.as_secs_f64());
         }

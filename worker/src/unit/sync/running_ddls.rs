@@ -10,16 +10,16 @@ use dm_fence::JobState;
 use dm_model::UnixMillis;
 use dm_mysql::fence::{
     RunningDdl,
-    activity::{Activity, Client},
+    activity::{Activity, TargetClient},
 };
 use dm_runtime::clock;
 
 /// One statement per applier.
 #[derive(Debug, Default)]
-pub(super) struct RunningDdls(Mutex<BTreeMap<u16, Shown>>);
+pub(super) struct DdlStatuses(Mutex<BTreeMap<u16, ShownDdl>>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Shown {
+struct ShownDdl {
     statement: String,
     connection: Option<u64>,
     since: UnixMillis,
@@ -27,12 +27,12 @@ struct Shown {
     activity: Activity,
 }
 
-impl RunningDdls {
+impl DdlStatuses {
     /// The target is executing the statement. Calling it again for the same statement keeps its start time.
     pub(super) fn begin(&self, applier: u16, ddl: RunningDdl) {
         let age = i64::try_from(ddl.age.as_millis()).unwrap_or_default();
         let since = UnixMillis(clock::wall().0.saturating_sub(age));
-        let shown = Shown {
+        let shown = ShownDdl {
             statement: ddl.statement,
             connection: ddl.connection,
             since,
@@ -42,7 +42,7 @@ impl RunningDdls {
         let mut all = self.lock();
         match all.get_mut(&applier) {
             Some(known) if known.statement == shown.statement && known.connection == shown.connection => {
-                *known = Shown { since: known.since, ..shown };
+                *known = ShownDdl { since: known.since, ..shown };
             }
             Some(_) | None => drop(all.insert(applier, shown)),
         }
@@ -56,12 +56,12 @@ impl RunningDdls {
         self.lock().values().map(text).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u16, Shown>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u16, ShownDdl>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn text(ddl: &Shown) -> String {
+fn text(ddl: &ShownDdl) -> String {
     let since = jiff::Timestamp::from_second(ddl.since.0.div_euclid(1_000)).unwrap_or_default();
     let mut parts = vec![format!("the target executes it since {since}")];
     parts.extend(describe(&ddl.activity));
@@ -121,7 +121,7 @@ fn describe(activity: &Activity) -> Vec<String> {
     parts
 }
 
-fn transaction_of(Client { connection, account }: &Client) -> String {
+fn transaction_of(TargetClient { connection, account }: &TargetClient) -> String {
     format!("the open transaction of connection {connection} ({account}): commit it there, or `KILL {connection}`")
 }
 
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_running_ddl_says_since_when_and_how_to_end_it() {
-        let shown = Shown {
+        let shown = ShownDdl {
             statement: "ALTER TABLE `s`.`t` ADD INDEX (`a`)".to_owned(),
             connection: Some(12),
             since: UnixMillis(1_767_225_600_000),
@@ -146,14 +146,14 @@ mod tests {
              target ends it)"
         );
         assert!(
-            text(&Shown { is_adopted: true, ..shown })
+            text(&ShownDdl { is_adopted: true, ..shown })
                 .ends_with("`pause-task` and then `KILL QUERY 12` in the target ends it)")
         );
     }
 
     #[test]
     fn one_that_goes_on_keeps_its_beginning() {
-        let ddls = RunningDdls::default();
+        let ddls = DdlStatuses::default();
         let ddl = |age| RunningDdl {
             statement: "A".to_owned(),
             connection: None,

@@ -18,7 +18,7 @@ const TRIES: u32 = 5;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct SharingAnswer {
     pub(super) object: TargetObject,
     pub(super) is_shared: Result<bool, Report>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Answer {
 pub(super) async fn serve(
     target: Arc<FenceTarget>,
     mut questions: mpsc::UnboundedReceiver<TargetObject>,
-    answers: mpsc::Sender<Answer>,
+    answers: mpsc::Sender<SharingAnswer>,
 ) {
     while let Some(object) = questions.recv().await {
         let is_shared = tokio::select! {
@@ -35,7 +35,7 @@ pub(super) async fn serve(
             () = answers.closed() => return,
             is_shared = read(&target, &object) => is_shared,
         };
-        if answers.send(Answer { object, is_shared }).await.is_err() {
+        if answers.send(SharingAnswer { object, is_shared }).await.is_err() {
             return;
         }
     }

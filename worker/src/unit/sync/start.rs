@@ -16,9 +16,9 @@ use dm_mysql::{
     checkpoint::replay,
     fence::{
         SqlWrite,
-        task_fact::{self, Fact},
         outcome::OWNERSHIP_ENDED,
         prepared_xa, stream, structure, table_stream,
+        task_fact::{self, Fact},
     },
     foreign_keys,
     schema::{self, TableEntry},
@@ -41,7 +41,7 @@ use crate::{
         end::{Failure, Leave},
         ownership::{FullCopy, Ownership},
         source::{file_identity, start_time},
-        target::{no_appliers, triggers, writer::Refusal},
+        target::{no_appliers, triggers, writer::WriteRefusal},
     },
 };
 
@@ -55,7 +55,7 @@ const BAD_META: Code = Code::new(
 
 /// Everything an engine starts from.
 #[derive(Debug)]
-pub(super) struct Begin {
+pub(super) struct EngineStart {
     pub(super) resume: Resume,
     pub(super) rows: Vec<ProgressRow>,
     pub(super) structures: Vec<StoredStructure>,
@@ -89,11 +89,12 @@ enum First {
 }
 
 /// Finds the start location and stores it.
-pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
+pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Leave> {
     let copy = ownership.copy.take();
     let ownership = &*ownership;
     let target = &ownership.target;
-    let Tables { merges, targets, children, source_zone, views, replicated } = Tables::of_source(ownership).await?;
+    let StartTables { merges, targets, children, source_zone, views, replicated } =
+        StartTables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let mut structures = structures::load(&mut conn, target).await?;
     let facts = task_fact::load(&mut conn, target).await?;
@@ -153,12 +154,12 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<Begin, Leave> {
         write(ownership, row, progress, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
     let control_rows = control_rows(ownership, &mut rows).await?;
-    if crate::fail_point::is_mutant(crate::fail_point::Mutant::ResumeWithoutCommittedAbove) {
+    if crate::fail_point::is_mutant(crate::fail_point::FenceMutant::ResumeWithoutCommittedAbove) {
         forget_committed_above(&mut rows, &mut resume);
     }
     crate::fail_point::pass("begin");
     let copied = copy.filter(|_| !leaves_copy).map(|copy| copy.copied).unwrap_or_default();
-    Ok(Begin {
+    Ok(EngineStart {
         resume,
         rows,
         structures,
@@ -352,7 +353,7 @@ async fn write(
     let written = writer.advance(progress, statements).await;
     let is_doubtful = writer.is_doubtful();
     *row = writer.close().await;
-    written.map_err(Refusal::into_leave)?;
+    written.map_err(WriteRefusal::into_leave)?;
     if is_doubtful {
         // the row in the target may have a newer version than ours; a takeover reads it
         let report =
@@ -363,7 +364,7 @@ async fn write(
 }
 
 /// What follows from the tables that the source has now.
-pub(super) struct Tables {
+pub(super) struct StartTables {
     replicated: Vec<TableName>,
     merges: Merges,
     /// Where their rows go.
@@ -374,7 +375,7 @@ pub(super) struct Tables {
     pub(super) views: Views,
 }
 
-impl Tables {
+impl StartTables {
     pub(super) async fn of_source(ownership: &Ownership) -> Result<Self, Leave> {
         let mut conn = ownership.source.check_connection().await?;
         let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);

@@ -11,7 +11,7 @@ use dm_sync_core::engine::{Blocked, Counters, Status};
 
 use crate::{
     counters::SubtaskMetrics,
-    status::{ProgressView, SyncView, UnitView, View},
+    status::{ProgressView, StatusView, SyncView, UnitView},
     unit::source::log_end::SourceEnd,
 };
 
@@ -61,7 +61,7 @@ impl Totals {
 }
 
 /// Shows the location at which a run begins. All other values stay until there are new ones.
-pub(super) fn begin(cell: &mut View, resume: &Resume) {
+pub(super) fn begin(cell: &mut StatusView, resume: &Resume) {
     if resume.low_watermark.0 < cell.progress.low_watermark {
         // the target has lost commits, so it is further behind than we knew
         cell.progress.applied_until = None;
@@ -77,7 +77,7 @@ pub(super) fn begin(cell: &mut View, resume: &Resume) {
 
 /// Updates the status. `now` is our wall clock, `monotonic_ms` a clock that does not jump.
 pub(super) fn show(
-    cell: &mut View,
+    cell: &mut StatusView,
     status: &Status,
     source: &SourceEnd,
     now: UnixMillis,

@@ -23,7 +23,7 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
-use dm_mysql::fence::{SqlWrite, task_fact, merged_table};
+use dm_mysql::fence::{SqlWrite, merged_table, task_fact};
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
     batch::Metadata,
@@ -47,7 +47,7 @@ use self::{
 use super::{
     config::{self, BUG},
     driver::{Driver, Handle, Setup, StreamEnd, StreamEvent},
-    start::{Begin, Tables},
+    start::{EngineStart, StartTables},
     status::Totals,
     structures,
     trailing_copy::TrailingCopy,
@@ -109,7 +109,7 @@ enum Turn {
 impl Streams {
     pub(super) async fn new(
         ownership: Ownership,
-        mut begin: Begin,
+        mut begin: EngineStart,
         snapshots: &'static dyn Snapshots,
         stop: &Stop,
     ) -> Result<Self, Leave> {
@@ -121,13 +121,14 @@ impl Streams {
         if !begin.control_rows.is_empty() {
             let (mut conn, target) = (control.connect().await?, &ownership.target);
             merged = merged_table::load(&mut conn, target).await?;
-            last_command = task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
+            last_command =
+                task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
             let _closed = conn.disconnect().await;
             let learned = members::learn(&ownership, &config, &begin).await?;
             control.write(&structures::put(target, &learned, &[])).await?;
             begin.structures.extend(learned);
         }
-        let Begin { resume, rows, structures, prepared, away, .. } = begin;
+        let EngineStart { resume, rows, structures, prepared, away, .. } = begin;
         let stored = Metadata { structures: structures.clone(), suspended: away };
         let intents = ownership.takeover.taken.intents.clone();
         let (tasks, source) = (Tasks::new(), &ownership.source);
@@ -235,7 +236,7 @@ impl Streams {
         let stored = match self.first.take() {
             Some(stored) => stored,
             None => {
-                let Tables { children, views, .. } = Tables::of_source(&self.ownership).await?;
+                let StartTables { children, views, .. } = StartTables::of_source(&self.ownership).await?;
                 (self.children, Arc::make_mut(&mut self.config).views) = (children, views);
                 self.control.load(StreamId::MAIN).await?
             }

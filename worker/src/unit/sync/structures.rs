@@ -53,13 +53,13 @@ const UNREADABLE: Code = Code::new(
 
 /// Which side a question is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum ServerSide {
     Source,
     Target,
 }
 
 #[derive(Debug)]
-pub(super) enum Question {
+pub(super) enum StructureQuestion {
     /// With what the log of this server says of tables from this place on.
     Source {
         table: TableName,
@@ -72,8 +72,8 @@ pub(super) enum Question {
 }
 
 #[derive(Debug)]
-pub(super) struct Answer {
-    pub(super) side: Side,
+pub(super) struct StructureAnswer {
+    pub(super) side: ServerSide,
     pub(super) table: TableName,
     pub(super) structure: Result<Option<Table>, Report>,
     /// Statements in the source's log from the asked place on; empty for the target.
@@ -85,18 +85,18 @@ pub(super) async fn serve(
     source: Connector,
     target: Connector,
     mut log: LogAhead,
-    mut questions: mpsc::UnboundedReceiver<Question>,
-    answers: mpsc::Sender<Answer>,
+    mut questions: mpsc::UnboundedReceiver<StructureQuestion>,
+    answers: mpsc::Sender<StructureAnswer>,
 ) {
-    let mut source = Reader::new(source);
-    let mut target = Reader::new(target);
+    let mut source = StructureReader::new(source);
+    let mut target = StructureReader::new(target);
     while let Some(question) = questions.recv().await {
         let answer = async {
             match question {
-                Question::Source { table, from, server_uuid } => {
+                StructureQuestion::Source { table, from, server_uuid } => {
                     of_source(&mut source, &mut log, table, (&from, &server_uuid)).await
                 }
-                Question::Target { table } => of_target(&mut target, table).await,
+                StructureQuestion::Target { table } => of_target(&mut target, table).await,
             }
         };
         let Some(answer) = unless_gone(&answers, answer).await else { return };
@@ -107,7 +107,10 @@ pub(super) async fn serve(
 }
 
 /// `None`: the driver is gone.
-async fn unless_gone(answers: &mpsc::Sender<Answer>, answer: impl Future<Output = Answer>) -> Option<Answer> {
+async fn unless_gone(
+    answers: &mpsc::Sender<StructureAnswer>,
+    answer: impl Future<Output = StructureAnswer>,
+) -> Option<StructureAnswer> {
     tokio::select! {
         biased;
         () = answers.closed() => None,
@@ -115,18 +118,23 @@ async fn unless_gone(answers: &mpsc::Sender<Answer>, answer: impl Future<Output 
     }
 }
 
-async fn of_source(reader: &mut Reader, log: &mut LogAhead, table: TableName, from: (&Location, &str)) -> Answer {
+async fn of_source(
+    reader: &mut StructureReader,
+    log: &mut LogAhead,
+    table: TableName,
+    from: (&Location, &str),
+) -> StructureAnswer {
     let (structure, later) = match with_later_statements(reader, log, &table, from).await {
         Ok((structure, later)) => (Ok(structure), later),
         Err(report) => (Err(report), Vec::new()),
     };
-    Answer { side: Side::Source, table, structure, later }
+    StructureAnswer { side: ServerSide::Source, table, structure, later }
 }
 
 /// The structure first: what changes it afterwards is in the log then. If the log has news about the table, the structure may be
 /// older than they are, or have another name. So both are read again.
 async fn with_later_statements(
-    reader: &mut Reader,
+    reader: &mut StructureReader,
     log: &mut LogAhead,
     table: &TableName,
     from: (&Location, &str),
@@ -148,23 +156,23 @@ async fn with_later_statements(
     Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its structure is read")))
 }
 
-async fn of_target(reader: &mut Reader, table: TableName) -> Answer {
+async fn of_target(reader: &mut StructureReader, table: TableName) -> StructureAnswer {
     let structure = match reader.read(&table).await {
         Ok(Some(structure)) => refuse_engine(&table, &structure)
             .map(|()| Some(structure))
             .map_err(|error| Report::of(&error, Retry::Never)),
         other => other,
     };
-    Answer { side: Side::Target, table, structure, later: Vec::new() }
+    StructureAnswer { side: ServerSide::Target, table, structure, later: Vec::new() }
 }
 
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(super) struct StructureReader {
     connector: Connector,
     conn: Option<Conn>,
 }
 
-impl Reader {
+impl StructureReader {
     pub(super) fn new(connector: Connector) -> Self {
         Self { connector: connector.for_purpose(Purpose::Check), conn: None }
     }

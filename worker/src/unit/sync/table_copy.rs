@@ -34,7 +34,7 @@ use crate::unit::{
     end::Leave,
     ownership::Ownership,
     table_snapshot::{Snapshots, SourceTables},
-    target::writer::{Refusal, Writer},
+    target::writer::{WriteRefusal, Writer},
 };
 
 /// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Those before it apply the binlog.
@@ -63,7 +63,7 @@ pub(super) enum CopyEnd {
 }
 
 /// How one table is copied.
-struct Plan {
+struct TableCopyPlan {
     due: DueTable,
     /// `None` when it is gone.
     source: Option<(TableEntry, Table)>,
@@ -73,7 +73,7 @@ struct Plan {
     void_batch: u64,
 }
 
-impl Plan {
+impl TableCopyPlan {
     fn structure(&self) -> Option<Table> {
         self.source.as_ref().map(|(_, now)| self.due.to_store(now))
     }
@@ -107,7 +107,7 @@ impl CopyJob {
         Ok(CopyEnd::Complete)
     }
 
-    async fn copy(&self, plans: &[Plan], family: &[TableName]) -> Result<(), Leave> {
+    async fn copy(&self, plans: &[TableCopyPlan], family: &[TableName]) -> Result<(), Leave> {
         let main = self.main_watermark().await?;
         self.tell("it takes a snapshot of the source".to_owned());
         let tables: SourceTables = plans.iter().map(|plan| (plan.due.row.table.clone(), plan.source.clone())).collect();
@@ -136,7 +136,7 @@ impl CopyJob {
     async fn end_old_ddl(&self) -> Result<(), Leave> {
         for intent in intent::read(&mut self.connect().await?, &self.ownership.target).await? {
             if intent.stream == StreamId::TABLE_COPY && intent.state == IntentState::Sent {
-                self.writer.lock().await.end_ddl(&intent).await.map_err(Refusal::into_leave)?;
+                self.writer.lock().await.end_ddl(&intent).await.map_err(WriteRefusal::into_leave)?;
             }
         }
         Ok(())
@@ -146,17 +146,17 @@ impl CopyJob {
         structures::put_table(&self.ownership.target, row)
     }
 
-    fn put_structure(&self, plan: &Plan, point: &ReadPoint) -> Vec<SqlWrite> {
+    fn put_structure(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
         let (table, structure) = (plan.due.row.table.clone(), plan.structure().map(Arc::new));
         let stored = StoredStructure { table, from_sequence_number: point.number, structure, tool_table: None };
         structures::put(&self.ownership.target, &[stored], &[])
     }
 
     async fn write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, Leave> {
-        self.try_write(statements).await.map_err(Refusal::into_leave)
+        self.try_write(statements).await.map_err(WriteRefusal::into_leave)
     }
 
-    async fn try_write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, Refusal> {
+    async fn try_write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         Box::pin(self.writer.lock().await.write(statements)).await
     }
 

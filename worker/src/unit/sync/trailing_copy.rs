@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_checkpoint::{plan::Refusal, stored::Writer};
+use dm_checkpoint::{plan::ImportRefusal, stored::LastWriter};
 use dm_fence::Resume;
 use dm_model::{
     BinlogPosition,
@@ -14,11 +14,11 @@ use dm_mysql::{
     Purpose,
     checkpoint::{
         tables::read_global,
-        trailing_copy::{self, Appliers, Outcome},
+        trailing_copy::{self, ApplierActivity, TrailingCopyOutcome},
     },
     fence::FenceTarget,
 };
-use dm_sync_core::chunk::timeline::{Place, Timeline};
+use dm_sync_core::chunk::timeline::{ChangePosition, Timeline};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -43,15 +43,15 @@ impl TrailingCopy {
     pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, Leave> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
         let copy = Self { target: Arc::clone(&ownership.target), timeline, interval };
-        match copy.write(Appliers::Running).await {
-            Ok(Outcome::Written | Outcome::Skipped) => Ok(copy),
-            Ok(Outcome::DmRuns) => Err(dm_runs().into()),
+        match copy.write(ApplierActivity::Running).await {
+            Ok(TrailingCopyOutcome::Written | TrailingCopyOutcome::Skipped) => Ok(copy),
+            Ok(TrailingCopyOutcome::DmRuns) => Err(dm_runs().into()),
             Err(error) => {
                 let mut conn = copy.target.connector().for_purpose(Purpose::Check).connect().await?;
                 let global = read_global(&mut conn, &copy.target).await;
                 let _closed = conn.disconnect().await;
                 let must_be_written =
-                    global?.is_some_and(|global| global.exit.is_some() || global.writer == Writer::Dm);
+                    global?.is_some_and(|global| global.exit.is_some() || global.writer == LastWriter::Dm);
                 if must_be_written { Err(error.into()) } else { Ok(copy) }
             }
         }
@@ -61,7 +61,7 @@ impl TrailingCopy {
     pub(super) async fn follow(&self) -> Report {
         loop {
             sleep(self.interval).await;
-            if matches!(self.write(Appliers::Running).await, Ok(Outcome::DmRuns)) {
+            if matches!(self.write(ApplierActivity::Running).await, Ok(TrailingCopyOutcome::DmRuns)) {
                 return dm_runs();
             }
         }
@@ -80,7 +80,7 @@ impl TrailingCopy {
         tokio::select! {
             biased;
             () = stop.kill.cancelled() => {}
-            written = timeout(LAST_WRITE, self.write(Appliers::Closed)) => {
+            written = timeout(LAST_WRITE, self.write(ApplierActivity::Closed)) => {
                 if written.is_err() {
                     warn!("the target is too slow: the copy of the progress in DM's format stays behind");
                 }
@@ -88,12 +88,17 @@ impl TrailingCopy {
         }
     }
 
-    async fn write(&self, appliers: Appliers) -> dm_mysql::Result<Outcome> {
+    async fn write(&self, appliers: ApplierActivity) -> dm_mysql::Result<TrailingCopyOutcome> {
         let is_past_copy = |resume: &Resume| {
             let location = &resume.location;
             // the next change ends at least one byte later
             let end = BinlogPosition::new(location.position.file.clone(), location.position.offset + 1);
-            self.timeline.is_passed(&Place { server: &resume.source_uuid, read: location, end: &end, gtid: None })
+            self.timeline.is_passed(&ChangePosition {
+                server: &resume.source_uuid,
+                read: location,
+                end: &end,
+                gtid: None,
+            })
         };
         let written = Box::pin(trailing_copy::write(&self.target, appliers, is_past_copy)).await;
         written
@@ -102,5 +107,5 @@ impl TrailingCopy {
 }
 
 fn dm_runs() -> Report {
-    Report::of(&Refusal::DmRuns, Retry::Never)
+    Report::of(&ImportRefusal::DmRuns, Retry::Never)
 }

@@ -42,7 +42,7 @@ pub struct Writer {
 
 /// What kind of transaction it is.
 #[derive(Clone, Copy)]
-enum Work<'a> {
+enum WriteKind<'a> {
     Rows(&'a [SqlWrite]),
     EndDdl(&'a DdlPiece, &'a Intent),
     Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, tell: &'a (dyn Fn(RunningDdl) + Send + Sync) },
@@ -50,7 +50,7 @@ enum Work<'a> {
 
 /// Why a transaction is not committed.
 #[derive(Debug)]
-pub enum Refusal {
+pub enum WriteRefusal {
     Leave(Leave),
     /// The server has refused a statement.
     Data {
@@ -74,37 +74,41 @@ impl Writer {
 
     /// Commits one transaction. Returns how many rows each statement has changed, or nothing when the answer was lost
     /// and the commit was found.
-    pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, Refusal> {
+    pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         self.transact(None, statements).await
     }
 
     /// Stores where replication begins, together with what has to be true from then on.
-    pub async fn advance(&mut self, progress: Progress, statements: &[SqlWrite]) -> Result<(), Refusal> {
+    pub async fn advance(&mut self, progress: Progress, statements: &[SqlWrite]) -> Result<(), WriteRefusal> {
         self.transact(Some(progress), statements).await.map(|_| ())
     }
 
-    async fn transact(&mut self, progress: Option<Progress>, statements: &[SqlWrite]) -> Result<Vec<u64>, Refusal> {
+    async fn transact(
+        &mut self,
+        progress: Option<Progress>,
+        statements: &[SqlWrite],
+    ) -> Result<Vec<u64>, WriteRefusal> {
         let update = match progress {
             None => self.row.touch(),
             Some(progress) => self.row.advance(progress).map_err(|error| {
                 let report = Report::new(dm_mysql::error::CORRUPT_META, Retry::Never, error.to_string());
-                Refusal::Leave(Failure::new(report).into())
+                WriteRefusal::Leave(Failure::new(report).into())
             })?,
         };
-        self.attempt(&update, Work::Rows(statements)).await
+        self.attempt(&update, WriteKind::Rows(statements)).await
     }
 
     /// Executes a statement that commits by itself and may be repeated. It is announced under the fence, and runs on a
     /// connection that the next owner ends before it does anything else. Its intent belongs to no transaction: it is
     /// only read by whoever executes the same statement again.
-    pub async fn ddl(&mut self, target: &TableName, statement: String) -> Result<(), Refusal> {
+    pub async fn ddl(&mut self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
         self.ddl_piece(&self.repeatable(target, statement), None, &|_| {}).await
     }
 
     /// Ends such a statement of an earlier writer, if it still runs.
-    pub async fn end_ddl(&mut self, sent: &Intent) -> Result<(), Refusal> {
+    pub async fn end_ddl(&mut self, sent: &Intent) -> Result<(), WriteRefusal> {
         let piece = self.repeatable(&sent.target, sent.statement.clone());
-        self.attempt(&self.row.touch(), Work::EndDdl(&piece, sent)).await.map(drop)
+        self.attempt(&self.row.touch(), WriteKind::EndDdl(&piece, sent)).await.map(drop)
     }
 
     fn repeatable(&self, target: &TableName, statement: String) -> DdlPiece {
@@ -126,20 +130,22 @@ impl Writer {
         piece: &DdlPiece,
         found: Option<&Intent>,
         tell: &(dyn Fn(RunningDdl) + Send + Sync),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), WriteRefusal> {
         let update = self.row.touch();
-        self.attempt(&update, Work::Ddl { piece, found, tell }).await?;
+        self.attempt(&update, WriteKind::Ddl { piece, found, tell }).await?;
         Ok(())
     }
 
-    async fn attempt(&mut self, update: &FenceUpdate, work: Work<'_>) -> Result<Vec<u64>, Refusal> {
+    async fn attempt(&mut self, update: &FenceUpdate, work: WriteKind<'_>) -> Result<Vec<u64>, WriteRefusal> {
         let mut pauses = PAUSES;
-        let mut run = DdlRun::new(if let Work::Ddl { found, .. } = work { found.cloned() } else { None });
+        let mut run = DdlRun::new(if let WriteKind::Ddl { found, .. } = work { found.cloned() } else { None });
         for n_tries in 1.. {
             let outcome = match work {
-                Work::Rows(statements) => self.applier.execute(update, statements).await,
-                Work::EndDdl(piece, sent) => self.applier.skip_ddl(piece, Some(sent), update, &[]).await,
-                Work::Ddl { piece, tell, .. } => self.applier.execute_ddl(piece, &mut run, update, &[], tell).await,
+                WriteKind::Rows(statements) => self.applier.execute(update, statements).await,
+                WriteKind::EndDdl(piece, sent) => self.applier.skip_ddl(piece, Some(sent), update, &[]).await,
+                WriteKind::Ddl { piece, tell, .. } => {
+                    self.applier.execute_ddl(piece, &mut run, update, &[], tell).await
+                }
             };
             self.is_doubtful |= !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
             let ends = outcome.ends_ownership();
@@ -149,13 +155,13 @@ impl Writer {
                     self.row.apply(update, Some(batch_crc));
                     return Ok(affected);
                 }
-                ApplierOutcome::Fenced { .. } => return Err(Refusal::Leave(Leave::End(UnitEnd::Fenced))),
+                ApplierOutcome::Fenced { .. } => return Err(WriteRefusal::Leave(Leave::End(UnitEnd::Fenced))),
                 ApplierOutcome::Data { number, error, .. } => {
-                    return Err(Refusal::Data { number, message: words(&error) });
+                    return Err(WriteRefusal::Data { number, message: words(&error) });
                 }
                 ApplierOutcome::NotCommitted { error } => {
                     if n_tries >= TRIES || error.retry() == Retry::Never {
-                        return Err(Refusal::Leave(Failure::from(error).into()));
+                        return Err(WriteRefusal::Leave(Failure::from(error).into()));
                     }
                     warn!(applier = self.row.applier, %error, n_tries, "transaction not committed; trying again");
                     tokio::time::sleep(pauses.after_failure()).await;
@@ -171,7 +177,7 @@ impl Writer {
                         Report::new(dm_mysql::fence::outcome::OWNERSHIP_ENDED, Retry::Backoff, "the applier ended")
                     });
                     let leave = if ends { Leave::TakeOverAgain(report) } else { Failure::new(report).into() };
-                    return Err(Refusal::Leave(leave));
+                    return Err(WriteRefusal::Leave(leave));
                 }
             }
         }
@@ -192,7 +198,7 @@ impl Writer {
     }
 }
 
-impl Refusal {
+impl WriteRefusal {
     /// For statements that are not about a certain row.
     pub fn into_leave(self) -> Leave {
         match self {

@@ -17,7 +17,11 @@ use super::lineage::{ColumnFate, Lineage};
 
 impl Lineage {
     /// The error names a charset that nothing tells.
-    pub(super) fn in_source_terms(&self, target: &Table, map: Option<&dm_binlog::Table>) -> Result<Table, String> {
+    pub(super) fn in_source_terms(
+        &self,
+        target: &Table,
+        map: Option<&dm_binlog::MappedTable>,
+    ) -> Result<Table, String> {
         let mut table = target.clone();
         // For each charset that the source still shows: whether the target has the same.
         let mut comparisons = Vec::new();

@@ -13,7 +13,7 @@ const ENUM: (u8, &[u8]) = (0xfe, &[0xf7, 1]);
 const VARCHAR_80_BYTES: (u8, &[u8]) = (0x0f, &[80, 0]);
 
 /// What MariaDB logs of a table `d.t`: nothing but types.
-fn map(columns: &[(u8, &[u8])]) -> Arc<dm_binlog::Table> {
+fn map(columns: &[(u8, &[u8])]) -> Arc<dm_binlog::MappedTable> {
     let types: Vec<u8> = columns.iter().map(|(number, _)| *number).collect();
     let metadata: Vec<u8> = columns.iter().flat_map(|(_, metadata)| metadata.iter().copied()).collect();
     let mut raw = b"\x1d\0\0\0\0\0\x01\0\x01d\0\x01t\0".to_vec();
@@ -49,7 +49,7 @@ fn since(changes: &[&str]) -> Since {
 }
 
 /// The columns that rows are read with, by name; or why there are none.
-fn read(changes: &[&str], map: &dm_binlog::Table, now: &str, target: Option<&str>) -> Result<String, String> {
+fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Option<&str>) -> Result<String, String> {
     let (now, target) = (structure(now), target.map(structure));
     let known = TableFacts {
         table: &TableName::new("d", "t"),
@@ -177,7 +177,7 @@ fn a_copy_that_takes_the_tables_place_is_followed() {
 }
 
 /// The columns with their charsets, the keys, and the default charset. `last` is today's table under its last name.
-fn then(changes: &str, map: Option<&dm_binlog::Table>, last: &str, target: &str) -> Result<String, String> {
+fn then(changes: &str, map: Option<&dm_binlog::MappedTable>, last: &str, target: &str) -> Result<String, String> {
     let table = |text: &str| parse_create(&format!("CREATE TABLE t {text}"), SqlMode::default()).unwrap().2;
     let (name, last, target) = (TableName::new("d", "t"), table(last), table(target));
     let mut later = later(&changes.split("; ").collect::<Vec<_>>());

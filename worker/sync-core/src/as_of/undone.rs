@@ -6,7 +6,7 @@
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
     Piece,
-    alter::{Change, Place},
+    alter::{Change, ColumnPosition},
     create_table::Element,
     index::Constraint,
     statement::Body,
@@ -53,8 +53,11 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             }
             Change::AddConstraint(constraint) => undo_constraint(table, constraint),
             Change::RenameColumn { from, to } => renamed.push((from, to)),
-            Change::ModifyColumn { def, place: Place::Same, if_exists: false } if is_told(&def.column, known) => {}
-            Change::ChangeColumn { old, def, place: Place::Same, if_exists: false } if is_told(&def.column, known) => {
+            Change::ModifyColumn { def, place: ColumnPosition::Same, if_exists: false }
+                if is_told(&def.column, known) => {}
+            Change::ChangeColumn { old, def, place: ColumnPosition::Same, if_exists: false }
+                if is_told(&def.column, known) =>
+            {
                 renamed.push((old, &def.column.name));
             }
             Change::SetDefault { .. }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::SequenceNumber;
 
-use crate::graph::{Graph, Load};
+use crate::graph::{Graph, TransactionLoad};
 
 /// When many rows wait, a batch may contain this many times the requested rows …
 pub const MAX_GROWTH: usize = 8;
@@ -35,7 +35,9 @@ impl Graph {
         let enough = limit.n_rows.max(grown);
         while let Some(transaction) = first_of(&self.ready, &followers) {
             let Some(node) = self.nodes.get(&transaction) else { break };
-            let Load::Rows { n_rows: transaction_rows, n_bytes: transaction_bytes } = node.load else { break };
+            let TransactionLoad::Rows { n_rows: transaction_rows, n_bytes: transaction_bytes } = node.load else {
+                break;
+            };
             let is_full = n_rows >= enough || n_bytes + transaction_bytes > limit.n_bytes;
             if is_full && !batch.is_empty() {
                 break;
@@ -44,7 +46,7 @@ impl Graph {
                 let Some(next) = self.nodes.get(successor) else { continue };
                 let ahead = n_ahead.entry(*successor).or_default();
                 *ahead += 1;
-                if is_led(*ahead, next.n_waiting) && matches!(next.load, Load::Rows { .. }) {
+                if is_led(*ahead, next.n_waiting) && matches!(next.load, TransactionLoad::Rows { .. }) {
                     followers.insert(*successor);
                 }
             }
@@ -88,7 +90,12 @@ mod tests {
     const LIMIT: Limit = Limit { n_rows: 3, n_bytes: 1000 };
 
     fn add(graph: &mut Graph, transaction: u64, n_rows: usize, keys: &[u64]) {
-        graph.add(SequenceNumber(transaction), Load::Rows { n_rows, n_bytes: 10 * n_rows }, keys.to_vec(), vec![]);
+        graph.add(
+            SequenceNumber(transaction),
+            TransactionLoad::Rows { n_rows, n_bytes: 10 * n_rows },
+            keys.to_vec(),
+            vec![],
+        );
     }
 
     fn numbers(batch: Vec<SequenceNumber>) -> Vec<u64> {
@@ -149,9 +156,19 @@ mod tests {
     fn a_ddl_is_never_batched_even_behind_its_own_predecessors() {
         let mut graph = Graph::default();
         let table = Resource(0);
-        graph.add(SequenceNumber(1), Load::Rows { n_rows: 1, n_bytes: 1 }, vec![1], vec![(table, Access::Shared)]);
-        graph.add(SequenceNumber(2), Load::Solo, vec![], vec![(table, Access::Exclusive)]);
-        graph.add(SequenceNumber(3), Load::Rows { n_rows: 1, n_bytes: 1 }, vec![3], vec![(table, Access::Shared)]);
+        graph.add(
+            SequenceNumber(1),
+            TransactionLoad::Rows { n_rows: 1, n_bytes: 1 },
+            vec![1],
+            vec![(table, Access::Shared)],
+        );
+        graph.add(SequenceNumber(2), TransactionLoad::Solo, vec![], vec![(table, Access::Exclusive)]);
+        graph.add(
+            SequenceNumber(3),
+            TransactionLoad::Rows { n_rows: 1, n_bytes: 1 },
+            vec![3],
+            vec![(table, Access::Shared)],
+        );
         assert_eq!(numbers(graph.batch(LIMIT)), [1]);
         assert!(!graph.has_ready_solo());
     }

@@ -10,7 +10,7 @@ pub type Literal = Option<Vec<u8>>;
 
 /// What happens to rows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Action {
+pub enum CascadeAction {
     Delete,
     /// These columns get these values.
     Set(Vec<(String, Literal)>),
@@ -58,11 +58,11 @@ impl Link {
     }
 
     /// What happens to the children of rows to which `of_parent` happens.
-    pub fn action(&self, of_parent: &Action) -> Option<Action> {
+    pub fn action(&self, of_parent: &CascadeAction) -> Option<CascadeAction> {
         let key = &self.key;
         let (rule, cascaded) = match of_parent {
-            Action::Delete => (key.on_delete, Action::Delete),
-            Action::Set(changed) => {
+            CascadeAction::Delete => (key.on_delete, CascadeAction::Delete),
+            CascadeAction::Set(changed) => {
                 let new_value = |(column, referred): (&String, &String)| {
                     let (_, value) = changed.iter().find(|(name, _)| name.eq_ignore_ascii_case(referred))?;
                     Some((column.clone(), value.clone()))
@@ -71,30 +71,32 @@ impl Link {
                 if values.is_empty() {
                     return None;
                 }
-                (key.on_update, Action::Set(values))
+                (key.on_update, CascadeAction::Set(values))
             }
         };
         let action = match rule {
             // InnoDB treats SET DEFAULT as RESTRICT: the source has refused the change if there were children.
             ReferentialAction::Restrict | ReferentialAction::SetDefault => return None,
-            ReferentialAction::SetNull => Action::Set(key.columns.iter().map(|name| (name.clone(), None)).collect()),
+            ReferentialAction::SetNull => {
+                CascadeAction::Set(key.columns.iter().map(|name| (name.clone(), None)).collect())
+            }
             ReferentialAction::Cascade => cascaded,
         };
-        let is_replicated = if action == Action::Delete { self.deletes } else { self.updates };
+        let is_replicated = if action == CascadeAction::Delete { self.deletes } else { self.updates };
         (is_replicated || KnownFault::ChangesFilteredChildren.is_back()).then_some(action)
     }
 
     /// An example of each thing that the key can do.
-    pub fn possible_actions(&self) -> impl Iterator<Item = Action> {
+    pub fn possible_actions(&self) -> impl Iterator<Item = CascadeAction> {
         let new_key = self.key.parent_columns.iter().map(|name| (name.clone(), Some(Vec::new()))).collect();
-        [Action::Delete, Action::Set(new_key)].into_iter().filter_map(|of_parent| self.action(&of_parent))
+        [CascadeAction::Delete, CascadeAction::Set(new_key)].into_iter().filter_map(|of_parent| self.action(&of_parent))
     }
 
     /// Whether the action is harmless for rows that were copied after it, when the table's changes are replayed.
     ///
     /// A newer row that it hits by mistake was written later, and the replay writes it again. That is not so where
     /// `ON UPDATE CASCADE` gave the row its value, or where a newer row has replaced it by a unique key.
-    pub fn can_replay(&self, action: &Action) -> bool {
+    pub fn can_replay(&self, action: &CascadeAction) -> bool {
         let is_unique = |name: &str| {
             self.structure.unique_keys().flat_map(|index| &index.parts).any(|part| match &part.on {
                 IndexOn::Column(column) => column.eq_ignore_ascii_case(name),
@@ -102,8 +104,8 @@ impl Link {
             })
         };
         match action {
-            Action::Delete => true,
-            Action::Set(values) => values.iter().all(|(name, value)| value.is_none() && !is_unique(name)),
+            CascadeAction::Delete => true,
+            CascadeAction::Set(values) => values.iter().all(|(name, value)| value.is_none() && !is_unique(name)),
         }
     }
 }

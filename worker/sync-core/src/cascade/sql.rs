@@ -1,12 +1,13 @@
-//! The statements of a [`Step`]. They compare columns with constants, so every server can use the foreign key's index.
+//! The statements of a [`CascadeStep`]. They compare columns with constants, so every server can use the foreign key's
+//! index.
 
 use dm_ddl::table::{DataType, of_collation};
 use dm_model::{KnownFault, name::quote_identifier};
 
-use super::{Action, Step};
+use super::{CascadeAction, CascadeStep};
 use crate::literal::text::push_quoted;
 
-impl Step {
+impl CascadeStep {
     /// The query for [`reads`](Self::reads). It locks, so it sees the same rows as the change after it.
     pub fn read_sql(&self) -> Option<Vec<u8>> {
         if self.reads.is_empty() {
@@ -29,7 +30,7 @@ impl Step {
     /// The DELETE or UPDATE.
     pub fn write_sql(&self) -> Vec<u8> {
         let target = &self.link.target;
-        let Action::Set(values) = &self.action else {
+        let CascadeAction::Set(values) = &self.action else {
             return [format!("DELETE FROM {target}").into_bytes(), self.condition()].concat();
         };
         let mut set: Vec<_> = values.iter().map(|(name, new)| equal(name, new.as_deref().unwrap_or(b"NULL"))).collect();

@@ -10,7 +10,7 @@ fn links(child: &str, columns: &str) -> Vec<Link> {
 }
 
 /// Row `id = 1, tenant = 2, code = NULL` of `p` changes. Each read finds the next of `answers`.
-fn statements(links: Vec<Link>, action: &Action, answers: &[&[&str]]) -> Vec<String> {
+fn statements(links: Vec<Link>, action: &CascadeAction, answers: &[&[&str]]) -> Vec<String> {
     let row = [("id", Some("1")), ("tenant", Some("2")), ("code", None)];
     let row = row.map(|(name, value)| (name.to_owned(), value.map(Vec::from))).to_vec();
     let mut walk = Walk::new(Arc::new(Cascades::new(links)), BTreeSet::new(), &TableName::new("s", "p"), action, row);
@@ -32,7 +32,7 @@ fn keys_are_read_before_their_rows_go_and_automatic_timestamps_stay() {
     let grandchild =
         links("g", "c INT, at TIMESTAMP ON UPDATE NOW(), FOREIGN KEY (c) REFERENCES c (id) ON DELETE SET NULL");
     assert_eq!(
-        statements([child, grandchild].concat(), &Action::Delete, &[&["7", "8"]]),
+        statements([child, grandchild].concat(), &CascadeAction::Delete, &[&["7", "8"]]),
         [
             "SELECT id FROM s.c WHERE p IN (1) FOR UPDATE",
             "DELETE FROM s.c WHERE p IN (1)",
@@ -45,17 +45,17 @@ fn keys_are_read_before_their_rows_go_and_automatic_timestamps_stay() {
 fn only_the_changed_part_of_a_key_is_set_and_only_in_the_own_shard() {
     let mut child = links("c", "t INT, p INT, FOREIGN KEY (t, p) REFERENCES p (tenant, id) ON UPDATE CASCADE");
     child[0].shard = vec![("shard".to_owned(), "01".to_owned())];
-    let action = Action::Set(vec![("TENANT".to_owned(), Some(b"3".to_vec()))]);
+    let action = CascadeAction::Set(vec![("TENANT".to_owned(), Some(b"3".to_vec()))]);
     assert_eq!(statements(child, &action, &[]), ["UPDATE s.c SET t = 3 WHERE (t = 2 AND p = 1) AND shard = '01'"]);
 }
 
 #[test]
 fn nothing_follows_a_null_key_or_a_filtered_kind_of_change() {
     let by_code = links("c", "p INT, FOREIGN KEY (p) REFERENCES p (code) ON DELETE CASCADE");
-    assert!(statements(by_code, &Action::Delete, &[]).is_empty());
+    assert!(statements(by_code, &CascadeAction::Delete, &[]).is_empty());
     for (rule, n_statements) in [("CASCADE", 0), ("SET NULL", 1), ("SET DEFAULT", 0)] {
         let mut child = links("c", &format!("p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE {rule}"));
         child[0].deletes = false;
-        assert_eq!(statements(child, &Action::Delete, &[]).len(), n_statements, "{rule}");
+        assert_eq!(statements(child, &CascadeAction::Delete, &[]).len(), n_statements, "{rule}");
     }
 }

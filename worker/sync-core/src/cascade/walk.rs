@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::{KnownFault, TableName};
 
-use super::{Action, Cascades, Link, Literal};
+use super::{CascadeAction, Cascades, Link, Literal};
 
 /// One statement names at most this many parents.
 const MAX_PARENTS: usize = 500;
@@ -16,11 +16,11 @@ const MAX_UPDATE_LEVELS: usize = 15;
 
 /// One statement that changes children.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct CascadeStep {
     pub link: Arc<Link>,
     /// The rows change whose foreign key has one of these values. Never empty, never NULL.
     pub parents: Vec<Vec<Vec<u8>>>,
-    pub action: Action,
+    pub action: CascadeAction,
     /// Read these columns of the rows first, and pass them to [`Walk::found`]. Empty when nothing can follow.
     pub reads: Vec<String>,
     n_update_levels: usize,
@@ -32,7 +32,7 @@ pub struct Walk {
     cascades: Arc<Cascades>,
     left_alone: BTreeSet<TableName>,
     /// The next step is the last one.
-    stack: Vec<Step>,
+    stack: Vec<CascadeStep>,
 }
 
 impl Walk {
@@ -41,7 +41,7 @@ impl Walk {
         cascades: Arc<Cascades>,
         left_alone: BTreeSet<TableName>,
         parent: &TableName,
-        action: &Action,
+        action: &CascadeAction,
         row: Vec<(String, Literal)>,
     ) -> Self {
         let (columns, values): (Vec<String>, Vec<Literal>) = row.into_iter().unzip();
@@ -51,18 +51,18 @@ impl Walk {
     }
 
     /// The steps that are known now, in order.
-    pub fn steps(&self) -> impl Iterator<Item = &Step> {
+    pub fn steps(&self) -> impl Iterator<Item = &CascadeStep> {
         self.stack.iter().rev()
     }
 
     /// Takes the next step.
-    pub fn take_step(&mut self) -> Option<Step> {
+    pub fn take_step(&mut self) -> Option<CascadeStep> {
         self.stack.pop()
     }
 
-    /// The rows that a step changes had these values of its [`reads`](Step::reads).
-    pub fn found(&mut self, step: &Step, rows: &[Vec<Literal>]) {
-        let n_update_levels = step.n_update_levels + usize::from(step.action != Action::Delete);
+    /// The rows that a step changes had these values of its [`reads`](CascadeStep::reads).
+    pub fn found(&mut self, step: &CascadeStep, rows: &[Vec<Literal>]) {
+        let n_update_levels = step.n_update_levels + usize::from(step.action != CascadeAction::Delete);
         if n_update_levels < MAX_UPDATE_LEVELS && !KnownFault::OneLevel.is_back() {
             self.follow(&step.link.child, &step.action, &step.reads, rows, n_update_levels);
         }
@@ -71,18 +71,18 @@ impl Walk {
     /// About how much memory it holds.
     pub fn n_bytes(&self) -> usize {
         let values = self.stack.iter().flat_map(|step| &step.parents).flatten();
-        size_of::<Self>() + self.stack.len() * 2 * size_of::<Step>() + values.map(Vec::len).sum::<usize>()
+        size_of::<Self>() + self.stack.len() * 2 * size_of::<CascadeStep>() + values.map(Vec::len).sum::<usize>()
     }
 
     fn follow(
         &mut self,
         parent: &TableName,
-        action: &Action,
+        action: &CascadeAction,
         columns: &[String],
         rows: &[Vec<Literal>],
         n_update_levels: usize,
     ) {
-        let is_followed = |(link, _): &(&Arc<Link>, Action)| !self.left_alone.contains(&link.child);
+        let is_followed = |(link, _): &(&Arc<Link>, CascadeAction)| !self.left_alone.contains(&link.child);
         let mut steps = Vec::new();
         for (link, action) in self.cascades.followers(parent, action).filter(is_followed) {
             let below = self.cascades.followers(&link.child, &action).filter(is_followed);
@@ -96,7 +96,7 @@ impl Walk {
                 let parents: Vec<Vec<Vec<u8>>> = rows.iter().filter_map(key_of).collect();
                 if !parents.is_empty() {
                     let (link, reads) = (Arc::clone(link), reads.iter().copied().cloned().collect());
-                    steps.push(Step { link, parents, action: action.clone(), reads, n_update_levels });
+                    steps.push(CascadeStep { link, parents, action: action.clone(), reads, n_update_levels });
                 }
             }
         }

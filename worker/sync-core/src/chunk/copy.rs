@@ -9,13 +9,13 @@ use dm_ddl::table::Table;
 
 use super::{
     Chunk, ChunkKey, Error,
-    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected, write_text},
     bound::Bound,
     select,
+    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected, write_text},
 };
 use crate::{
     literal::{text::push_binary, write_to},
-    mapping::{From, Mapping, Spec},
+    mapping::{Mapping, Spec, ValueOrigin},
 };
 
 /// How one table is copied; compiled once.
@@ -53,13 +53,13 @@ impl Copy {
         let mut columns = Vec::new();
         for column in (0..).map_while(|index| mapping.column(index)) {
             columns.push(match &column.from {
-                From::Row { column, plan } => {
+                ValueOrigin::Row { column, plan } => {
                     let Some(source) = spec.source_structure.columns.get(*column) else { continue };
                     let kind = TextKind::of(source, spec.source_structure, spec.dialect);
                     select_list.push(selected(source, kind));
                     TextColumn::Selected { kind, plan: plan.clone() }
                 }
-                From::Constant { literal, .. } => TextColumn::Constant(literal.clone()),
+                ValueOrigin::Constant { literal, .. } => TextColumn::Constant(literal.clone()),
             });
         }
         let key_columns = key.as_ref().map(|key| key_plans(spec.source_structure, key)).unwrap_or_default();

@@ -23,12 +23,12 @@ pub enum CopyState {
 
 /// The tables of a plan with their foreign keys.
 #[derive(Debug)]
-pub struct Families {
+pub struct CopyFamilies {
     by_child: BTreeMap<TableName, Vec<Link>>,
     by_parent: Cascades,
 }
 
-impl Families {
+impl CopyFamilies {
     pub fn new<'a>(tables: impl IntoIterator<Item = (&'a TableName, &'a Table)>) -> Self {
         let by_child: BTreeMap<_, _> =
             tables.into_iter().map(|(name, table)| (name.clone(), Link::all(name, table))).collect();
@@ -89,13 +89,13 @@ mod tests {
     use super::{CopyState::*, *};
 
     /// `a` is a child of `b`, which is a child of `c`, whose parent is not copied.
-    fn chain(rule: &str) -> Families {
+    fn chain(rule: &str) -> CopyFamilies {
         let tables = [("a", "b"), ("b", "c"), ("c", "elsewhere")].map(|(name, parent)| {
             let rule = if name == "c" { "" } else { rule };
             let sql = format!("CREATE TABLE t (id INT KEY, p INT, FOREIGN KEY (p) REFERENCES {parent} (id) {rule})");
             (TableName::new("s", name), parse_create(&sql, SqlMode::default()).unwrap().2)
         });
-        Families::new(tables.iter().map(|(name, table)| (name, table)))
+        CopyFamilies::new(tables.iter().map(|(name, table)| (name, table)))
     }
 
     #[test]

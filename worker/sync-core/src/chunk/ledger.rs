@@ -18,7 +18,7 @@ use super::{
 /// The chunks of a table are no valid plan: there is a gap, or a bound cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("dm_snapshot_chunk holds a plan of {table} that has no order")]
-pub struct Corrupt {
+pub struct CorruptPlan {
     pub table: TableName,
 }
 
@@ -30,7 +30,7 @@ pub struct Ledger {
 
 /// A chunk to copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job {
+pub struct ChunkJob {
     /// The row to store when a part of the chunk is in the target.
     pub row: ChunkRow,
     pub chunk: Chunk,
@@ -122,14 +122,14 @@ impl Ledger {
     }
 
     /// What is left of a table, by number.
-    pub fn jobs(&self, table: &TableName) -> Result<Vec<Job>, Corrupt> {
+    pub fn jobs(&self, table: &TableName) -> Result<Vec<ChunkJob>, CorruptPlan> {
         let mut next = self.chunks(table).map(|row| row.chunk + 1).max().unwrap_or(0);
         let mut jobs = Vec::new();
         for row in self.chunks(table) {
             match (row.state, &row.last_key) {
                 (ChunkState::Done, _) => {}
                 (ChunkState::Planned, _) | (ChunkState::Copying, None) => {
-                    jobs.push(Job { row: row.clone(), chunk: bounds(row)?, split_from: None });
+                    jobs.push(ChunkJob { row: row.clone(), chunk: bounds(row)?, split_from: None });
                 }
                 (ChunkState::Copying, Some(last)) => {
                     let done = ChunkRow { upper_key: Some(last.clone()), state: ChunkState::Done, ..row.clone() };
@@ -145,7 +145,7 @@ impl Ledger {
                         ..row.clone()
                     };
                     next += 1;
-                    jobs.push(Job { chunk: bounds(&left)?, row: left, split_from: Some(done) });
+                    jobs.push(ChunkJob { chunk: bounds(&left)?, row: left, split_from: Some(done) });
                 }
             }
         }
@@ -171,8 +171,8 @@ impl Ledger {
 
     /// The chunks of a table that are all done, ascending, each with its upper bound and the number of the snapshot
     /// position at which it was read.
-    pub fn copied(&self, table: &TableName, timeline: &Timeline) -> Result<Vec<(Option<Bound>, Rank)>, Corrupt> {
-        let corrupt = || Corrupt { table: table.clone() };
+    pub fn copied(&self, table: &TableName, timeline: &Timeline) -> Result<Vec<(Option<Bound>, Rank)>, CorruptPlan> {
+        let corrupt = || CorruptPlan { table: table.clone() };
         // If the owner died between the last rows of a chunk and its completion, an empty part was left. It begins
         // where the next chunk does.
         let with_keys = || self.chunks(table).filter(|row| row.lower_key.is_none() || row.lower_key != row.upper_key);
@@ -259,9 +259,9 @@ pub fn planned(table: &TableName, chunks: &[Chunk]) -> Vec<ChunkRow> {
     rows.collect()
 }
 
-fn bounds(row: &ChunkRow) -> Result<Chunk, Corrupt> {
+fn bounds(row: &ChunkRow) -> Result<Chunk, CorruptPlan> {
     let bound = |key: &Option<Vec<u8>>| {
-        key.as_deref().map(Bound::decode).transpose().map_err(|_| Corrupt { table: row.table.clone() })
+        key.as_deref().map(Bound::decode).transpose().map_err(|_| CorruptPlan { table: row.table.clone() })
     };
     Ok(Chunk { lower: bound(&row.lower_key)?, upper: bound(&row.upper_key)? })
 }

@@ -7,9 +7,9 @@ use dm_model::TableName;
 
 use super::{
     Chunk, ChunkKey, Error, MAX_CHUNKS,
-    text_protocol::{TextColumn, key_bound, key_plans},
     bound::Bound,
     from_bounds, select,
+    text_protocol::{TextColumn, key_bound, key_plans},
 };
 
 /// The queries for one table. Execute [`question`](Self::question) and give its only row (or none) to
@@ -23,11 +23,11 @@ pub struct Probes<'a> {
     n_rows: u64,
     columns: Vec<TextColumn>,
     bounds: Vec<Bound>,
-    next: Next,
+    next: NextProbe,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum NextProbe {
     Probe,
     Last,
     Done,
@@ -37,16 +37,16 @@ impl<'a> Probes<'a> {
     /// `n_rows`: rows of a chunk, see [`Estimate::chunk_rows`](super::Estimate::chunk_rows).
     pub fn new(name: &'a TableName, table: &'a Table, key: &'a ChunkKey, filter: Option<&'a str>, n_rows: u64) -> Self {
         let columns = key_plans(table, key);
-        Self { name, table, key, filter, n_rows: n_rows.max(1), columns, bounds: Vec::new(), next: Next::Probe }
+        Self { name, table, key, filter, n_rows: n_rows.max(1), columns, bounds: Vec::new(), next: NextProbe::Probe }
     }
 
     pub fn question(&self) -> Option<Vec<u8>> {
         match self.next {
-            Next::Probe => {
+            NextProbe::Probe => {
                 Some(select::probe(self.name, self.table, self.key, self.filter, self.bounds.last(), self.n_rows))
             }
-            Next::Last => Some(select::last_key(self.name, self.table, self.key, self.filter)),
-            Next::Done => None,
+            NextProbe::Last => Some(select::last_key(self.name, self.table, self.key, self.filter)),
+            NextProbe::Done => None,
         }
     }
 
@@ -54,17 +54,17 @@ impl<'a> Probes<'a> {
         let bound = row.map(|row| key_bound(&self.columns, row)).transpose()?;
         let may_go_on = (self.bounds.len() as u64) < MAX_CHUNKS;
         self.next = match (self.next, bound) {
-            (Next::Probe, Some(bound)) => {
+            (NextProbe::Probe, Some(bound)) => {
                 self.bounds.push(bound);
-                if may_go_on { Next::Probe } else { Next::Last }
+                if may_go_on { NextProbe::Probe } else { NextProbe::Last }
             }
-            (Next::Probe, None) => Next::Last,
-            (Next::Last, bound) => {
+            (NextProbe::Probe, None) => NextProbe::Last,
+            (NextProbe::Last, bound) => {
                 // The last probe may have returned the last key.
                 self.bounds.extend(bound.filter(|bound| self.bounds.last() != Some(bound)));
-                Next::Done
+                NextProbe::Done
             }
-            (Next::Done, _) => Next::Done,
+            (NextProbe::Done, _) => NextProbe::Done,
         };
         Ok(())
     }

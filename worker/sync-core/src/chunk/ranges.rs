@@ -22,9 +22,9 @@ pub struct Ranges<'a> {
     /// Rows of a chunk.
     wanted: u64,
     /// Ranges that still have to be examined, the lowest keys on top.
-    open: Vec<Open>,
+    open: Vec<OpenQuestion>,
     /// Ranges that were examined, ascending.
-    cells: Vec<Cell>,
+    cells: Vec<EstimatedRange>,
     is_begun: bool,
     n_questions: u64,
 }
@@ -37,7 +37,7 @@ struct Range {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Open {
+enum OpenQuestion {
     /// How many rows are there? `guess`: the estimate by the width of the range.
     Count { range: Range, guess: u64 },
     /// Too many rows for a cell: what are the smallest and the largest key?
@@ -45,14 +45,14 @@ enum Open {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Cell {
+struct EstimatedRange {
     high: i128,
     n_rows: u64,
 }
 
 /// What a question asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Question {
+pub enum RangeQuestion {
     /// The row's two numbers, or NULLs.
     MinMax(Vec<u8>),
     /// The number in the row's column `rows`, or NULL.
@@ -78,22 +78,23 @@ impl<'a> Ranges<'a> {
         }
     }
 
-    pub fn question(&self) -> Option<Question> {
+    pub fn question(&self) -> Option<RangeQuestion> {
         let Self { name, table, key, .. } = *self;
         if !self.is_begun {
-            return Some(Question::MinMax(select::min_max(name, table, key)));
+            return Some(RangeQuestion::MinMax(select::min_max(name, table, key)));
         }
         Some(match self.open.last()? {
-            Open::Count { range, .. } => {
-                Question::Rows(select::expected_rows(name, table, key, range.low_watermark, range.high))
+            OpenQuestion::Count { range, .. } => {
+                RangeQuestion::Rows(select::expected_rows(name, table, key, range.low_watermark, range.high))
             }
-            Open::Tighten { range, .. } => {
-                Question::MinMax(select::min_max_in(name, table, key, range.low_watermark, range.high))
+            OpenQuestion::Tighten { range, .. } => {
+                RangeQuestion::MinMax(select::min_max_in(name, table, key, range.low_watermark, range.high))
             }
         })
     }
 
-    /// The numbers of the answer: two for [`Question::MinMax`], one for [`Question::Rows`]; `None` for what is no number.
+    /// The numbers of the answer: two for [`RangeQuestion::MinMax`], one for [`RangeQuestion::Rows`]; `None` for what
+    /// is no number.
     pub fn answer(&mut self, numbers: &[Option<i128>]) {
         let pair = || match numbers {
             [Some(low_watermark), Some(high)] if low_watermark <= high => {
@@ -104,13 +105,13 @@ impl<'a> Ranges<'a> {
         if !self.is_begun {
             self.is_begun = true;
             if let Some(range) = pair() {
-                self.open.push(Open::Count { range, guess: self.estimate.n_rows });
+                self.open.push(OpenQuestion::Count { range, guess: self.estimate.n_rows });
             }
             return;
         }
         self.n_questions += 1;
         match self.open.pop() {
-            Some(Open::Count { range, guess }) => {
+            Some(OpenQuestion::Count { range, guess }) => {
                 let n_rows = match numbers {
                     [Some(n_rows)] => u64::try_from(*n_rows).unwrap_or(0),
                     _ if numbers.is_empty() => guess,
@@ -122,17 +123,19 @@ impl<'a> Ranges<'a> {
                 let n_rows = if is_whole { n_rows.max(self.estimate.n_rows.min(range.width())) } else { n_rows };
                 let is_small = if is_whole { n_rows <= self.wanted } else { n_rows <= self.cell_rows() };
                 if is_small || range.width() == 1 || self.is_exhausted() {
-                    self.cells.push(Cell { high: range.high, n_rows });
+                    self.cells.push(EstimatedRange { high: range.high, n_rows });
                 } else if is_whole {
                     self.split(range, n_rows);
                 } else {
-                    self.open.push(Open::Tighten { range, n_rows });
+                    self.open.push(OpenQuestion::Tighten { range, n_rows });
                 }
             }
-            Some(Open::Tighten { range, n_rows }) => match pair() {
+            Some(OpenQuestion::Tighten { range, n_rows }) => match pair() {
                 Some(found) => self.split(found, n_rows.min(found.width())),
                 // The estimate included deleted rows, or the answer is missing.
-                None => self.cells.push(Cell { high: range.high, n_rows: if numbers.is_empty() { n_rows } else { 0 } }),
+                None => self
+                    .cells
+                    .push(EstimatedRange { high: range.high, n_rows: if numbers.is_empty() { n_rows } else { 0 } }),
             },
             None => {}
         }
@@ -146,7 +149,7 @@ impl<'a> Ranges<'a> {
         let high_of = |k: i128| range.low_watermark - 1 + (width / n) * k + (width % n) * k / n;
         for k in (1..=n).rev() {
             let part = Range { low_watermark: high_of(k - 1) + 1, high: high_of(k) };
-            self.open.push(Open::Count { range: part, guess });
+            self.open.push(OpenQuestion::Count { range: part, guess });
         }
     }
 
@@ -169,7 +172,7 @@ impl<'a> Ranges<'a> {
         let n_chunks = n_believed.div_ceil(self.wanted).clamp(1, MAX_CHUNKS);
         let wanted = n_rows.div_ceil(n_chunks).max(1);
         let mut bounds: Vec<i128> = Vec::new();
-        let mut held: Option<Cell> = None;
+        let mut held: Option<EstimatedRange> = None;
         for cell in &self.cells {
             held = Some(match held {
                 // The chunk ends before this cell if that is closer to the requested size.
@@ -177,7 +180,7 @@ impl<'a> Ranges<'a> {
                     bounds.push(so_far.high);
                     *cell
                 }
-                Some(so_far) => Cell { high: cell.high, n_rows: so_far.n_rows.saturating_add(cell.n_rows) },
+                Some(so_far) => EstimatedRange { high: cell.high, n_rows: so_far.n_rows.saturating_add(cell.n_rows) },
                 None => *cell,
             });
         }

@@ -13,7 +13,7 @@ use dm_ddl::table::Table;
 use super::{ChunkKey, Order, bound::Bound, is_coupled};
 use crate::{
     change::LiteralRow,
-    literal::{Error, Plan},
+    literal::{Error, LiteralPlan},
 };
 
 /// The parts of a change that are applied.
@@ -33,7 +33,7 @@ pub enum TableFilter<P> {
     /// One position for the whole table.
     Single(P),
     /// Chunks ascending by their upper bound; the last has none.
-    ByChunk { plans: Vec<(usize, Plan)>, chunks: Vec<(Option<Bound>, P)> },
+    ByChunk { plans: Vec<(usize, LiteralPlan)>, chunks: Vec<(Option<Bound>, P)> },
     /// Positions for which the chunk of a key cannot be determined.
     Safe { oldest: P, newest: P },
 }
@@ -53,7 +53,7 @@ impl<P: Clone + Ord> TableFilter<P> {
             Some(key) if !coupled => {
                 let plan = |index: usize| {
                     let column = table.columns.get(index)?;
-                    Some((index, Plan::of_source(table, column)))
+                    Some((index, LiteralPlan::of_source(table, column)))
                 };
                 let plans = key.columns.iter().filter_map(|index| plan(*index)).collect();
                 Self::ByChunk { plans, chunks }

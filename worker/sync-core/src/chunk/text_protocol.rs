@@ -11,7 +11,7 @@ use super::{ChunkKey, Error, bound::Bound};
 use crate::{
     change::LiteralRow,
     literal::{
-        Dialect, Plan,
+        Dialect, LiteralPlan,
         charset::Charset,
         text::{push_hex, push_quoted},
     },
@@ -20,7 +20,7 @@ use crate::{
 /// A column of an answer.
 #[derive(Debug, Clone)]
 pub(super) enum TextColumn {
-    Selected { kind: TextKind, plan: Plan },
+    Selected { kind: TextKind, plan: LiteralPlan },
     Constant(Vec<u8>),
 }
 
@@ -51,7 +51,7 @@ pub(super) fn key_plans(table: &Table, key: &ChunkKey) -> Vec<TextColumn> {
     columns
         .map(|column| TextColumn::Selected {
             kind: TextKind::of(column, table, Dialect::MySql),
-            plan: Plan::of_source(table, column),
+            plan: LiteralPlan::of_source(table, column),
         })
         .collect()
 }
@@ -138,7 +138,12 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
 }
 
 /// Writes a value of an answer as a literal.
-pub(super) fn write_text(kind: TextKind, plan: &Plan, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), Error> {
+pub(super) fn write_text(
+    kind: TextKind,
+    plan: &LiteralPlan,
+    value: Option<&[u8]>,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
     let Some(bytes) = value else {
         out.extend_from_slice(b"NULL");
         return Ok(());

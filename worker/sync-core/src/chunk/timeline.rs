@@ -30,7 +30,7 @@ pub struct Rank(pub usize);
 
 /// The position of a change in its stream.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct ChangePosition<'a> {
     /// Identity of the server that sends the stream.
     pub server: &'a str,
     /// Everything that was read before the change's transaction.
@@ -82,7 +82,7 @@ impl SnapshotPosition {
     }
 
     /// False when the snapshot contains the change.
-    fn is_before(&self, change: &Place<'_>) -> Result<bool, Unordered> {
+    fn is_before(&self, change: &ChangePosition<'_>) -> Result<bool, Unordered> {
         if is_same(&self.server, change.server) {
             return Ok(*change.end > self.location.position);
         }
@@ -131,7 +131,7 @@ impl Timeline {
     }
 
     /// How many of the snapshot positions a change is later than.
-    pub fn rank(&self, change: &Place<'_>) -> Result<Rank, Unordered> {
+    pub fn rank(&self, change: &ChangePosition<'_>) -> Result<Rank, Unordered> {
         for (idx, snapshot_position) in self.snapshot_positions.iter().enumerate() {
             if !snapshot_position.is_before(change)? {
                 return Ok(Rank(idx));
@@ -142,7 +142,7 @@ impl Timeline {
 
     /// True when this change and all that follow in its stream are later than the copy. Another server may have
     /// independent transactions in another order, so there a single one is not sufficient.
-    pub fn is_passed(&self, change: &Place<'_>) -> bool {
+    pub fn is_passed(&self, change: &ChangePosition<'_>) -> bool {
         self.newest().is_none_or(|newest| {
             if is_same(&newest.server, change.server) {
                 return *change.end > newest.location.position;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
-use dm_rules::route::Way;
-use dm_shard::{Announcement, Answer, Execution, Member, MemberState, MergedTable, Report, StructureId, Verdict};
+use dm_rules::route::Reachability;
+use dm_shard::{Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Report, StructureId, Verdict};
 
 use super::Coordinator;
 use crate::{
@@ -78,7 +78,7 @@ impl Coordinator {
     }
 
     /// An answer may come twice, or after the table has moved on. Then it changes nothing.
-    pub fn on_answer(&mut self, answer: Answer) -> LockChanges {
+    pub fn on_answer(&mut self, answer: LockAnswer) -> LockChanges {
         let mut changes = LockChanges::default();
         for (target, version) in answer.versions {
             if self.versions.insert(target.clone(), version) != Some(version) {
@@ -154,8 +154,8 @@ impl Coordinator {
     pub fn merged_targets(&self) -> BTreeSet<TableName> {
         let (merges, mut seen) = (&self.config.merges, BTreeSet::new());
         let targets = self.existing().filter_map(|(table, _)| self.target_of(table));
-        let shared =
-            targets.filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Way::Route);
+        let shared = targets
+            .filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Reachability::Route);
         shared.chain(self.versions.keys().chain(&merges.targets).cloned()).collect()
     }
 }

@@ -24,13 +24,13 @@ use crate::{
     appliers::{Appliers, n_used},
     batch::{Metadata, ObsoleteVersions, StoredStructure},
     ddl_scope::DdlScope,
-    graph::{Graph, Load, Relaxed},
+    graph::{Graph, Relaxed, TransactionLoad},
     keys::ddl_key,
     literal::Dialect,
-    schema_versions::Stored,
+    schema_versions::SchemaVersions,
     table_stream::TableStream,
     transaction::Transaction,
-    watermark::{Outcome, Watermark},
+    watermark::{TransactionOutcome, Watermark},
 };
 
 /// See the module.
@@ -49,7 +49,7 @@ pub(super) struct Committer {
     /// Structures that the next commit stores.
     unsaved: Vec<StoredStructure>,
     /// Those that the target has already.
-    stored: Stored,
+    stored: SchemaVersions,
     /// Another stream may still need old structures.
     pub(super) keeps_history: bool,
     /// The tables that each applier is suspending.
@@ -72,7 +72,7 @@ impl Committer {
     /// An event may end this many transactions before the space for their committed-above set is checked again.
     const SLICES_PER_EVENT: u64 = 64;
 
-    pub(super) fn new(config: Arc<Config>, start: &Start, stored: Stored) -> Self {
+    pub(super) fn new(config: Arc<Config>, start: &Start, stored: SchemaVersions) -> Self {
         let resume = &start.resume;
         let reached =
             Reached { low_watermark: resume.low_watermark, location: resume.location.clone(), src_ts: resume.src_ts };
@@ -114,8 +114,8 @@ impl Committer {
     fn register(&mut self, numbered: Numbered) {
         let Numbered { number, boundary, src_ts, work } = numbered;
         let outcome = match &work {
-            Work::Nothing => Outcome::Committed,
-            Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => Outcome::Pending,
+            Work::Nothing => TransactionOutcome::Committed,
+            Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => TransactionOutcome::Pending,
         };
         let registered = self.watermark.register(outcome, boundary, src_ts);
         debug_assert_eq!(registered, number, "numbers follow each other");
@@ -133,14 +133,14 @@ impl Committer {
                 self.transactions.insert(number, transaction);
             }
             Work::Postponed { n_bytes, keys, uses } => {
-                self.graph.add(number, Load::Postponed, keys, uses);
+                self.graph.add(number, TransactionLoad::Postponed, keys, uses);
                 self.n_bytes += n_bytes;
                 self.postponed.insert(number, n_bytes);
             }
             Work::Ddl { ddl, uses } => {
                 let relaxed = Relaxed { is_independent_ddl: ddl.scope != DdlScope::AllDdls, ..Relaxed::default() };
                 let keys = ddl.pieces.iter().flat_map(|part| &part.targets).map(ddl_key).collect();
-                self.graph.add_relaxed(number, Load::Solo, keys, uses, &relaxed);
+                self.graph.add_relaxed(number, TransactionLoad::Solo, keys, uses, &relaxed);
                 self.ddls.insert(number, *ddl);
             }
         }
@@ -248,7 +248,7 @@ impl Committer {
     }
 }
 
-fn load(transaction: &Transaction) -> Load {
+fn load(transaction: &Transaction) -> TransactionLoad {
     let n_rows = transaction.changes.len() + usize::from(transaction.xa.is_some());
-    Load::Rows { n_rows: n_rows.max(1), n_bytes: transaction.n_bytes }
+    TransactionLoad::Rows { n_rows: n_rows.max(1), n_bytes: transaction.n_bytes }
 }

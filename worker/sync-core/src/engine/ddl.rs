@@ -22,7 +22,7 @@ use dm_model::{TableName, UnixMillis};
 
 pub use self::merged::{MergedStep, merged_steps};
 use self::{
-    decision::{Decision, Judge, Refusal},
+    decision::{DdlRefusal, Decision, Judge},
     streams::Named,
 };
 use super::{
@@ -131,7 +131,7 @@ impl Reader {
             place: self.stream.place(),
             structures: self.structures.trial(self.intake.current()),
         };
-        judge.decide(event).map_err(|Refusal { error, sql }| self.ddl_error(&error, &sql))
+        judge.decide(event).map_err(|DdlRefusal { error, sql }| self.ddl_error(&error, &sql))
     }
 
     /// Structures that a former owner stored for the transaction that begins.

@@ -39,21 +39,21 @@ pub(super) use self::{
     events::Flow,
     query::{DdlEvent, Text},
 };
-use super::{BeforeCopy, Blocked, Command, Config, Counters, Error, RunError, Span, Start};
+use super::{BeforeCopy, Blocked, Command, Config, Counters, Error, EventSpan, RunError, Start};
 use crate::{
     as_of::LaterStatement,
     batch::{DdlSession, StoredStructure},
+    binlog_operator::{Operator, Operators},
     catalog::Catalog,
     ddl_scope::DdlScope,
-    binlog_operator::{Operator, Operators},
     expression_filter::RowFilters,
     graph::{Access, Resource},
+    name_case::Spelling,
     online_ddl::Undo,
     overlap_filter::OverlapFilter,
     postponed::PostponedTransactions,
     safe_mode::SafeMode,
     sharing::{Sharing, TargetObject},
-    name_case::Spelling,
     stream::Stream,
     structures::Structures,
     transaction::{Intake, Savepoint, Slice, Transaction},
@@ -116,7 +116,7 @@ pub(super) struct Ddl {
     pub(super) warnings: Vec<String>,
     pub(super) origin_sql: String,
     pub(super) session: DdlSession,
-    pub(super) span: Span,
+    pub(super) span: EventSpan,
     pub(super) gtid: Option<Gtid>,
     pub(super) src_ts: Option<UnixMillis>,
     pub(super) structures: Vec<StoredStructure>,

@@ -17,7 +17,7 @@ use crate::{
     },
     literal::Dialect,
     overlap_filter::Copied,
-    sqlgen::Mode,
+    sqlgen::WriteMode,
 };
 
 pub(super) const FILE: &str = "mysql-bin.000001";
@@ -340,7 +340,7 @@ pub(super) fn config(shape: Shape) -> Config {
         dialect: Dialect::MySql,
         parent_keys: false,
         cascades: false,
-        mode: Mode::NORMAL,
+        mode: WriteMode::NORMAL,
         safe_mode: Vec::new(),
         replay: None,
         slicing: Slicing { consistency: Consistency::Transaction, slice_rows: 1000 },

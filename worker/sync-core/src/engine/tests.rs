@@ -12,12 +12,12 @@ use super::{
     testbed::{Binlog, Shape, config, copied, start, structure},
 };
 use crate::{
+    binlog_operator::{BinlogAction, Operator},
     change::Edit,
     chunk::{
         table_filter::TableFilter,
         timeline::{Rank, SnapshotPosition, Timeline},
     },
-    binlog_operator::{Action, Operator},
     xa::StoredEvents,
 };
 

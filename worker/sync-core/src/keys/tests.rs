@@ -3,7 +3,7 @@ use dm_binlog::{Value, value::DecimalText};
 use crate::{
     literal::Dialect,
     mapping::sample::{int, mapping, text, try_mapping},
-    sqlgen::{Mode, statements},
+    sqlgen::{WriteMode, statements},
 };
 
 fn keys(sql: &str, row: &[Value<'_>]) -> Vec<u64> {
@@ -67,7 +67,7 @@ fn rows_with_keys_of_any_script_share_statements() {
                 .collect();
             let keys: std::collections::BTreeSet<_> = changes.iter().flat_map(|change| change.keys()).collect();
             assert_eq!(keys.len(), 2 * changes.len(), "{collation} {first}: no two rows conflict");
-            let statements = statements(&changes.iter().collect::<Vec<_>>(), Mode::NORMAL);
+            let statements = statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL);
             assert_eq!(statements.len(), 1, "{collation} {first}: {} rows", changes.len());
         }
     }

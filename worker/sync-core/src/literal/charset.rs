@@ -31,7 +31,7 @@ pub enum Charset {
     /// Any other charset. `decode`: it can be decoded here, for targets that do not know the charset, and for
     /// comparing.
     Other {
-        name: Name,
+        name: CharsetName,
         decode: Option<&'static Encoding>,
         transcode: bool,
     },
@@ -39,12 +39,12 @@ pub enum Charset {
 
 /// A charset's name, as an introducer needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Name {
+pub struct CharsetName {
     bytes: [u8; 16],
     len: u8,
 }
 
-impl Name {
+impl CharsetName {
     fn new(text: &str) -> Self {
         let mut name = Self { bytes: [0; 16], len: 0 };
         for (to, from) in name.bytes.iter_mut().zip(text.bytes().filter(u8::is_ascii_alphanumeric)) {
@@ -160,7 +160,7 @@ impl Charset {
         };
         // MySQL and MariaDB convert the charsets that they have; TiDB takes only UTF-8.
         let transcode = dialect == Dialect::TiDb || (dialect == Dialect::MariaDb && lower == "gb18030");
-        Self::Other { name: Name::new(&lower), decode, transcode }
+        Self::Other { name: CharsetName::new(&lower), decode, transcode }
     }
 
     /// Appends the literal of a column's bytes.

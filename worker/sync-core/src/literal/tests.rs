@@ -1,14 +1,14 @@
 use dm_binlog::Value;
 use expect_test::expect;
 
-use super::{Dialect, Error, Plan};
+use super::{Dialect, Error, LiteralPlan};
 use crate::mapping::sample::table;
 
 fn literal_to(dialect: Dialect, source: &str, target: &str, value: &Value<'_>) -> Result<String, Error> {
     let source = table(&format!("CREATE TABLE t (c {source}) DEFAULT CHARSET=utf8mb4"));
     let target = table(&format!("CREATE TABLE t (c {target}) DEFAULT CHARSET=utf8mb4"));
     let mut out = Vec::new();
-    Plan::new(&source, &source.columns[0], &target.columns[0], dialect).write(value, &mut out)?;
+    LiteralPlan::new(&source, &source.columns[0], &target.columns[0], dialect).write(value, &mut out)?;
     Ok(String::from_utf8_lossy(&out).into_owned())
 }
 

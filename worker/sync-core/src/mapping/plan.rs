@@ -4,13 +4,13 @@
 use dm_ddl::table::{Column as TableColumn, DataType, Table};
 use dm_model::name::quote_identifier;
 
-use super::{Column, Spec, UniqueKey, index_columns};
+use super::{MappedColumn, Spec, UniqueKey, index_columns};
 use crate::{
     keys::collation::{Fold, fold_of},
     literal::Dialect,
 };
 
-pub(super) fn unique_keys(target: &Table, columns: &[Column]) -> Vec<UniqueKey> {
+pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<UniqueKey> {
     let mut found: Vec<UniqueKey> = target
         .unique_keys()
         .filter_map(|index| {
@@ -53,7 +53,7 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     Some(columns)
 }
 
-pub(super) fn upsertable(target: &Table, columns: &[Column], unique_keys: &[UniqueKey]) -> bool {
+pub(super) fn upsertable(target: &Table, columns: &[MappedColumn], unique_keys: &[UniqueKey]) -> bool {
     let one_key = target.unique_keys().count() == 1 && unique_keys.first().is_some_and(|key| key.not_null);
     let given = |column: &TableColumn| {
         let quoted = quote_identifier(&column.name);
@@ -66,7 +66,7 @@ pub(super) fn upsertable(target: &Table, columns: &[Column], unique_keys: &[Uniq
 }
 
 /// Every column of the target that can be written is written.
-pub(super) fn writes_all(target: &Table, columns: &[Column]) -> bool {
+pub(super) fn writes_all(target: &Table, columns: &[MappedColumn]) -> bool {
     target.columns.iter().filter(|column| column.generated.is_none()).all(|column| {
         let quoted = quote_identifier(&column.name);
         columns.iter().any(|known| known.quoted == quoted)

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use dm_ddl::table::{self, DataType, Index, IndexKind};
 use dm_model::name::quote_identifier;
 
-use super::{Column, Error, From, Mapping, RowKeys, Spec, index_columns, non_strict::holds_all, plan};
+use super::{Error, MappedColumn, Mapping, RowKeys, Spec, ValueOrigin, index_columns, non_strict::holds_all, plan};
 
 impl Mapping {
     pub fn of_shard(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
         let built = Self::build(spec)?;
         let mut mapping = Arc::into_inner(built).expect("invariant: a mapping that was just built is not shared");
-        let is_missing = |column: &Column| mapping.columns.iter().all(|written| written.quoted != column.quoted);
-        let filled: Vec<Column> = spec.target_structure.columns.iter().filter_map(filled).filter(is_missing).collect();
+        let is_missing = |column: &MappedColumn| mapping.columns.iter().all(|written| written.quoted != column.quoted);
+        let filled: Vec<MappedColumn> =
+            spec.target_structure.columns.iter().filter_map(filled).filter(is_missing).collect();
         mapping.n_filled = filled.len();
         mapping.columns.extend(filled);
         mapping.is_shard = true;
@@ -50,8 +51,8 @@ impl Mapping {
         }
         let mapping = Self::of_shard(&Spec { source_structure: &source, ..*spec })?;
         let is_key = |at: &usize| match &mapping.columns[*at].from {
-            From::Row { column, .. } => keys.contains(column),
-            From::Constant { .. } => true,
+            ValueOrigin::Row { column, .. } => keys.contains(column),
+            ValueOrigin::Constant { .. } => true,
         };
         if !mapping.unique_keys.first().is_some_and(|key| key.not_null && key.columns.iter().all(is_key)) {
             return Err(Error::NoKey { source_table: spec.source.clone(), target: spec.target.clone() });
@@ -66,12 +67,12 @@ impl Mapping {
 }
 
 /// How a column is written that needs a value and gets none from the shard.
-fn filled(column: &table::Column) -> Option<Column> {
+fn filled(column: &table::Column) -> Option<MappedColumn> {
     if column.nullable || column.default.is_some() || column.generated.is_some() || column.auto_increment {
         return None;
     }
-    let from = From::Constant { literal: implicit_default(&column.data_type)?.into() };
-    Some(Column { quoted: quote_identifier(&column.name), from, json: false, collated: false })
+    let from = ValueOrigin::Constant { literal: implicit_default(&column.data_type)?.into() };
+    Some(MappedColumn { quoted: quote_identifier(&column.name), from, json: false, collated: false })
 }
 
 /// The value that a server gives to existing rows when such a column is added.

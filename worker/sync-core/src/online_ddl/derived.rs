@@ -8,7 +8,7 @@ use super::problem::Problem;
 
 /// What the servers say about the real table.
 #[derive(Debug)]
-pub(crate) struct Structures {
+pub(crate) struct SwapStructures {
     /// In the source, directly after the swap. `None`: it was changed again.
     pub(crate) after: Option<Table>,
     /// In the target, without extracted columns. It is read only if the source's former structure is not known.
@@ -17,7 +17,7 @@ pub(crate) struct Structures {
     pub(crate) is_split: bool,
 }
 
-impl Structures {
+impl SwapStructures {
     pub(super) fn pieces(
         &self,
         real: &TableName,

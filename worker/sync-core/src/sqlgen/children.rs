@@ -1,11 +1,11 @@
 //! Statements about child rows: those that change them, and those that keep the target's foreign keys from doing so.
 
 use super::{Affected, Dml};
-use crate::cascade::{Step, Walk};
+use crate::cascade::{CascadeStep, Walk};
 
 /// A walk that reads nothing becomes ordinary statements, which share a packet with the others.
 pub fn of_walk(walk: &Walk) -> Vec<Dml> {
-    let write = |step: &Step| Dml { sql: step.write_sql(), n_rows: 0, affected: Affected::ANY, walk: None };
+    let write = |step: &CascadeStep| Dml { sql: step.write_sql(), n_rows: 0, affected: Affected::ANY, walk: None };
     match walk.steps().find(|step| !step.reads.is_empty()) {
         Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step) }],
         None => walk.steps().map(write).collect(),

@@ -15,7 +15,7 @@ use crate::{
 
 /// The operation on a row, from one or several changes.
 #[derive(Debug, Clone)]
-pub(super) struct Step<'a> {
+pub(super) struct RowOperation<'a> {
     pub(super) mapping: &'a Mapping,
     pub(super) edit: StepEdit<'a>,
     pub(super) keys: Vec<u64>,
@@ -47,8 +47,8 @@ pub(super) enum StepEdit<'a> {
 
 type RowId<'a> = (*const Mapping, Vec<&'a [u8]>);
 
-pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<Step<'a>> {
-    let mut steps: Vec<Step<'a>> = Vec::with_capacity(changes.len());
+pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOperation<'a>> {
+    let mut steps: Vec<RowOperation<'a>> = Vec::with_capacity(changes.len());
     // The last step that used a key, and the last one that wrote an existing row.
     let mut touched: BTreeMap<u64, usize> = BTreeMap::new();
     let mut written: BTreeMap<RowId<'a>, usize> = BTreeMap::new();
@@ -63,7 +63,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<Step<
             Edit::Delete { before } => StepEdit::Delete { before, existed: true },
         };
         if !enabled {
-            steps.push(Step { mapping, edit, keys: change.keys.clone(), n_changes: 1 });
+            steps.push(RowOperation { mapping, edit, keys: change.keys.clone(), n_changes: 1 });
             continue;
         }
         let earlier = match edit {
@@ -84,7 +84,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<Step<
                 at
             }
             None => {
-                steps.push(Step { mapping, edit, keys: change.keys.clone(), n_changes: 1 });
+                steps.push(RowOperation { mapping, edit, keys: change.keys.clone(), n_changes: 1 });
                 steps.len() - 1
             }
         };

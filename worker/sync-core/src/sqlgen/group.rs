@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    MAX_BYTES, MAX_ROWS, Mode,
-    compact::{Step, StepEdit},
+    MAX_BYTES, MAX_ROWS, WriteMode,
+    compact::{RowOperation, StepEdit},
 };
 use crate::{
     change::{Identity, LiteralRow},
@@ -17,7 +17,7 @@ use crate::{
 
 /// The statement for a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Shape {
+pub(super) enum StatementShape {
     /// INSERT, or REPLACE in safe mode.
     Insert,
     /// `INSERT … ON DUPLICATE KEY UPDATE` of rows that exist, or did at the beginning of the batch.
@@ -29,15 +29,15 @@ pub(super) enum Shape {
 }
 
 #[derive(Debug)]
-pub(super) struct Group<'a, 's> {
-    pub(super) shape: Shape,
-    pub(super) steps: Vec<&'s Step<'a>>,
+pub(super) struct StatementGroup<'a, 's> {
+    pub(super) shape: StatementShape,
+    pub(super) steps: Vec<&'s RowOperation<'a>>,
     n_bytes: usize,
 }
 
-pub(super) fn group<'a, 's>(steps: &'s [Step<'a>], mode: Mode) -> Vec<Group<'a, 's>> {
-    let mut groups: Vec<Group<'a, 's>> = Vec::new();
-    let mut open: BTreeMap<(*const Mapping, Shape), usize> = BTreeMap::new();
+pub(super) fn group<'a, 's>(steps: &'s [RowOperation<'a>], mode: WriteMode) -> Vec<StatementGroup<'a, 's>> {
+    let mut groups: Vec<StatementGroup<'a, 's>> = Vec::new();
+    let mut open: BTreeMap<(*const Mapping, StatementShape), usize> = BTreeMap::new();
     let mut last: BTreeMap<u64, usize> = BTreeMap::new();
     for step in steps {
         let shape = shape(step, mode);
@@ -45,7 +45,7 @@ pub(super) fn group<'a, 's>(steps: &'s [Step<'a>], mode: Mode) -> Vec<Group<'a, 
         let slot = (std::ptr::from_ref(step.mapping), shape);
         let floor = step.keys.iter().filter_map(|key| last.get(key)).max();
         // A server inserts the rows of an INSERT in their order, so these may have common keys (a table without a key).
-        let keeps_order = shape == Shape::Insert && !mode.safe;
+        let keeps_order = shape == StatementShape::Insert && !mode.safe;
         let fits = |at: &usize| {
             // Other rows of one statement must not depend on each other, so the group must be later than the last conflict.
             floor.is_none_or(|floor| floor < at || (keeps_order && floor == at))
@@ -54,9 +54,9 @@ pub(super) fn group<'a, 's>(steps: &'s [Step<'a>], mode: Mode) -> Vec<Group<'a, 
                 })
         };
         let at = match open.get(&slot).copied().filter(fits) {
-            Some(at) if shape != Shape::Single => at,
+            Some(at) if shape != StatementShape::Single => at,
             Some(_) | None => {
-                groups.push(Group { shape, steps: Vec::new(), n_bytes: 0 });
+                groups.push(StatementGroup { shape, steps: Vec::new(), n_bytes: 0 });
                 groups.len() - 1
             }
         };
@@ -72,31 +72,31 @@ pub(super) fn group<'a, 's>(steps: &'s [Step<'a>], mode: Mode) -> Vec<Group<'a, 
     groups
 }
 
-fn shape(step: &Step<'_>, mode: Mode) -> Shape {
+fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
     if !mode.multi_row {
-        return Shape::Single;
+        return StatementShape::Single;
     }
     match step.edit {
-        StepEdit::Insert { .. } => Shape::Insert,
+        StepEdit::Insert { .. } => StatementShape::Insert,
         StepEdit::Update { moves_key: false, before, .. } if mode.safe && before.identity != Identity::AllColumns => {
-            Shape::Insert
+            StatementShape::Insert
         }
-        StepEdit::Update { .. } if mode.safe => Shape::Single,
+        StepEdit::Update { .. } if mode.safe => StatementShape::Single,
         StepEdit::Update { moves_key: false, before, .. }
             if step.mapping.upsertable() && before.identity == Identity::Key(0) =>
         {
-            Shape::Upsert
+            StatementShape::Upsert
         }
-        StepEdit::Update { .. } => Shape::Single,
-        StepEdit::Replace { .. } => Shape::Upsert,
+        StepEdit::Update { .. } => StatementShape::Single,
+        StepEdit::Replace { .. } => StatementShape::Upsert,
         StepEdit::Delete { before, .. } => {
             let by_key = step.mapping.has_row_key() && before.identity == Identity::Key(0);
-            if by_key { Shape::DeleteByKey } else { Shape::Single }
+            if by_key { StatementShape::DeleteByKey } else { StatementShape::Single }
         }
     }
 }
 
-fn n_bytes(step: &Step<'_>) -> usize {
+fn n_bytes(step: &RowOperation<'_>) -> usize {
     let row = |row: &LiteralRow| row.n_bytes() + row.len() + 3;
     match step.edit {
         StepEdit::Insert { after } => row(after),

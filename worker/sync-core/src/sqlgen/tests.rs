@@ -6,9 +6,9 @@ use expect_test::expect;
 use proptest::prelude::*;
 
 use super::{
-    Mode,
+    WriteMode,
     compact::{StepEdit, compact},
-    group::{Shape, group},
+    group::{StatementShape, group},
     statements,
 };
 use crate::{
@@ -47,13 +47,13 @@ fn unchecked(sql: &str) -> Arc<Mapping> {
     .expect("mapping")
 }
 
-fn written(sql: &str, mode: Mode, changes: &[(Option<Image>, Option<Image>)]) -> String {
+fn written(sql: &str, mode: WriteMode, changes: &[(Option<Image>, Option<Image>)]) -> String {
     let mapping = mapping(Dialect::MySql, sql);
     let changes: Vec<RowChange> = changes.iter().map(|(before, after)| change(&mapping, *before, *after)).collect();
     print(&changes, mode)
 }
 
-fn print(changes: &[RowChange], mode: Mode) -> String {
+fn print(changes: &[RowChange], mode: WriteMode) -> String {
     let line = |statement: super::Dml| {
         let super::Affected { min, max } = statement.affected;
         format!("{}  -- {} rows, affects {min}..={max}\n", String::from_utf8_lossy(&statement.sql), statement.n_rows)
@@ -76,14 +76,14 @@ fn rows_of_one_kind_share_a_statement() {
         DELETE FROM `dst`.`t` WHERE `id` IN (7,8)  -- 2 rows, affects 2..=2
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (5,5,6),(6,6,6) ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 2 rows, affects 4..=4
     "]]
-    .assert_eq(&written(ONE_KEY, Mode::NORMAL, &changes));
+    .assert_eq(&written(ONE_KEY, WriteMode::NORMAL, &changes));
     expect![[r"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1),(2,2,2)  -- 2 rows, affects 2..=2
         DELETE FROM `dst`.`t` WHERE `id` IN (7,8)  -- 2 rows, affects 2..=2
         UPDATE `dst`.`t` SET `id`=5,`u`=5,`v`=6 WHERE `id`=5 LIMIT 1  -- 1 rows, affects 1..=1
         UPDATE `dst`.`t` SET `id`=6,`u`=6,`v`=6 WHERE `id`=6 LIMIT 1  -- 1 rows, affects 1..=1
     "]]
-    .assert_eq(&written(TWO_KEYS, Mode::NORMAL, &changes));
+    .assert_eq(&written(TWO_KEYS, WriteMode::NORMAL, &changes));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn changes_of_one_row_are_compacted() {
     "]]
     .assert_eq(&written(
         TWO_KEYS,
-        Mode::NORMAL,
+        WriteMode::NORMAL,
         &[
             (None, Some([1, 1, 1])),
             (Some([5, 5, 5]), Some([5, 5, 6])),
@@ -118,15 +118,15 @@ fn a_row_that_is_deleted_and_comes_back_is_upserted_with_the_updated_ones() {
     expect![[r"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,2),(2,3,4) ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 3 rows, affects 2..=4
     "]]
-    .assert_eq(&print(&changes, Mode::NORMAL));
+    .assert_eq(&print(&changes, WriteMode::NORMAL));
     expect![[r"
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (2,3,4) ON DUPLICATE KEY UPDATE `id`=VALUES(`id`),`u`=VALUES(`u`),`v`=VALUES(`v`)  -- 2 rows, affects 0..=2
     "]]
-    .assert_eq(&print(&changes[1..], Mode::NORMAL));
+    .assert_eq(&print(&changes[1..], WriteMode::NORMAL));
     // a foreign key may act on the delete, or another unique key may refuse the row
     for kept in [crate::mapping::sample::mapping(Dialect::MySql, ONE_KEY), unchecked(TWO_KEYS)] {
         let changes = [change(&kept, Some([2, 2, 2]), None), change(&kept, None, Some([2, 3, 4]))];
-        assert_eq!(statements(&changes.iter().collect::<Vec<_>>(), Mode::NORMAL).len(), 2);
+        assert_eq!(statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL).len(), 2);
     }
 }
 
@@ -141,7 +141,7 @@ fn safe_mode_replaces_and_deletes_first_when_a_key_moves() {
     "]]
     .assert_eq(&written(
         TWO_KEYS,
-        Mode::SAFE,
+        WriteMode::SAFE,
         &[
             (None, Some([1, 1, 1])),
             (Some([1, 1, 1]), Some([1, 1, 2])),
@@ -162,7 +162,7 @@ fn keyless_rows_are_found_by_all_columns_and_by_their_bytes() {
     expect![[r"
         DELETE FROM `dst`.`t` WHERE `a` IS NULL AND `s`='A' AND CAST(CONVERT(`s` USING utf8mb4) AS BINARY)=CAST(CONVERT('A' USING utf8mb4) AS BINARY) AND `j`=CAST('{}' AS JSON) AND `f`=1.0000000149011612e-1 LIMIT 1  -- 1 rows, affects 1..=1
     "]]
-    .assert_eq(&print(&changes, Mode::NORMAL));
+    .assert_eq(&print(&changes, WriteMode::NORMAL));
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn composite_keys_are_deleted_together() {
     "]]
     .assert_eq(&written(
         "CREATE TABLE t (id INT, u INT, v INT, PRIMARY KEY (id, u))",
-        Mode::NORMAL,
+        WriteMode::NORMAL,
         &[(Some([1, 2, 3]), None), (Some([3, 4, 5]), None)],
     ));
 }
@@ -183,7 +183,7 @@ fn tidb_gets_composite_keys_as_a_list() {
     expect![[r"
         DELETE FROM `dst`.`t` WHERE (`id`,`u`) IN ((1,2),(3,4))  -- 2 rows, affects 2..=2
     "]]
-    .assert_eq(&print(&[[1, 2, 3], [3, 4, 5]].map(|row| change(&mapping, Some(row), None)), Mode::NORMAL));
+    .assert_eq(&print(&[[1, 2, 3], [3, 4, 5]].map(|row| change(&mapping, Some(row), None)), WriteMode::NORMAL));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn keyless_inserts_share_a_statement_and_never_pass_a_delete() {
         DELETE FROM `dst`.`t` WHERE `id`=1 AND `u`=1 AND `v`=1 LIMIT 1  -- 1 rows, affects 1..=1
         INSERT INTO `dst`.`t` (`id`,`u`,`v`) VALUES (1,1,1)  -- 1 rows, affects 1..=1
     "]]
-    .assert_eq(&written("CREATE TABLE t (id INT, u INT, v INT)", Mode::NORMAL, &[insert, insert, delete, insert]));
+    .assert_eq(&written("CREATE TABLE t (id INT, u INT, v INT)", WriteMode::NORMAL, &[insert, insert, delete, insert]));
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn statements_are_bounded() {
     let mapping = mapping(Dialect::MySql, ONE_KEY);
     let changes: Vec<RowChange> =
         (0..super::MAX_ROWS as i64 + 1).map(|id| change(&mapping, None, Some([id, 0, 0]))).collect();
-    let sizes: Vec<usize> = statements(&changes.iter().collect::<Vec<_>>(), Mode::NORMAL)
+    let sizes: Vec<usize> = statements(&changes.iter().collect::<Vec<_>>(), WriteMode::NORMAL)
         .iter()
         .map(|statement| statement.n_rows)
         .collect();
@@ -245,19 +245,21 @@ fn image(row: &LiteralRow) -> Image {
 }
 
 /// Executes groups as their statements would be.
-fn execute(model: &mut Model, changes: &[&RowChange], mode: Mode) -> Result<(), String> {
+fn execute(model: &mut Model, changes: &[&RowChange], mode: WriteMode) -> Result<(), String> {
     let steps = compact(changes, mode.compact);
     for group in group(&steps, mode) {
         for step in &group.steps {
             match (group.shape, step.edit) {
-                (Shape::Insert | Shape::Single, StepEdit::Insert { after }) => model.insert(image(after))?,
-                (Shape::Upsert, StepEdit::Update { after, .. } | StepEdit::Replace { after, .. }) => {
+                (StatementShape::Insert | StatementShape::Single, StepEdit::Insert { after }) => {
+                    model.insert(image(after))?
+                }
+                (StatementShape::Upsert, StepEdit::Update { after, .. } | StepEdit::Replace { after, .. }) => {
                     model.update(image(after)[0], image(after))?;
                 }
-                (Shape::Single, StepEdit::Update { before, after, .. }) => {
+                (StatementShape::Single, StepEdit::Update { before, after, .. }) => {
                     model.update(number(before.literals.get(0)), image(after))?;
                 }
-                (Shape::DeleteByKey | Shape::Single, StepEdit::Delete { before, existed }) => {
+                (StatementShape::DeleteByKey | StatementShape::Single, StepEdit::Delete { before, existed }) => {
                     let gone = model.delete(number(before.literals.get(0)));
                     if gone.is_some() != existed {
                         return Err(format!("delete of {before:?}: expected {existed}"));
@@ -305,7 +307,7 @@ proptest! {
                 changes.push(change(mapping, before, after));
             }
         }
-        let mode = Mode { compact: compacted, ..Mode::NORMAL };
+        let mode = WriteMode { compact: compacted, ..WriteMode::NORMAL };
         let outcome = execute(&mut folded, &changes.iter().collect::<Vec<_>>(), mode);
         prop_assert_eq!(outcome, Ok(()));
         prop_assert_eq!(folded, model);

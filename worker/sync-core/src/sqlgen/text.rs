@@ -1,9 +1,9 @@
 //! Writes the text of statements.
 
 use super::{
-    Affected, Dml, Mode,
-    compact::{Step, StepEdit},
-    group::{Group, Shape},
+    Affected, Dml, WriteMode,
+    compact::{RowOperation, StepEdit},
+    group::{StatementGroup, StatementShape},
 };
 use crate::{
     change::{Identity, LiteralRow, RowKey},
@@ -11,15 +11,17 @@ use crate::{
     mapping::Mapping,
 };
 
-pub(super) fn write(group: &Group<'_, '_>, mode: Mode) -> Vec<Dml> {
+pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml> {
     let Some(first) = group.steps.first() else { return Vec::new() };
     let mapping = first.mapping;
     let n_rows = group.steps.iter().map(|step| step.n_changes).sum();
     match group.shape {
-        Shape::Insert => vec![insert(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode.safe)],
-        Shape::Upsert => vec![upsert(mapping, &group.steps, n_rows)],
-        Shape::DeleteByKey => vec![delete_by_key(mapping, &group.steps, n_rows, mode)],
-        Shape::Single => group.steps.iter().flat_map(|step| single(step, mode)).collect(),
+        StatementShape::Insert => {
+            vec![insert(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode.safe)]
+        }
+        StatementShape::Upsert => vec![upsert(mapping, &group.steps, n_rows)],
+        StatementShape::DeleteByKey => vec![delete_by_key(mapping, &group.steps, n_rows, mode)],
+        StatementShape::Single => group.steps.iter().flat_map(|step| single(step, mode)).collect(),
     }
 }
 
@@ -46,7 +48,7 @@ pub(super) fn insert<'a>(
     Dml { sql, n_rows: n_changes, affected: Affected { min: n_written, max }, walk: None }
 }
 
-fn upsert(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize) -> Dml {
+fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml {
     if let [step] = steps
         && let StepEdit::Update { before, after, .. } = step.edit
     {
@@ -65,7 +67,7 @@ fn upsert(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize) -> Dml {
     statement
 }
 
-fn delete_by_key(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize, mode: Mode) -> Dml {
+fn delete_by_key(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize, mode: WriteMode) -> Dml {
     let mut sql = Vec::with_capacity(64 + steps.len() * 12);
     write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", mapping.target()));
     let keys = || {
@@ -115,7 +117,7 @@ fn delete_by_key(mapping: &Mapping, steps: &[&Step<'_>], n_rows: usize, mode: Mo
     Dml { sql, n_rows, affected, walk: None }
 }
 
-fn single(step: &Step<'_>, mode: Mode) -> Vec<Dml> {
+fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
     let replace = |after| insert(step.mapping, std::iter::once(after), step.n_changes, mode.safe);
     match step.edit {
         StepEdit::Insert { after } => vec![replace(after)],
@@ -131,7 +133,7 @@ fn single(step: &Step<'_>, mode: Mode) -> Vec<Dml> {
     }
 }
 
-fn delete(step: &Step<'_>, before: &RowKey, n_rows: usize, mode: Mode) -> Dml {
+fn delete(step: &RowOperation<'_>, before: &RowKey, n_rows: usize, mode: WriteMode) -> Dml {
     let mut sql = Vec::with_capacity(128);
     write_to(&mut sql, format_args!("DELETE FROM {} WHERE ", step.mapping.target()));
     push_condition(&mut sql, step.mapping, before);
@@ -141,7 +143,7 @@ fn delete(step: &Step<'_>, before: &RowKey, n_rows: usize, mode: Mode) -> Dml {
     Dml { sql, n_rows, affected, walk: None }
 }
 
-fn update(step: &Step<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
+fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     let mut sql = Vec::with_capacity(128 + after.n_bytes());
     write_to(&mut sql, format_args!("{} {} SET ", step.mapping.verb("UPDATE"), step.mapping.target()));
     for (index, column) in step.mapping.columns().enumerate() {
@@ -156,14 +158,14 @@ fn update(step: &Step<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     Dml { sql, n_rows: step.n_changes, affected, walk: None }
 }
 
-fn after<'a>(step: &Step<'a>) -> Option<&'a LiteralRow> {
+fn after<'a>(step: &RowOperation<'a>) -> Option<&'a LiteralRow> {
     match step.edit {
         StepEdit::Insert { after } | StepEdit::Update { after, .. } | StepEdit::Replace { after, .. } => Some(after),
         StepEdit::Delete { .. } => None,
     }
 }
 
-fn existed(step: &Step<'_>) -> bool {
+fn existed(step: &RowOperation<'_>) -> bool {
     match step.edit {
         StepEdit::Delete { existed, .. } => existed,
         StepEdit::Insert { .. } | StepEdit::Update { .. } | StepEdit::Replace { .. } => true,

@@ -4,7 +4,7 @@
 use dm_model::Flavor;
 
 use super::Conversion;
-use crate::alter::{Change, Place};
+use crate::alter::{Change, ColumnPosition};
 use crate::column::ColumnDef;
 use crate::create_table::Element;
 use crate::table::{Column, DataType, Table, Unknown};
@@ -21,7 +21,7 @@ struct Defined<'a> {
     /// The column that it changes; `None` where it adds one.
     old: Option<&'a str>,
     def: &'a ColumnDef,
-    place: &'a Place,
+    place: &'a ColumnPosition,
 }
 
 /// `next` has the table's new options, and the old columns as these options left them.
@@ -55,19 +55,19 @@ pub(super) fn altered(
         }
         let was = Some(column.name.clone());
         match defined.iter().find(|definition| definition.old.is_some_and(is_own)) {
-            Some(definition) if *definition.place == Place::Same => {
+            Some(definition) if *definition.place == ColumnPosition::Same => {
                 slots.push(Slot { column: resolve(definition)?, was });
             }
             Some(_) => {}
             None => slots.push(Slot { column: kept(column, changes), was }),
         }
     }
-    let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.place != Place::Same;
+    let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.place != ColumnPosition::Same;
     for definition in defined.iter().filter(moves) {
         let at = match definition.place {
-            Place::Same => slots.len(),
-            Place::First => 0,
-            Place::After(name) => position(&slots, name).ok_or(Unknown)? + 1,
+            ColumnPosition::Same => slots.len(),
+            ColumnPosition::First => 0,
+            ColumnPosition::After(name) => position(&slots, name).ok_or(Unknown)? + 1,
         };
         slots.insert(at, Slot { column: resolve(definition)?, was: definition.old.map(str::to_owned) });
     }
@@ -107,7 +107,7 @@ fn definitions<'a>(before: &Table, changes: &[&'a Change]) -> Vec<Defined<'a>> {
                     if let Element::Column(def) = &listed.element
                         && !(*if_not_exists && (is_there(&def.column.name) || is_added(&defined, &def.column.name)))
                     {
-                        defined.push(Defined { old: None, def, place: &Place::Same });
+                        defined.push(Defined { old: None, def, place: &ColumnPosition::Same });
                     }
                 }
             }

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, Look, judge_sent};
+use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, judge_sent};
 use mysql_async::prelude::Queryable;
 
 use super::{DdlPiece, Executed, RunningDdl, settings_sql, watch::watch};
@@ -14,9 +14,9 @@ use crate::{
     fence::{
         ApplierOutcome,
         activity::Activity,
-        applier::{Applier, Connected, closed},
+        applier::{Applier, ApplierConnection, closed},
         intent, row,
-        running_ddl::{self, Life},
+        running_ddl::{self, StatementState},
     },
     packet,
     text::literal,
@@ -85,7 +85,7 @@ impl Applier {
             batch_crc: crc32fast::hash(announced.uuid.as_bytes()),
         };
         let row = self.row();
-        let Some(Connected { conn, facts, session }) = &mut self.connected else {
+        let Some(ApplierConnection { conn, facts, session }) = &mut self.connected else {
             return Executed::No(not_sent(closed()));
         };
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
@@ -134,7 +134,7 @@ impl Applier {
     async fn prepare(&mut self, piece: &DdlPiece, announced: &Intent) -> Result<(), ApplierOutcome> {
         self.set_time_zone(&piece.settings.time_zones).await?;
         let settings = settings_sql(&piece.settings);
-        let Some(Connected { conn, .. }) = &mut self.connected else {
+        let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
             return Err(not_sent(closed()));
         };
         let prepared = async {
@@ -161,7 +161,7 @@ impl Applier {
 
     /// The connection is used for rows again.
     async fn leave(&mut self, piece: &DdlPiece, announced: &Intent) {
-        if let Some(Connected { conn, .. }) = &mut self.connected {
+        if let Some(ApplierConnection { conn, .. }) = &mut self.connected {
             let released = conn.query_drop(format!("DO RELEASE_LOCK({})", literal(&announced.lock_name()))).await;
             if released.is_err() {
                 self.abandon();
@@ -212,27 +212,27 @@ impl Applier {
         }
         self.leave(piece, announced).await;
         let kind = error_number::kind(number);
-        if failed == Failed::Ddl && kind == error_number::Kind::Statement && piece.ignorable.contains(&number) {
+        if failed == Failed::Ddl && kind == error_number::FailureKind::Statement && piece.ignorable.contains(&number) {
             tracing::warn!(applier = self.applier, number, transaction = %piece.transaction, "the DDL has its effect already");
             return Executed::Yes;
         }
         match kind {
-            error_number::Kind::Statement if failed == Failed::Ddl => {
+            error_number::FailureKind::Statement if failed == Failed::Ddl => {
                 Executed::No(ApplierOutcome::Data { number, statement: 0, error })
             }
             _ if number == INTERRUPTED => self.interrupted(announced, error).await,
-            error_number::Kind::Statement
-            | error_number::Kind::Conflict
-            | error_number::Kind::Full
-            | error_number::Kind::Unavailable => Executed::No(ApplierOutcome::NotCommitted { error }),
+            error_number::FailureKind::Statement
+            | error_number::FailureKind::Conflict
+            | error_number::FailureKind::Full
+            | error_number::FailureKind::Unavailable => Executed::No(ApplierOutcome::NotCommitted { error }),
         }
     }
 
     /// On TiDB no error proves that a DDL failed: its job goes on after KILL QUERY, and when its server shuts down.
     async fn job_may_succeed(&mut self, sent: &Intent) -> bool {
         match &mut self.connected {
-            Some(Connected { conn, facts, .. }) if facts.is_tidb => {
-                !matches!(running_ddl::job(conn, sent).await, Ok(None | Some(Life::Undone { .. })))
+            Some(ApplierConnection { conn, facts, .. }) if facts.is_tidb => {
+                !matches!(running_ddl::job(conn, sent).await, Ok(None | Some(StatementState::Undone { .. })))
             }
             Some(_) | None => false,
         }
@@ -242,12 +242,14 @@ impl Applier {
     async fn interrupted(&mut self, announced: &Intent, error: Error) -> Executed {
         let sent = Intent { state: IntentState::Sent, ..announced.clone() };
         let now = match &mut self.connected {
-            Some(Connected { conn, facts, .. }) => running_ddl::observe(conn, facts, &sent.target, sent.effect).await,
+            Some(ApplierConnection { conn, facts, .. }) => {
+                running_ddl::observe(conn, facts, &sent.target, sent.effect).await
+            }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
         match now.map(|now| judge_sent(&sent, &now)) {
-            Ok(Look::Done) => Executed::Yes,
-            Ok(Look::Again | Look::Unclear) => {
+            Ok(TableEvidence::Done) => Executed::Yes,
+            Ok(TableEvidence::Again | TableEvidence::Unclear) => {
                 Executed::No(ApplierOutcome::Data { number: INTERRUPTED, statement: 0, error })
             }
             Err(_) => Executed::Unanswered,

@@ -9,7 +9,7 @@ use crate::{
     Connector, Product, Purpose, Result,
     fence::{
         activity::{self, Activity},
-        running_ddl::{self, Life},
+        running_ddl::{self, StatementState},
     },
 };
 
@@ -30,7 +30,7 @@ pub(super) async fn watch(
             while conn.ping().await.is_ok() {
                 if product != Product::TiDb {
                     tell(activity::of_connection(&mut conn, product, id).await);
-                } else if let Some(Life::Job(job)) = running_ddl::job(&mut conn, sent).await? {
+                } else if let Some(StatementState::Job(job)) = running_ddl::job(&mut conn, sent).await? {
                     tell(activity::of_job(&mut conn, &job, &sent.target).await);
                 }
                 tokio::time::sleep(INTERVAL).await;

@@ -29,42 +29,42 @@ fn allowed(dbs: &[&str], tables: &[(&str, &str)]) -> BlockAllowList {
 }
 
 /// Routes, `do-dbs`, `do-tables`, a target table, and what is said of it.
-type Case<'a> = (&'a [&'a str], &'a [&'a str], &'a [(&'a str, &'a str)], &'a str, Way);
+type Case<'a> = (&'a [&'a str], &'a [&'a str], &'a [(&'a str, &'a str)], &'a str, Reachability);
 
 #[test]
 fn a_way_is_found_where_there_is_one() {
     let all = &[][..];
     let cases: &[Case<'_>] = &[
         // no rules: only a table of the same name
-        (&[], all, &[], "shop.orders", Way::SameName),
-        (&[], &["shop"], &[], "shop.orders", Way::SameName),
-        (&[], &["other"], &[], "shop.orders", Way::None),
-        (&[], all, &[("shop", "orders")], "shop.orders", Way::SameName),
-        (&[], all, &[("shop", "items")], "shop.orders", Way::None),
+        (&[], all, &[], "shop.orders", Reachability::SameName),
+        (&[], &["shop"], &[], "shop.orders", Reachability::SameName),
+        (&[], &["other"], &[], "shop.orders", Reachability::None),
+        (&[], all, &[("shop", "orders")], "shop.orders", Reachability::SameName),
+        (&[], all, &[("shop", "items")], "shop.orders", Reachability::None),
         // one table to another
-        (&["a.o -> shop.orders"], all, &[], "shop.orders", Way::Route),
-        (&["a.o -> shop.orders"], all, &[], "SHOP.Orders", Way::Route),
-        (&["a.o -> shop.orders"], &["b"], &[], "shop.orders", Way::None),
-        (&["a.o -> shop.orders"], &["a"], &[("a", "x")], "shop.orders", Way::None),
-        (&["a.o -> shop.orders"], &["a"], &[], "shop.items", Way::None),
-        (&["a.o -> shop.orders"], &["a"], &[], "a.o", Way::None),
-        (&["a.o -> shop.orders"], &["a"], &[], "a.p", Way::SameName),
+        (&["a.o -> shop.orders"], all, &[], "shop.orders", Reachability::Route),
+        (&["a.o -> shop.orders"], all, &[], "SHOP.Orders", Reachability::Route),
+        (&["a.o -> shop.orders"], &["b"], &[], "shop.orders", Reachability::None),
+        (&["a.o -> shop.orders"], &["a"], &[("a", "x")], "shop.orders", Reachability::None),
+        (&["a.o -> shop.orders"], &["a"], &[], "shop.items", Reachability::None),
+        (&["a.o -> shop.orders"], &["a"], &[], "a.o", Reachability::None),
+        (&["a.o -> shop.orders"], &["a"], &[], "a.p", Reachability::SameName),
         // patterns
-        (&["a_*.o_* -> shop.orders"], all, &[], "shop.orders", Way::Route),
-        (&["a_*.o_* -> shop.orders"], &["a_1"], &[], "shop.orders", Way::Route),
-        (&["a_*.o_* -> shop.orders"], &["b", "c"], &[], "shop.orders", Way::None),
-        (&["a_*.o_* -> shop.orders"], &["b", "~a"], &[], "shop.orders", Way::Route),
-        (&["a_*.o_* -> shop.orders"], all, &[("a_1", "items")], "shop.orders", Way::None),
-        (&["a_*.o_* -> shop.orders"], all, &[("a_1", "o_7")], "shop.orders", Way::Route),
+        (&["a_*.o_* -> shop.orders"], all, &[], "shop.orders", Reachability::Route),
+        (&["a_*.o_* -> shop.orders"], &["a_1"], &[], "shop.orders", Reachability::Route),
+        (&["a_*.o_* -> shop.orders"], &["b", "c"], &[], "shop.orders", Reachability::None),
+        (&["a_*.o_* -> shop.orders"], &["b", "~a"], &[], "shop.orders", Reachability::Route),
+        (&["a_*.o_* -> shop.orders"], all, &[("a_1", "items")], "shop.orders", Reachability::None),
+        (&["a_*.o_* -> shop.orders"], all, &[("a_1", "o_7")], "shop.orders", Reachability::Route),
         // schemas: tables keep their names
-        (&["a_* -> shop"], all, &[], "shop.orders", Way::Route),
-        (&["a_* -> shop"], &["a_1"], &[("a_1", "items")], "shop.orders", Way::None),
-        (&["a_1 -> shop"], all, &[], "shop.orders", Way::Route),
-        (&["a_1 -> shop"], all, &[], "a_1.orders", Way::None),
+        (&["a_* -> shop"], all, &[], "shop.orders", Reachability::Route),
+        (&["a_* -> shop"], &["a_1"], &[("a_1", "items")], "shop.orders", Reachability::None),
+        (&["a_1 -> shop"], all, &[], "shop.orders", Reachability::Route),
+        (&["a_1 -> shop"], all, &[], "a_1.orders", Reachability::None),
         // the rule for the table wins over the one for its schema
-        (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.orders", Way::SameName),
-        (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.old", Way::Route),
-        (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.items", Way::Route),
+        (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.orders", Reachability::SameName),
+        (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.old", Reachability::Route),
+        (&["a -> shop", "a.orders -> shop.old"], all, &[], "shop.items", Reachability::Route),
     ];
     for (rules, dbs, tables, target, way) in cases {
         let (schema, table) = target.split_once('.').unwrap();
@@ -91,8 +91,12 @@ fn no_table_comes_by_a_way_that_there_is_not() {
                 for name in names.iter().filter(|name| allowed.allows_table(name)) {
                     let Ok(to) = router.route_table(name, "") else { continue };
                     let way = router.way_to(&to.table, &allowed);
-                    assert_ne!(way, Way::None, "{rules:?} {dbs:?} {tables:?} {name} comes to {}", to.table);
-                    assert_ne!(router.way_to_schema(&to.table.schema, &allowed), Way::None, "{rules:?} {name}");
+                    assert_ne!(way, Reachability::None, "{rules:?} {dbs:?} {tables:?} {name} comes to {}", to.table);
+                    assert_ne!(
+                        router.way_to_schema(&to.table.schema, &allowed),
+                        Reachability::None,
+                        "{rules:?} {name}"
+                    );
                 }
             }
         }

@@ -9,12 +9,12 @@ use dm_state::{
     Command,
     apply::{
         member::{Founder, RestoredTasks},
-        session::Takeover,
+        session::SessionTakeover,
     },
     command::*,
     record::{
         Chunks, ConfigText, DesiredStage, MasterAddresses, OperatorAction, OperatorAt, OperatorId, StartArguments,
-        Watermark,
+        WatermarkRecord,
     },
 };
 
@@ -85,9 +85,9 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         Command::SetDrained(SetDrained { worker: worker(1), drained: true }),
         Command::SetRebalancing(SetRebalancing { enabled: true }),
     ];
-    for takeover in [Takeover::Refuse, Takeover::EndOther] {
+    for takeover in [SessionTakeover::Refuse, SessionTakeover::EndOther] {
         let (instance_uuid, addr, version) = ("i".into(), text(), text());
-        let keepalive_ms = if takeover == Takeover::Refuse { 0 } else { fill.number };
+        let keepalive_ms = if takeover == SessionTakeover::Refuse { 0 } else { fill.number };
         let open = OpenSession { worker: worker(1), instance_uuid, addr, version, takeover, keepalive_ms };
         all.push(Command::OpenSession(open));
     }
@@ -184,7 +184,7 @@ fn reports(fill: &Fill, epoch: Epoch) -> Vec<ProgressReport> {
         epoch,
         stage,
         unit,
-        low_watermark: Some(Watermark { sequence_number: fill.number, location }),
+        low_watermark: Some(WatermarkRecord { sequence_number: fill.number, location }),
         chunks: Chunks { done: fill.number, total: 9 },
         finished: true,
     };

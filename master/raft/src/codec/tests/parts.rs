@@ -6,11 +6,11 @@ use dm_model::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId, Stage
 use dm_state::{
     ClientId, Rejection, Reply,
     record::{
-        Chunks, Cluster, ConfigText, DesiredStage, Master, Operator, OperatorId, Ownership, Placement,
-        ReportedProgress, Session, Source, Subtask, Task, Watermark, Worker,
+        Chunks, ClusterRecord, ConfigText, DesiredStage, Master, Operator, OperatorId, OwnershipRecord, Placement,
+        ReportedProgress, Session, Source, Subtask, Task, WatermarkRecord, Worker,
     },
     reply::{Expired, Grant, Opened, TaskCreated},
-    state::{Client, MetaValue, Parts},
+    state::{ClientRequests, MetaValue, Parts},
 };
 
 use super::{
@@ -27,7 +27,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
     let config = ConfigText::new(text());
     Parts {
         applied: revision,
-        cluster: Cluster {
+        cluster: ClusterRecord {
             id: Some(ClusterId(text())),
             version: 3,
             incarnation: Incarnation(fill.number),
@@ -78,7 +78,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
         }],
         subtasks: DesiredStage::ALL.into_iter().map(|wanted| full_subtask(fill, wanted)).collect(),
         meta: vec![("key".into(), MetaValue { value: fill.bytes.clone(), revision })],
-        clients: vec![Client {
+        clients: vec![ClientRequests {
             id: ClientId(text()),
             last_seen: revision,
             forgotten: fill.number,
@@ -100,14 +100,14 @@ fn full_subtask(fill: &Fill, wanted: DesiredStage) -> Subtask {
         config_revision: Revision(fill.number),
         wanted,
         desired_revision: Revision(fill.number),
-        owner: Some(Ownership { epoch, session: SessionId(fill.number) }),
+        owner: Some(OwnershipRecord { epoch, session: SessionId(fill.number) }),
         last_epoch: epoch,
         unfenced: Some(epoch),
         progress: Some(ReportedProgress {
             epoch,
             stage: Stage::Paused,
             unit: UnitKind::Load,
-            low_watermark: Some(Watermark { sequence_number: fill.number, location }),
+            low_watermark: Some(WatermarkRecord { sequence_number: fill.number, location }),
             chunks: Chunks { done: fill.number, total: fill.number },
             reported_at: UnixMillis(fill.number.cast_signed()),
         }),

@@ -12,7 +12,7 @@ use openraft::{storage::IOFlushed, type_config::TypeConfigExt};
 use rocksdb::{DB, WriteBatch};
 
 use super::*;
-use crate::log_store::writer::{Disk, Medium};
+use crate::log_store::writer::{Medium, RocksDbDisk};
 
 /// What is on disk after a failed sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,14 +34,14 @@ impl Medium for Failing {
         let Some(writes_left) = self.writes_left.checked_sub(1) else {
             // after a failed sync nobody may try again
             self.n_after.fetch_add(1, Ordering::Relaxed);
-            return Disk.write_synced(database, batch);
+            return RocksDbDisk.write_synced(database, batch);
         };
         self.writes_left = writes_left;
         if writes_left > 0 {
-            return Disk.write_synced(database, batch);
+            return RocksDbDisk.write_synced(database, batch);
         }
         if self.left == Left::Everything {
-            Disk.write_synced(database, batch)?;
+            RocksDbDisk.write_synced(database, batch)?;
         }
         Err(io::Error::from_raw_os_error(nix::libc::EIO))
     }

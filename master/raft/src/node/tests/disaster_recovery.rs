@@ -99,11 +99,11 @@ async fn one_is_restored_and_others_join_it() {
     let renewal = Renewal { min_incarnation: 5, ..renewal(RestoredTasks::Keep) };
     let (_, made) = disaster_recovery::restore(&backup.bytes, &dir, "m1", &founders, &renewal).unwrap();
     assert_eq!((made.incarnation.0, made.n_paused), (5, 0));
-    let first = Node::open(cluster.options("m1", Start::Bootstrap(founders))).await.unwrap();
+    let first = Node::open(cluster.options("m1", NodeStart::Bootstrap(founders))).await.unwrap();
     cluster.nodes.insert("m1".into(), first);
     let leader = cluster.leader().await;
     assert_eq!(wanted(&leader.read().await.unwrap()), DesiredStage::Running);
-    let join = Start::Join(vec![cluster.initial.members["m1"].clone()]);
+    let join = NodeStart::Join(vec![cluster.initial.members["m1"].clone()]);
     let second = Node::open(cluster.options("m2", join)).await.unwrap();
     second.wait_voter(LIMIT).await.unwrap();
     let last = leader.propose(put("k", "2")).await.unwrap();

@@ -12,14 +12,14 @@ use std::{
 use rocksdb::{DB, WriteBatch};
 
 use super::*;
-use crate::log_store::writer::{Disk, Medium};
+use crate::log_store::writer::{Medium, RocksDbDisk};
 
 /// Fails every sync once it is told to, after the write itself.
 struct Switched(Arc<AtomicBool>);
 
 impl Medium for Switched {
     fn write_synced(&mut self, database: &DB, batch: WriteBatch) -> io::Result<()> {
-        Disk.write_synced(database, batch)?;
+        RocksDbDisk.write_synced(database, batch)?;
         if self.0.load(Ordering::Relaxed) {
             return Err(io::Error::from_raw_os_error(nix::libc::EIO));
         }
@@ -34,7 +34,7 @@ async fn a_leader_whose_sync_fails_ends_and_the_others_have_what_was_acknowledge
     let names: Vec<_> = cluster.initial.members.keys().cloned().collect();
     let opening = names.iter().map(|name| {
         let broken = Arc::new(AtomicBool::new(false));
-        let mut options = cluster.options(name, Start::Bootstrap(cluster.initial.clone()));
+        let mut options = cluster.options(name, NodeStart::Bootstrap(cluster.initial.clone()));
         options.medium = Some(Box::new(Switched(Arc::clone(&broken))));
         switches.insert(name.clone(), broken);
         Node::open(options)
@@ -197,7 +197,7 @@ fn longest_log(cluster: &Cluster) -> u64 {
 async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
     let mut cluster = Cluster::new(&["m1", "m2", "m3"]);
     for (name, refuse_below_bytes) in [("m1", 0), ("m2", u64::MAX), ("m3", 0)] {
-        let mut options = cluster.options(name, Start::Bootstrap(cluster.initial.clone()));
+        let mut options = cluster.options(name, NodeStart::Bootstrap(cluster.initial.clone()));
         options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes };
         cluster.nodes.insert(name.to_owned(), Node::open(options).await.unwrap());
     }
@@ -219,7 +219,7 @@ async fn a_majority_of_full_disks_refuses_what_adds_and_one_does_not() {
     // the disk of the other one fills, too
     let third = if cluster.name_of(&leader) == "m1" { "m3" } else { "m1" };
     cluster.stop(third).await;
-    let mut options = cluster.options(third, Start::Bootstrap(cluster.initial.clone()));
+    let mut options = cluster.options(third, NodeStart::Bootstrap(cluster.initial.clone()));
     options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes: u64::MAX };
     cluster.nodes.insert(third.to_owned(), Node::open(options).await.unwrap());
     let refused = timeout(LIMIT, async {
@@ -243,7 +243,7 @@ async fn a_few_large_entries_make_a_snapshot_and_go() {
     const LARGE: usize = 20_000;
     let cluster = Cluster::new(&["m1"]);
     let options = || {
-        let mut options = cluster.options("m1", Start::Bootstrap(cluster.initial.clone()));
+        let mut options = cluster.options("m1", NodeStart::Bootstrap(cluster.initial.clone()));
         options.log_bytes = 5 * LARGE;
         options
     };
@@ -277,7 +277,7 @@ async fn a_few_large_entries_make_a_snapshot_and_go() {
 async fn a_leader_with_a_full_disk_makes_way_for_one_with_room() {
     let mut cluster = Cluster::new(&["m1", "m2", "m3"]);
     for (name, refuse_below_bytes) in [("m1", u64::MAX), ("m2", u64::MAX), ("m3", 0)] {
-        let mut options = cluster.options(name, Start::Bootstrap(cluster.initial.clone()));
+        let mut options = cluster.options(name, NodeStart::Bootstrap(cluster.initial.clone()));
         options.disk = DiskLimits { reserve_bytes: 0, refuse_below_bytes };
         cluster.nodes.insert(name.to_owned(), Node::open(options).await.unwrap());
     }

@@ -9,11 +9,11 @@ impl Cluster {
     async fn founded_by_one(names: &[&str]) -> (Self, InitialCluster) {
         let mut cluster = Self::new(names);
         let founders = InitialCluster::new([("m1".to_owned(), cluster.initial.members["m1"].clone())]);
-        let first = Node::open(cluster.options("m1", Start::Bootstrap(founders.clone()))).await.unwrap();
+        let first = Node::open(cluster.options("m1", NodeStart::Bootstrap(founders.clone()))).await.unwrap();
         cluster.nodes.insert("m1".into(), first);
         cluster.leader().await.propose(bootstrap()).await.unwrap();
         for name in &names[1..] {
-            let join = Start::Join(vec![cluster.initial.members["m1"].clone()]);
+            let join = NodeStart::Join(vec![cluster.initial.members["m1"].clone()]);
             let node = Node::open(cluster.options(name, join)).await.unwrap();
             node.wait_voter(LIMIT).await.unwrap();
             cluster.nodes.insert((*name).to_owned(), node);
@@ -40,7 +40,7 @@ impl Cluster {
 
     /// A member with its store.
     async fn return_of(&mut self, name: &str) {
-        let node = Node::open(self.options(name, Start::Join(Vec::new()))).await.unwrap();
+        let node = Node::open(self.options(name, NodeStart::Join(Vec::new()))).await.unwrap();
         self.nodes.insert(name.to_owned(), node);
     }
 }
@@ -87,7 +87,7 @@ async fn a_wiped_only_founder_founds_no_second_cluster_beside_the_others() {
         // on a busy machine it may happen that nobody calls it in time
         for _ in 0..5 {
             cluster.lose_disk("m1").await;
-            match Node::open(cluster.options("m1", Start::Bootstrap(founders.clone()))).await {
+            match Node::open(cluster.options("m1", NodeStart::Bootstrap(founders.clone()))).await {
                 Ok(node) => node.shutdown().await,
                 Err(error) => {
                     found = Some(error);
@@ -107,7 +107,7 @@ async fn a_second_cluster_ends_when_members_of_the_first_return_and_for_no_stran
     cluster.stop("m2").await;
     cluster.lose_disk("m1").await;
     let stranger = InitialCluster { token: "another".into(), ..founders.clone() };
-    let open = |cluster: &Cluster, founders| Node::open(cluster.options("m1", Start::Bootstrap(founders)));
+    let open = |cluster: &Cluster, founders| Node::open(cluster.options("m1", NodeStart::Bootstrap(founders)));
 
     // a cluster of its own, at the address of a member of another cluster
     let other = open(&cluster, stranger).await.unwrap();

@@ -14,7 +14,7 @@ async fn a_node_that_was_moved_says_so_instead_of_being_deaf() {
         options.peer_addr = "127.0.0.1:1".into();
         options
     };
-    for start in [Start::Bootstrap(cluster.initial.clone()), Start::Join(Vec::new())] {
+    for start in [NodeStart::Bootstrap(cluster.initial.clone()), NodeStart::Join(Vec::new())] {
         let error = Node::open(moved(start)).await.err().unwrap();
         assert!(
             matches!(&error, Error::OtherAddress { known, given } if *known == cluster.initial.members["m2"] && given == "127.0.0.1:1"),

@@ -66,8 +66,8 @@ async fn a_snapshot_of_a_newer_cluster_is_not_taken_over() {
     let (mut meta, mut state) = cluster.nodes["m1"].shared.applied.snapshot_source();
     cluster.stop("m1").await;
     let command = SetClusterVersion { version: NEXT };
-    let stamp = put("k", "v").stamp(Revision(state.applied().0 + 1));
-    dm_state::apply(&mut state, stamp, Command::SetClusterVersion(command));
+    let metadata = put("k", "v").metadata(Revision(state.applied().0 + 1));
+    dm_state::apply(&mut state, metadata, Command::SetClusterVersion(command));
     let last = meta.last_log_id.as_mut().unwrap();
     last.index = state.applied().0;
     let snapshots = SnapshotStore::open(&cluster.dir.path().join("m1/raft/snapshots")).unwrap();

@@ -15,17 +15,17 @@ fn a_silent_session_is_suspect_after_half_and_gone_after_all_of_its_time() {
     let heard = Heard::At(Millis(1_000));
     assert_eq!(judge(heard, Silence::Quiet, 3_499), Expiry::Alive { look_again: Millis(3_500) });
     assert_eq!(judge(heard, Silence::Quiet, 3_500), Expiry::Suspect { expires_at: Millis(6_000) });
-    assert_eq!(judge(heard, Silence::Quiet, 6_000), Expiry::Expired(Cause::Silent));
+    assert_eq!(judge(heard, Silence::Quiet, 6_000), Expiry::Expired(ExpiryCause::Silent));
 }
 
 #[test]
 fn a_refused_connection_ends_a_session_at_once_and_an_unreachable_one_soon() {
     let heard = Heard::At(Millis(1_000));
     let cases = [
-        (Redial::Refused, 1_300, Cause::ConnectionRefused),
-        (Redial::Pending, 3_000, Cause::StreamBroken),
-        (Redial::NoAnswer, 3_000, Cause::StreamBroken),
-        (Redial::Answered, 3_000, Cause::StreamBroken),
+        (Redial::Refused, 1_300, ExpiryCause::ConnectionRefused),
+        (Redial::Pending, 3_000, ExpiryCause::StreamBroken),
+        (Redial::NoAnswer, 3_000, ExpiryCause::StreamBroken),
+        (Redial::Answered, 3_000, ExpiryCause::StreamBroken),
     ];
     for (redial, end, cause) in cases {
         let silence = broken(1_000, redial);
@@ -36,7 +36,10 @@ fn a_refused_connection_ends_a_session_at_once_and_an_unreachable_one_soon() {
 
 #[test]
 fn a_break_never_prolongs_a_life() {
-    assert_eq!(judge(Heard::At(Millis(0)), broken(4_900, Redial::NoAnswer), 5_000), Expiry::Expired(Cause::Silent));
+    assert_eq!(
+        judge(Heard::At(Millis(0)), broken(4_900, Redial::NoAnswer), 5_000),
+        Expiry::Expired(ExpiryCause::Silent)
+    );
 }
 
 #[test]
@@ -50,7 +53,7 @@ fn a_new_leader_expires_nobody_before_all_could_find_it() {
     let heard = Heard::NotSince(Millis(1_000));
     for silence in [Silence::Quiet, broken(1_000, Redial::Answered), broken(1_000, Redial::NoAnswer)] {
         assert_eq!(judge(heard, silence, 9_999), Expiry::Suspect { expires_at: Millis(10_000) });
-        assert_eq!(judge(heard, silence, 10_000), Expiry::Expired(Cause::NotSeenByNewLeader));
+        assert_eq!(judge(heard, silence, 10_000), Expiry::Expired(ExpiryCause::NotSeenByNewLeader));
     }
 }
 
@@ -60,7 +63,7 @@ fn a_new_leader_gives_up_a_dead_process_as_soon_as_living_ones_had_time_to_come(
     for (refused_at, end) in [(1_000, 5_000), (4_900, 5_200)] {
         let silence = broken(refused_at, Redial::Refused);
         assert_eq!(judge(heard, silence, end - 1), Expiry::Suspect { expires_at: Millis(end) });
-        assert_eq!(judge(heard, silence, end), Expiry::Expired(Cause::ConnectionRefused));
+        assert_eq!(judge(heard, silence, end), Expiry::Expired(ExpiryCause::ConnectionRefused));
     }
 }
 

@@ -10,7 +10,7 @@ use dm_model::{
 use dm_sync_core::engine::{Lag, Reached};
 
 use super::*;
-use crate::status::{Board, Cell};
+use crate::status::{Board, StatusCell};
 
 fn at(file: u32, offset: u64) -> Location {
     Location::new(BinlogPosition { file: format!("bin.{file:06}"), offset }, None)
@@ -44,7 +44,7 @@ fn source(location: Location) -> SourceEnd {
     SourceEnd { location, ..SourceEnd::default() }
 }
 
-fn cell() -> Cell {
+fn cell() -> StatusCell {
     let id = SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse("s").unwrap());
     let cell = Board::new().open(id, Epoch(1), 1);
     cell.update(|view| view.stage = Stage::Running);
@@ -52,7 +52,7 @@ fn cell() -> Cell {
 }
 
 /// Updates the status once more. If the source has a location and no time, it has just answered.
-fn look(cell: &Cell, status: &Status, source: &SourceEnd, now_secs: i64) -> View {
+fn look(cell: &StatusCell, status: &Status, source: &SourceEnd, now_secs: i64) -> StatusView {
     let now = UnixMillis(now_secs * 1_000);
     let mut source = source.clone();
     source.answered_at = source.answered_at.or((!source.location.is_empty()).then_some(now));
@@ -61,11 +61,11 @@ fn look(cell: &Cell, status: &Status, source: &SourceEnd, now_secs: i64) -> View
 }
 
 /// The status for this answer of the source and this state of the engine, first seen at `now_secs` of our clock.
-fn shown(status: &Status, source: &SourceEnd, now_secs: i64) -> View {
+fn shown(status: &Status, source: &SourceEnd, now_secs: i64) -> StatusView {
     look(&cell(), status, source, now_secs)
 }
 
-fn lag_secs(view: &View, now_secs: i64) -> u64 {
+fn lag_secs(view: &StatusView, now_secs: i64) -> u64 {
     view.lag_ms(UnixMillis(now_secs * 1_000)).unwrap() / 1_000
 }
 
@@ -177,7 +177,7 @@ fn a_run_begins_with_what_the_run_before_it_has_shown() {
     busy.counters.n_rows_committed = 12;
     busy.counters.n_bytes = 345;
     look(&cell, &busy, &source(at(1, 900)), 1_000);
-    let check = |view: &View| {
+    let check = |view: &StatusView| {
         let sync = view.sync().unwrap();
         assert_eq!((&sync.source, &sync.synced), (&at(1, 900), &at(1, 500)));
         assert_eq!((sync.total_rows, sync.io_bytes, sync.is_synced), (12, 345, false));

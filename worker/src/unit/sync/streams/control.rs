@@ -16,7 +16,7 @@ use super::structures;
 use crate::unit::{
     end::Leave,
     ownership::Ownership,
-    target::writer::{Refusal, Writer},
+    target::writer::{WriteRefusal, Writer},
 };
 
 /// What the target has about a stream that does not run.
@@ -50,7 +50,7 @@ impl Control {
     async fn transact(&mut self, statements: &[SqlWrite]) -> Result<(), Leave> {
         let writer = self.writer.as_mut().ok_or_else(|| without_rows(StreamId::CONTROL))?;
         self.used_at = Instant::now();
-        Box::pin(writer.write(statements)).await.map(drop).map_err(Refusal::into_leave)
+        Box::pin(writer.write(statements)).await.map(drop).map_err(WriteRefusal::into_leave)
     }
 
     /// A connection for queries.

@@ -73,7 +73,7 @@ impl Streams {
     /// Its parents leave the main stream at once, because their cascades would miss the table.
     pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
         // The copy reports why a structure cannot be read.
-        let structure = structures::Reader::new(self.ownership.source.connector.clone()).read(&table).await;
+        let structure = structures::StructureReader::new(self.ownership.source.connector.clone()).read(&table).await;
         let mut family = structure.ok().flatten().map(|it| self.core.parents_of(&table, &it)).unwrap_or_default();
         family.push(table.clone());
         let rows = self.core.rows_of_added(&table);

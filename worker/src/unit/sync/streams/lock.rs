@@ -18,7 +18,7 @@ use dm_model::{
     error::{Chain, Report, Retry},
 };
 use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
-use dm_shard::{Answer, Execution, MergedTable};
+use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_sync_core::{
     coordinator::execution_number,
     engine::{Input, merged_steps},
@@ -31,8 +31,8 @@ use tracing::{Instrument, info, warn};
 use super::{BUG, Streams};
 use crate::unit::{
     end::Leave,
-    sync::{applier, running_ddls::RunningDdls},
-    target::writer::{Refusal, Writer},
+    sync::{applier, running_ddls::DdlStatuses},
+    target::writer::{WriteRefusal, Writer},
 };
 
 /// Between two questions: while a table waits or the report has changed, and otherwise.
@@ -52,13 +52,13 @@ pub(super) struct LockWork {
     /// The rows of the appliers that execute nothing.
     free: Vec<ProgressRow>,
     executing: BTreeSet<TableName>,
-    pub(super) running_ddls: Arc<RunningDdls>,
+    pub(super) running_ddls: Arc<DdlStatuses>,
 }
 
 #[derive(Debug)]
 pub(super) enum LockEvent {
-    Answered(Option<Answer>),
-    Executed { execution: Box<Execution>, row: Box<ProgressRow>, outcome: Result<(), Refusal> },
+    Answered(Option<LockAnswer>),
+    Executed { execution: Box<Execution>, row: Box<ProgressRow>, outcome: Result<(), WriteRefusal> },
     Panicked,
 }
 
@@ -124,8 +124,8 @@ impl Streams {
                 self.lock.executing.remove(&execution.target);
                 let refusal = match outcome {
                     Ok(()) => None,
-                    Err(Refusal::Data { number, message }) => Some(format!("error {number}{message}")),
-                    Err(Refusal::Leave(leave)) => return Err(leave),
+                    Err(WriteRefusal::Data { number, message }) => Some(format!("error {number}{message}")),
+                    Err(WriteRefusal::Leave(leave)) => return Err(leave),
                 };
                 self.on_executed(*execution, refusal).await
             }
@@ -135,7 +135,7 @@ impl Streams {
         }
     }
 
-    async fn on_answer(&mut self, answer: Answer) -> Result<(), Leave> {
+    async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), Leave> {
         let mut changes = self.core.on_answer(answer);
         changes.changed.into_iter().for_each(|target| self.feed_all(&Input::MergedTarget(target)));
         // What runs is finished first. The leader repeats what it still wants then.
@@ -220,7 +220,12 @@ impl Streams {
 }
 
 /// Executes the pieces that are not done yet, in order.
-async fn run(writer: &mut Writer, pieces: &[DdlPiece], intents: &[Intent], shown: &RunningDdls) -> Result<(), Refusal> {
+async fn run(
+    writer: &mut Writer,
+    pieces: &[DdlPiece],
+    intents: &[Intent],
+    shown: &DdlStatuses,
+) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     for piece in pieces {
         let is_it = |it: &&Intent| {

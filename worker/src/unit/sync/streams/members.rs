@@ -6,10 +6,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::TableName;
-use dm_sync_core::{batch::StoredStructure, engine::Config, name_case::Spelling, structures::Answer};
+use dm_sync_core::{batch::StoredStructure, engine::Config, name_case::Spelling, structures::SourceStructure};
 use tracing::warn;
 
-use super::{Begin, structures::Reader};
+use super::{EngineStart, structures::StructureReader};
 use crate::{
     assignment::TableAction,
     unit::{end::Leave, ownership::Ownership, sync::look_ahead::LogAhead},
@@ -19,7 +19,7 @@ use crate::{
 pub(super) async fn learn(
     ownership: &Ownership,
     config: &Arc<Config>,
-    begin: &Begin,
+    begin: &EngineStart,
 ) -> Result<Vec<StoredStructure>, Leave> {
     let (resume, server) = (&begin.resume, &ownership.source.facts.server_uuid);
     // A copy has stored all structures. Positions of another server say nothing here.
@@ -32,7 +32,7 @@ pub(super) async fn learn(
     let commands = ownership.context.desired.borrow().table_commands.clone();
     let added = commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
     let known: BTreeSet<TableName> = known.chain(added).map(|table| spelling.of_table(table)).collect();
-    let mut source = Reader::new(ownership.source.connector.clone());
+    let mut source = StructureReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
     for table in begin.replicated.iter().map(|table| spelling.of_table(table)).collect::<Vec<_>>() {
         if !known.contains(&table) && dm_sync_core::catalog::is_replicated(config, &table) {
@@ -44,7 +44,7 @@ pub(super) async fn learn(
     }
     let later =
         LogAhead::new(ownership.source.clone(), Arc::clone(config)).statements(&resume.location, server).await?;
-    let (mut target, mut learned) = (Reader::new(ownership.target.connector().clone()), Vec::new());
+    let (mut target, mut learned) = (StructureReader::new(ownership.target.connector().clone()), Vec::new());
     for (now, table) in unknown {
         let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
         let mut there = target.read(&routed.table).await?;
@@ -53,7 +53,7 @@ pub(super) async fn learn(
                 .columns
                 .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
         }
-        match Answer::new(&table, now, &later).structure_without_rows(&table, there.as_ref()) {
+        match SourceStructure::new(&table, now, &later).structure_without_rows(&table, there.as_ref()) {
             Ok(None) => {}
             Ok(structure) => {
                 learned.push(StoredStructure {

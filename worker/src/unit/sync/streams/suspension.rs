@@ -9,9 +9,8 @@ use dm_config::task::OnRefused;
 use dm_fence::{Resume, StreamId};
 use dm_model::{TableName, error::Retry};
 use dm_mysql::fence::{
-    SqlWrite,
+    SqlWrite, stream,
     task_fact::{self, Fact},
-    stream,
 };
 use dm_runtime::clock;
 use dm_sync_core::{

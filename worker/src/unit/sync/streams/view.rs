@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::{SourceEnd, Streams, config};
 use crate::{
-    status::{AwayState, AwayTable, Cell, Pause, UnitView},
+    status::{AwayState, AwayTable, Pause, StatusCell, UnitView},
     unit::sync::status,
 };
 
@@ -148,7 +148,7 @@ impl Streams {
 
 /// Waits for the end of a run that has failed. If that takes long, the error is shown meanwhile. Afterwards the
 /// supervisor shows it.
-pub(super) async fn show_until(closed: impl Future<Output = ()>, report: &Report, cell: &Cell) {
+pub(super) async fn show_until(closed: impl Future<Output = ()>, report: &Report, cell: &StatusCell) {
     let mut closed = std::pin::pin!(closed);
     if timeout(SOON, &mut closed).await.is_ok() {
         return;

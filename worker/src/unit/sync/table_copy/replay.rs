@@ -17,7 +17,7 @@ use dm_sync_core::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{CopyJob, Plan, WRITER, failed, not_now, structures};
+use super::{CopyJob, TableCopyPlan, WRITER, failed, not_now, structures};
 use crate::unit::{
     end::{Leave, Stop, UnitEnd},
     sync::driver::{Driver, Setup, StreamEnd, StreamEvent},
@@ -32,7 +32,7 @@ impl CopyJob {
     /// `main` was read before the snapshot was taken.
     pub(super) async fn read_to_snapshot(
         &self,
-        plans: &[Plan],
+        plans: &[TableCopyPlan],
         main: ReadPoint,
         snapshot: SnapshotPosition,
     ) -> Result<ReadPoint, Leave> {
@@ -125,7 +125,7 @@ impl CopyJob {
     }
 }
 
-fn error_of(end: StreamEnd, plans: &[Plan]) -> Leave {
+fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> Leave {
     let report = match end.outcome {
         Err(Leave::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure.report,
         Err(leave) => return leave,
@@ -133,7 +133,7 @@ fn error_of(end: StreamEnd, plans: &[Plan]) -> Leave {
     };
     let why = format!("{} {}", report.message, report.raw_cause);
     let (tables, kind) = end.refused.unzip();
-    let is_meant = |plan: &&Plan| {
+    let is_meant = |plan: &&TableCopyPlan| {
         plan.method == Method::Overwrite && tables.as_ref().is_none_or(|it| it.contains(&plan.due.row.table))
     };
     match (plans.iter().find(is_meant), kind) {

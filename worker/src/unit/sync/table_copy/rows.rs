@@ -22,11 +22,11 @@ use dm_sync_core::{
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use super::{CopyJob, Plan, failed};
+use super::{CopyJob, TableCopyPlan, failed};
 use crate::unit::{
     end::Leave,
     table_snapshot::{RowBatch, RowRequest, TableSnapshot},
-    target::writer::Refusal,
+    target::writer::WriteRefusal,
 };
 
 const ROWS_PER_DELETE: u64 = 10_000;
@@ -36,7 +36,7 @@ const INSERT_BITS: u32 = 16;
 impl CopyJob {
     pub(super) async fn copy_table(
         &self,
-        plan: &Plan,
+        plan: &TableCopyPlan,
         snapshot: &mut dyn TableSnapshot,
         point: &ReadPoint,
     ) -> Result<(), Leave> {
@@ -88,7 +88,7 @@ impl CopyJob {
         written.and(read)
     }
 
-    fn compile(&self, plan: &Plan, now: &Table, there: &Table) -> Result<Copy, Leave> {
+    fn compile(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<Copy, Leave> {
         let spec = plan.due.spec(&self.config, now, there);
         let mapping = if self.config.merges.is_sharded { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
         let refused =
@@ -96,7 +96,7 @@ impl CopyJob {
         Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
     }
 
-    async fn write_rows(&self, plan: &Plan, mut batches: mpsc::Receiver<RowBatch>) -> Result<(), Leave> {
+    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<(), Leave> {
         let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
         let mut n_copied = 0;
         loop {
@@ -120,7 +120,7 @@ impl CopyJob {
     }
 
     /// Also deletes the rows that the batches after `void` have inserted.
-    pub(super) async fn remove_batches(&self, plan: &Plan, void: u64) -> Result<(), Leave> {
+    pub(super) async fn remove_batches(&self, plan: &TableCopyPlan, void: u64) -> Result<(), Leave> {
         let (fence, table) = (&self.ownership.target, &plan.due.row.table);
         let (mut conn, mut last) = (self.connect().await?, 0);
         while let Some((number, condition)) = table_copy::next_batch(&mut conn, fence, table, last).await? {
@@ -138,7 +138,7 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn delete_rows(&self, plan: &Plan) -> Result<(), Leave> {
+    async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), Leave> {
         let target = &plan.due.target;
         let condition = match plan.kind {
             TargetKind::Unmarked => return Ok(()),
@@ -151,16 +151,16 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn fit(&self, plan: &Plan, now: &Table, there: &Table) -> Result<(), Leave> {
+    async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), Leave> {
         let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
         // TiDB refuses many combinations of clauses.
         let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
         for clauses in fit.clauses(there).chunks(n_together) {
             match self.ddl(target, format!("ALTER TABLE {target} {}", clauses.join(", "))).await {
                 Ok(()) => {}
-                Err(Refusal::Leave(leave)) => return Err(leave),
-                Err(Refusal::Data { .. }) if fit.is_plain(there) => return self.drop_target(plan).await,
-                Err(Refusal::Data { number, message }) => {
+                Err(WriteRefusal::Leave(leave)) => return Err(leave),
+                Err(WriteRefusal::Data { .. }) if fit.is_plain(there) => return self.drop_target(plan).await,
+                Err(WriteRefusal::Data { number, message }) => {
                     let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
                     return Err(failed(Error::Structure { table, target: target.clone(), why }));
                 }
@@ -169,12 +169,12 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn drop_target(&self, plan: &Plan) -> Result<(), Leave> {
+    async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), Leave> {
         let target = &plan.due.target.table;
-        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(Refusal::into_leave)
+        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_leave)
     }
 
-    async fn ddl(&self, target: &TableName, statement: String) -> Result<(), Refusal> {
+    async fn ddl(&self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
         info!(%statement, "the target is changed for a table's copy");
         Box::pin(self.writer.lock().await.ddl(target, statement)).await
     }
@@ -185,10 +185,10 @@ fn delete(target: &TableName, condition: &[u8]) -> SqlWrite {
 }
 
 /// In a merged table a row may be on its way between shards, or the lock may have changed the structure.
-fn of_rows(plan: &Plan, refusal: Refusal) -> Leave {
+fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> Leave {
     match refusal {
-        Refusal::Leave(leave) => leave,
-        Refusal::Data { number, message } => {
+        WriteRefusal::Leave(leave) => leave,
+        WriteRefusal::Data { number, message } => {
             let may_pass = plan.kind != TargetKind::Own || error_number::is_too_large(number);
             let retry = if may_pass { Retry::Backoff } else { Retry::Never };
             failed(Error::Rows { table: plan.due.row.table.clone(), why: format!("error {number}{message}"), retry })

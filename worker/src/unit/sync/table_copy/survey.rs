@@ -13,16 +13,16 @@ use dm_mysql::{
 use dm_sync_core::{
     catalog::is_replicated,
     name_case::Spelling,
-    table_copy::{DueTable, EmptyTarget, Found, Method, TargetKind},
+    table_copy::{DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
     table_stream::{TableStream, TargetRows},
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{CopyJob, Plan, failed, not_now, structures::Reader};
+use super::{CopyJob, TableCopyPlan, failed, not_now, structures::StructureReader};
 use crate::unit::{end::Leave, target::triggers};
 
 impl CopyJob {
-    pub(super) async fn survey(&self) -> Result<Vec<Plan>, Leave> {
+    pub(super) async fn survey(&self) -> Result<Vec<TableCopyPlan>, Leave> {
         let (config, fence) = (&self.config, &self.ownership.target);
         let mut entries = self.source_tables().await?;
         let known: BTreeSet<TableName> = self.order.known.iter().chain(entries.keys()).cloned().collect();
@@ -38,8 +38,10 @@ impl CopyJob {
             .collect();
         let last_batches = table_copy::last_batches(&mut conn, fence).await?;
         let if_empty = EmptyTarget::new(&away, last_batches);
-        let (mut from, mut to) =
-            (Reader::new(self.ownership.source.connector.clone()), Reader::new(fence.connector().clone()));
+        let (mut from, mut to) = (
+            StructureReader::new(self.ownership.source.connector.clone()),
+            StructureReader::new(fence.connector().clone()),
+        );
         let mut plans = Vec::new();
         for mut due in self.order.tables.clone() {
             let target = due.target.table.clone();
@@ -57,7 +59,7 @@ impl CopyJob {
                 }
                 TargetKind::Own | TargetKind::Marked => u64::MAX,
             };
-            let found = Found {
+            let found = TableSurvey {
                 kind,
                 source: source.as_ref().map(|(_, now)| now),
                 target: there.as_ref(),
@@ -70,7 +72,7 @@ impl CopyJob {
             if self.is_in_safe_mode && method == Method::Overwrite {
                 return Err(not_now("a shard is not copied again while the task writes in safe mode"));
             }
-            plans.push(Plan { due, source, kind, method, void_batch });
+            plans.push(TableCopyPlan { due, source, kind, method, void_batch });
         }
         let _closed = conn.disconnect().await;
         Ok(plans)
@@ -83,7 +85,7 @@ impl CopyJob {
         Ok(named.filter(|(name, _)| is_replicated(&self.config, name)).collect())
     }
 
-    /// Finds out whether a merged table was emptied while the shard was away. Returns [`Plan::void_batch`].
+    /// Finds out whether a merged table was emptied while the shard was away. Returns [`TableCopyPlan::void_batch`].
     async fn note_emptiness(
         &self,
         conn: &mut Conn,

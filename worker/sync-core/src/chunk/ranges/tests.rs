@@ -37,11 +37,11 @@ impl Server {
         while let Some(question) = ranges.question() {
             n_questions += 1;
             match question {
-                Question::MinMax(sql) => {
+                RangeQuestion::MinMax(sql) => {
                     let found = self.range(std::str::from_utf8(&sql).expect("text"));
                     ranges.answer(&[found.first().copied(), found.last().copied()]);
                 }
-                Question::Rows(sql) => {
+                RangeQuestion::Rows(sql) => {
                     let n = self.range(std::str::from_utf8(&sql).expect("text")).len() as u64;
                     // The same range has the same error, small ones none.
                     let wrong = if n < 500 { 0 } else { n * (n * 2_654_435_761 % (self.noise + 1)) / 100 };

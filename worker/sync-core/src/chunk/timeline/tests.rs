@@ -86,7 +86,7 @@ impl World {
                 }
                 let end = View { on_second, n: n + 1 };
                 let (before, gtid) = (self.location(View { on_second, n }, &read), self.gtid(transaction));
-                let change = Place {
+                let change = ChangePosition {
                     server: Self::server(on_second),
                     read: &before,
                     end: &self.position(end),
@@ -148,7 +148,8 @@ fn a_copy_is_passed_in_the_end() {
             let timeline = Timeline::new([world.snapshot_position(View { on_second: false, n: 4 })]).unwrap();
             let view = View { on_second, n: 5 };
             let read = world.location(view, &view.seen());
-            let place = Place { server: World::server(on_second), read: &read, end: &read.position, gtid: None };
+            let place =
+                ChangePosition { server: World::server(on_second), read: &read, end: &read.position, gtid: None };
             assert!(timeline.is_passed(&place));
         }
     }

@@ -5,9 +5,9 @@ use dm_model::{Location, error::Report};
 
 use super::Committer;
 use crate::{
-    appliers::Work,
+    appliers::ApplierWork,
     batch::BatchId,
-    engine::{DdlOutcome, RunError, Span, reader::Part},
+    engine::{DdlOutcome, EventSpan, RunError, reader::Part},
 };
 
 impl Committer {
@@ -19,7 +19,7 @@ impl Committer {
     /// An applier's transaction is committed. Unknown, late and repeated acknowledgements change nothing.
     pub(in crate::engine) fn acknowledged(&mut self, applier: u16, batch: BatchId) {
         match self.appliers.work(applier).cloned() {
-            Some(Work::Batch(sent)) if sent.batch == batch => {
+            Some(ApplierWork::Batch(sent)) if sent.batch == batch => {
                 for transaction in sent.transactions {
                     self.watermark.commit(transaction);
                     self.graph.commit(transaction);
@@ -27,8 +27,15 @@ impl Committer {
                 self.n_bytes = self.n_bytes.saturating_sub(sent.n_bytes);
                 self.counters.n_rows_committed += sent.n_rows as u64;
             }
-            Some(Work::Idle { batch: its }) if its == batch => {}
-            Some(Work::Batch(_) | Work::Idle { .. } | Work::Opening | Work::Free | Work::Ddl { .. }) | None => return,
+            Some(ApplierWork::Idle { batch: its }) if its == batch => {}
+            Some(
+                ApplierWork::Batch(_)
+                | ApplierWork::Idle { .. }
+                | ApplierWork::Opening
+                | ApplierWork::Free
+                | ApplierWork::Ddl { .. },
+            )
+            | None => return,
         }
         self.counters.n_target_transactions += 1;
         self.finish(applier);
@@ -37,17 +44,19 @@ impl Committer {
     /// The applier cannot continue: the run ends at once, and the error names the position of its work.
     pub(in crate::engine) fn applier_failed(&mut self, applier: u16, report: Report) -> RunError {
         match self.appliers.work(applier) {
-            Some(Work::Batch(batch)) => {
+            Some(ApplierWork::Batch(batch)) => {
                 let at = |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
                 let mut report = report;
                 report.message.push_str(&transactions(self.appliers.gtids(applier)));
-                RunError::of_report(report, Span { start: at(&batch.start), end: at(&batch.end) })
+                RunError::of_report(report, EventSpan { start: at(&batch.start), end: at(&batch.end) })
             }
-            Some(Work::Ddl { transaction, .. }) => match self.ddls.get(transaction) {
+            Some(ApplierWork::Ddl { transaction, .. }) => match self.ddls.get(transaction) {
                 Some(ddl) => RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql),
                 None => RunError::nowhere(report),
             },
-            Some(Work::Opening | Work::Free | Work::Idle { .. }) | None => RunError::nowhere(report),
+            Some(ApplierWork::Opening | ApplierWork::Free | ApplierWork::Idle { .. }) | None => {
+                RunError::nowhere(report)
+            }
         }
     }
 
@@ -63,7 +72,7 @@ impl Committer {
         outcome: DdlOutcome,
     ) -> Result<Option<DdlStep>, RunError> {
         let Some(applier) = self.appliers.applier_of_ddl(transaction) else { return Ok(None) };
-        if !matches!(self.appliers.work(applier), Some(Work::Ddl { piece: its, .. }) if *its == piece) {
+        if !matches!(self.appliers.work(applier), Some(ApplierWork::Ddl { piece: its, .. }) if *its == piece) {
             return Ok(None);
         }
         let Some(ddl) = self.ddls.get(&transaction) else { return Ok(None) };

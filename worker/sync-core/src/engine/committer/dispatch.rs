@@ -5,11 +5,11 @@ use dm_model::UnixMillis;
 
 use super::{Command, Committer};
 use crate::{
-    appliers::{SentBatch, Work},
+    appliers::{ApplierWork, SentBatch},
     batch::Limit,
     batch::{Batch, DdlCommand, Run, SkipDdl},
     literal::Dialect,
-    sqlgen::Mode,
+    sqlgen::WriteMode,
     transaction::Transaction,
 };
 
@@ -60,7 +60,7 @@ impl Committer {
         let n_pieces = ddl.pieces.len() as u32;
         let is_last = piece + 1 >= n_pieces;
         let transactions = if is_last { vec![(transaction, ddl.gtid.clone())] } else { Vec::new() };
-        let work = Work::Ddl { transaction, piece };
+        let work = ApplierWork::Ddl { transaction, piece };
         let done = self.appliers.start(applier, work, transactions, ddl.src_ts, &self.watermark);
         let mut structures = std::mem::take(&mut self.unsaved);
         if is_last {
@@ -146,7 +146,7 @@ impl Committer {
             end: end.clone(),
         };
         let (n_rows, n_bytes) = (batch.n_rows, batch.n_bytes);
-        let progress = self.appliers.start(applier, Work::Batch(batch), marks, src_ts, &self.watermark);
+        let progress = self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
         let mut runs: Vec<Run> = Vec::new();
         let (mut xa, mut archived, mut suspended) = (Vec::new(), Vec::new(), Vec::new());
         for (_, transaction) in transactions {
@@ -161,7 +161,7 @@ impl Committer {
             if transaction.changes.is_empty() {
                 continue;
             }
-            let mode = if transaction.safe { Mode::SAFE } else { self.config.mode };
+            let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
             match runs.last_mut() {
                 Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
                 Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
@@ -215,7 +215,7 @@ impl Committer {
         }
         let Some(applier) = self.appliers.free() else { return };
         let batch = self.appliers.batch();
-        let progress = self.appliers.start(applier, Work::Idle { batch }, Vec::new(), None, &self.watermark);
+        let progress = self.appliers.start(applier, ApplierWork::Idle { batch }, Vec::new(), None, &self.watermark);
         let structures = std::mem::take(&mut self.unsaved);
         let obsolete = self.take_obsolete(progress.low_watermark);
         self.stored.send(applier, &structures);

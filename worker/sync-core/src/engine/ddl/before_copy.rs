@@ -8,7 +8,7 @@ use dm_rules::online_ddl::TableKind;
 
 use super::{DdlEvent, Reader, RunError, streams::pieces};
 use crate::{
-    batch::Metadata, changed_tables::changed_tables, engine::Error, binlog_operator::Instead, structures::Runs,
+    batch::Metadata, binlog_operator::Instead, changed_tables::changed_tables, engine::Error, structures::Runs,
     table_copy::keys,
 };
 

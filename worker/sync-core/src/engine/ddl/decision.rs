@@ -13,7 +13,7 @@ use super::{DdlEvent, Part, renames::together};
 use crate::{
     catalog::Catalog,
     changed_tables::changed_tables,
-    chunk::timeline::{Place, Rank, Unordered},
+    chunk::timeline::{ChangePosition, Rank, Unordered},
     engine::{Config, Error, reader::Text},
     overlap_filter::OverlapFilter,
     sharing::Sharing,
@@ -44,7 +44,7 @@ pub(super) struct ShardChange {
 
 /// Why a statement cannot be replicated.
 #[derive(Debug)]
-pub(super) struct Refusal {
+pub(super) struct DdlRefusal {
     pub(super) error: Error,
     /// The statement that caused it: the source's, or one that an operator gave.
     pub(super) sql: String,
@@ -60,18 +60,18 @@ pub(super) struct Judge<'a> {
     pub(super) overlap: &'a OverlapFilter,
     /// The position of the DDL among the snapshot positions of the copy.
     pub(super) rank: Result<Rank, Unordered>,
-    pub(super) place: Place<'a>,
+    pub(super) place: ChangePosition<'a>,
     /// The source's structures as of the DDL.
     pub(super) structures: Trial<'a>,
 }
 
 impl Judge<'_> {
-    pub(super) fn decide(mut self, event: &DdlEvent<'_>) -> Result<Decision, Refusal> {
+    pub(super) fn decide(mut self, event: &DdlEvent<'_>) -> Result<Decision, DdlRefusal> {
         let mut decision = Decision::default();
         for sql in event.before {
             decision.parts.extend(self.given_parts(sql, event.text)?);
         }
-        self.source_pieces(event, &mut decision).map_err(|error| Refusal { error, sql: event.shown() })?;
+        self.source_pieces(event, &mut decision).map_err(|error| DdlRefusal { error, sql: event.shown() })?;
         if event.instead.is_some() {
             for sql in event.text.statements(event.instead) {
                 decision.parts.extend(self.given_parts(sql, event.text)?);
@@ -81,7 +81,7 @@ impl Judge<'_> {
             && !(decision.parts.is_empty() && decision.warnings.is_empty())
         {
             let error = Error::ShardDdl { table, why: "other statements would have to run with it" };
-            return Err(Refusal { error, sql: event.shown() });
+            return Err(DdlRefusal { error, sql: event.shown() });
         }
         Ok(decision)
     }
@@ -150,8 +150,8 @@ impl Judge<'_> {
     }
 
     /// A statement from an operator is executed as it was given. It uses the source's names.
-    fn given_parts(&self, sql: &str, text: &Text) -> Result<Option<Part>, Refusal> {
-        let refusal = |error| Refusal { error, sql: sql.to_owned() };
+    fn given_parts(&self, sql: &str, text: &Text) -> Result<Option<Part>, DdlRefusal> {
+        let refusal = |error| DdlRefusal { error, sql: sql.to_owned() };
         let statement = text.parse(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         let piece = as_given(&statement, &text.schema).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         self.given_part(&piece).map_err(refusal)

@@ -2,7 +2,7 @@
 
 use dm_ddl::{
     EventKind, Piece, StatementKind,
-    alter::{Change, PartitionChange, Place},
+    alter::{Change, ColumnPosition, PartitionChange},
     index::Constraint,
     statement::{Body, TableRole},
     table::{Column, IndexKind},
@@ -203,7 +203,7 @@ fn of_change(change: &Change) -> &'static [u16] {
         | Change::DropConstraint { .. } => &[1091],
         Change::RenameColumn { .. } => &[1054],
         // the missing column may be the one after which it is placed, or one in an expression
-        Change::ChangeColumn { old, def, place: Place::Same | Place::First, .. }
+        Change::ChangeColumn { old, def, place: ColumnPosition::Same | ColumnPosition::First, .. }
             if !old.eq_ignore_ascii_case(&def.column.name) && is_simple(&def.column) =>
         {
             &[1054]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use dm_binlog::{
     Decoder, Error, Event, Header,
-    payload::{InnerEvents, Place},
+    payload::{InnerEvents, PayloadRange},
 };
 use dm_model::Flavor;
 
@@ -94,7 +94,7 @@ impl Backlog {
     }
 
     /// A compressed transaction is unpacked event by event, as far as there is space for them.
-    pub(super) fn unpack(&mut self, place: Place, header: Header, event: Raw) -> Result<(), Error> {
+    pub(super) fn unpack(&mut self, place: PayloadRange, header: Header, event: Raw) -> Result<(), Error> {
         let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = event;
         self.payload = Some(Payload { events: place.events(bytes, self.decoder.limits())?, header });
         Ok(())

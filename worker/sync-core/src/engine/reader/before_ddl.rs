@@ -18,7 +18,7 @@ use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::{
     as_of::lineage::{inherits_charset, names_charset},
     catalog::Route,
-    structures::{Answer, Doubt, FOREIGN_KEYS_CHANGED},
+    structures::{Doubt, FOREIGN_KEYS_CHANGED, SourceStructure},
 };
 
 impl Reader {
@@ -140,7 +140,7 @@ impl Reader {
         Ok(())
     }
 
-    fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<Answer>, Blocked> {
+    fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<SourceStructure>, Blocked> {
         if let Some(answer) = self.structures.answer_of(table) {
             return Ok(Arc::clone(answer));
         }

@@ -8,10 +8,10 @@ use dm_model::{KnownFault, TableName};
 
 use super::{Error, Need, Reader, RunError};
 use crate::{
-    cascade::{Action, CopyTime, Link, Literal, Step, Undecidable, Walk},
+    cascade::{CascadeAction, CascadeStep, CopyTime, Link, Literal, Undecidable, Walk},
     catalog::Routed,
     chunk::timeline::Rank,
-    literal::Plan,
+    literal::LiteralPlan,
     mapping,
 };
 
@@ -27,7 +27,7 @@ pub(super) struct Parent {
 struct Referred {
     name: String,
     index: usize,
-    plan: Plan,
+    plan: LiteralPlan,
 }
 
 impl Parent {
@@ -73,7 +73,7 @@ impl Reader {
             Ok(Referred {
                 name: name.to_owned(),
                 index,
-                plan: Plan::new(structure, column, column, self.config.dialect),
+                plan: LiteralPlan::new(structure, column, column, self.config.dialect),
             })
         };
         let referred =
@@ -90,10 +90,10 @@ impl Reader {
         new: Option<&[Value<'_>]>,
     ) -> Result<Option<Walk>, RunError> {
         let action = match new {
-            None => Action::Delete,
+            None => CascadeAction::Delete,
             Some(new) => match self.literals(parent, new, |index| old.get(index) != new.get(index))? {
                 changed if changed.is_empty() => return Ok(None),
-                changed => Action::Set(changed),
+                changed => CascadeAction::Set(changed),
             },
         };
         let cascades = Arc::clone(&self.foreign_keys.cascades);
@@ -114,7 +114,7 @@ impl Reader {
     }
 
     /// Whether the step may change rows that DM has written later, and that the replay does not write again.
-    fn may_hit_newer_rows(&self, step: &Step) -> bool {
+    fn may_hit_newer_rows(&self, step: &CascadeStep) -> bool {
         match self.written_by_dm(&step.link.child) {
             _ if self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted) => false,
             Written::No => false,

@@ -1,6 +1,6 @@
 //! What happens for each kind of event. All known kinds are listed; an unknown one stops the run.
 
-use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::Place};
+use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{UnixMillis, gtid::Gtid};
 
 use super::{Blocked, Error, Raw, Reader, RunError, Turn};
@@ -11,7 +11,7 @@ use crate::{stream::source_time, xa::Xid};
 pub(in crate::engine) enum Flow {
     Done,
     /// Its inner events come next.
-    Unpack(Place, Header),
+    Unpack(PayloadRange, Header),
     /// These events come next, as those inside of it.
     Replay(Vec<u8>, Header),
     /// Repeat the event when this is over.

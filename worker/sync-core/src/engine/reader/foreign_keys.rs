@@ -29,7 +29,7 @@ use crate::{
     catalog::{Route, Routed},
     family::Families,
     sharing::TargetObject,
-    structures::{Answer, Knowledge},
+    structures::{Knowledge, SourceStructure},
 };
 
 /// See the module.
@@ -141,7 +141,7 @@ impl Reader {
         &self,
         routed: &Routed,
         structure: &Table,
-        answer: &Answer,
+        answer: &SourceStructure,
         target: Option<&Table>,
     ) -> Result<Arc<Table>, RunError> {
         let had_keys = self.foreign_keys.children.contains(&routed.source);

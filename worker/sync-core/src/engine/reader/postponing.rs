@@ -8,12 +8,12 @@ use dm_model::Location;
 use super::{Blocked, Command, Error, Need, Read, Reader, RunError};
 use crate::{
     catalog::{self, Routed, TargetKnowledge},
-    engine::Span,
-    table_map_check::fits,
+    engine::EventSpan,
     mapping::Mapping,
     postponed::PostponedTransaction,
     postponed_row::{self, PostponedRow},
     structures::Knowledge,
+    table_map_check::fits,
 };
 
 impl Reader {
@@ -28,7 +28,7 @@ impl Reader {
     /// reading has to wait.
     pub(super) fn postponed_structure(
         &mut self,
-        map: &Arc<dm_binlog::Table>,
+        map: &Arc<dm_binlog::MappedTable>,
         routed: &Routed,
     ) -> Need<Arc<dm_ddl::table::Table>> {
         self.take_stored_structures();
@@ -101,7 +101,7 @@ impl Reader {
         last: &mut Option<(PostponedRow, Arc<Mapping>)>,
     ) -> Result<(), RunError> {
         let at = |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
-        let span = Span { start: at(&postponed.transaction.start), end: at(&postponed.transaction.end) };
+        let span = EventSpan { start: at(&postponed.transaction.start), end: at(&postponed.transaction.end) };
         let missing = postponed
             .rows
             .iter()

@@ -13,10 +13,10 @@ use crate::{
     catalog::{Route, Routed, TargetKnowledge},
     change::Children,
     expression_filter::RowFilter,
-    table_map_check::fits,
     mapping::Mapping,
     postponed_row::PostponedRow,
     structures::Knowledge,
+    table_map_check::fits,
 };
 
 /// How rows become changes.
@@ -93,7 +93,7 @@ impl Reader {
     fn table_rows(
         &mut self,
         rows: &Rows<'_>,
-        table: &Arc<dm_binlog::Table>,
+        table: &Arc<dm_binlog::MappedTable>,
         source: &TableName,
         src_ts: Option<UnixMillis>,
     ) -> Result<Flow, RunError> {
@@ -139,7 +139,7 @@ impl Reader {
     fn kept_rows(
         &mut self,
         rows: &Rows<'_>,
-        table: &Arc<dm_binlog::Table>,
+        table: &Arc<dm_binlog::MappedTable>,
         routed: &Arc<Routed>,
         src_ts: Option<UnixMillis>,
     ) -> Result<Flow, RunError> {
@@ -308,7 +308,7 @@ impl Reader {
     fn count_only(
         &mut self,
         rows: &Rows<'_>,
-        table: &dm_binlog::Table,
+        table: &dm_binlog::MappedTable,
         src_ts: Option<UnixMillis>,
     ) -> Result<u64, RunError> {
         let sizes = readable(rows, table);
@@ -319,7 +319,7 @@ impl Reader {
     }
 
     /// The numbers of the slices that the rows of the event belong to.
-    fn slices_of(&self, rows: &Rows<'_>, table: &dm_binlog::Table) -> impl Iterator<Item = SequenceNumber> {
+    fn slices_of(&self, rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> impl Iterator<Item = SequenceNumber> {
         let mut preview = self.intake.preview();
         for n_bytes in readable(rows, table) {
             preview.count_row(n_bytes);
@@ -328,7 +328,7 @@ impl Reader {
         (current..=current + preview.n_cuts).map(SequenceNumber)
     }
 
-    fn way(&mut self, table: &Arc<dm_binlog::Table>, routed: &Routed) -> Result<Need<Way>, RunError> {
+    fn way(&mut self, table: &Arc<dm_binlog::MappedTable>, routed: &Routed) -> Result<Need<Way>, RunError> {
         if self.is_postponed(routed) {
             return Ok(match self.postponed_structure(table, routed) {
                 Need::Here(structure) => Need::Here(Way::Later(structure)),
@@ -342,7 +342,11 @@ impl Reader {
     }
 
     /// The compiled mapping for rows under this table map.
-    fn mapping(&mut self, table: &Arc<dm_binlog::Table>, routed: &Routed) -> Result<Need<Arc<Mapping>>, RunError> {
+    fn mapping(
+        &mut self,
+        table: &Arc<dm_binlog::MappedTable>,
+        routed: &Routed,
+    ) -> Result<Need<Arc<Mapping>>, RunError> {
         self.take_stored_structures();
         if let Some(compiled) = self.catalog.mapping(&routed.source)
             && (Arc::ptr_eq(&compiled.map, table) || is_same_map(&compiled.map, table))
@@ -390,7 +394,7 @@ impl Reader {
     /// source's log shows that it was so at the rows' place; else 36027.
     fn source_structure(
         &mut self,
-        map: &dm_binlog::Table,
+        map: &dm_binlog::MappedTable,
         routed: &Routed,
         target: Option<&dm_ddl::table::Table>,
     ) -> Result<Need<Arc<dm_ddl::table::Table>>, RunError> {
@@ -415,7 +419,7 @@ impl Reader {
 }
 
 /// The sizes of all rows that can be read; an event without any counts as one row.
-fn readable(rows: &Rows<'_>, table: &dm_binlog::Table) -> Vec<u64> {
+fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u64> {
     let whole = vec![rows.data_bytes() as u64];
     let Ok(mut reader) = rows.reader_without(&table.plan, |_| true) else { return whole };
     let (mut before, mut after) = (Vec::new(), Vec::new());
@@ -428,6 +432,6 @@ fn readable(rows: &Rows<'_>, table: &dm_binlog::Table) -> Vec<u64> {
     if sizes.is_empty() { whole } else { sizes }
 }
 
-fn is_same_map(a: &dm_binlog::Table, b: &dm_binlog::Table) -> bool {
+fn is_same_map(a: &dm_binlog::MappedTable, b: &dm_binlog::MappedTable) -> bool {
     a.columns == b.columns && a.metadata.names == b.metadata.names && a.metadata.unsigned == b.metadata.unsigned
 }

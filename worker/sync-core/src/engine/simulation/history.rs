@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     engine::testbed::{Binlog, Shape},
-    sqlgen::Mode,
+    sqlgen::WriteMode,
 };
 
 /// A table of the source, and the target it goes to.
@@ -87,7 +87,7 @@ pub(super) struct Plan {
     /// The target has only the first of the keys.
     pub(super) fewer_keys: bool,
     pub(super) n_values: u8,
-    pub(super) mode: Mode,
+    pub(super) mode: WriteMode,
     /// The tables are copied first.
     pub(super) copied: bool,
     /// The target is TiDB, where inserts and DDLs may pass each other.
@@ -124,7 +124,8 @@ impl Plan {
             wide_target: dice.one_in(2),
             fewer_keys: dice.one_in(5),
             n_values: 3 + dice.roll(12) as u8,
-            mode: [Mode::NORMAL, Mode::NORMAL, Mode::NORMAL, Mode::SINGLE, Mode::SAFE][dice.roll(5)],
+            mode: [WriteMode::NORMAL, WriteMode::NORMAL, WriteMode::NORMAL, WriteMode::SINGLE, WriteMode::SAFE]
+                [dice.roll(5)],
             tables,
             copied: false,
             is_tidb: seed % 3 == 2,

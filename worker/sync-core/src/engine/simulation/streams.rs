@@ -18,7 +18,7 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_rules::{CaseSensitivity, route};
-use dm_shard::{Answer, Verdict};
+use dm_shard::{LockAnswer, Verdict};
 use proptest::prelude::ProptestConfig;
 
 use self::{
@@ -357,7 +357,7 @@ impl World {
         match self.core.row(&table).map(|row| row.reason.state.clone()) {
             Some(TableState::AtShardDdl(ddl)) => {
                 let verdicts = vec![(table, Verdict::Skip { number: ddl.number.0 })];
-                let changes = self.core.on_answer(Answer { verdicts, ..Answer::default() });
+                let changes = self.core.on_answer(LockAnswer { verdicts, ..LockAnswer::default() });
                 self.commit("lock passed", changes.passed);
             }
             Some(TableState::Refused(_)) => {

@@ -47,7 +47,7 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
     "#]],
     );
     let position = dm_model::BinlogPosition::new(testbed::FILE, binlog.events[1].start);
-    let operators = vec![Operator { position: position.clone(), action: Action::Skip }];
+    let operators = vec![Operator { position: position.clone(), action: BinlogAction::Skip }];
     check(
         Config { operators, ..config(Shape::MariaDb) },
         &binlog,
@@ -63,7 +63,7 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
         drained
     "#]],
     );
-    let replace = Action::Replace(vec!["ALTER TABLE s.t COMMENT 'x'".into()]);
+    let replace = BinlogAction::Replace(vec!["ALTER TABLE s.t COMMENT 'x'".into()]);
     let operators = vec![Operator { position, action: replace }];
     check(
         Config { operators, ..config(Shape::MariaDb) },
@@ -90,7 +90,7 @@ fn a_skipped_ddl_still_changes_the_structure_of_later_rows() {
     binlog.statement("s", "ALTER TABLE u ADD COLUMN v INT");
     one_insert(&mut binlog, &TableName::new("s", "u"), 1);
     let position = dm_model::BinlogPosition::new(testbed::FILE, binlog.events[3].start);
-    let operators = vec![Operator { position, action: Action::Skip }];
+    let operators = vec![Operator { position, action: BinlogAction::Skip }];
     check(
         Config { operators, ..config(Shape::MariaDb) },
         &binlog,

@@ -9,7 +9,7 @@ use crate::{
         reader::{Numbered, Read, Reader, Turn, Work},
     },
     literal::Dialect,
-    schema_versions::Stored,
+    schema_versions::SchemaVersions,
 };
 
 fn into_tidb() -> Config {
@@ -53,7 +53,8 @@ fn the_reader_stores_the_structures_before_and_after_an_alter_under_different_nu
 
 #[test]
 fn the_committer_begins_the_steps_of_a_ddl_only_when_their_structure_is_stored() {
-    let mut committer = Committer::new(into_tidb().into(), &start(Shape::MariaDb, &into_tidb()), Stored::default());
+    let mut committer =
+        Committer::new(into_tidb().into(), &start(Shape::MariaDb, &into_tidb()), SchemaVersions::default());
     reads_of_alter().into_iter().for_each(|read| committer.accept(read));
     let next_work = |committer: &mut Committer| loop {
         committer.dispatch(UnixMillis(0), IdleProgress::EveryFewSeconds);

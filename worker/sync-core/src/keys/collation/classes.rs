@@ -102,7 +102,7 @@ impl Classes {
     }
 
     fn unpack(index: usize) -> Option<Self> {
-        let mut bytes = Reader(DATA);
+        let mut bytes = ClassFileReader(DATA);
         let n_tables = bytes.number()? as usize;
         if index >= n_tables {
             return None;
@@ -112,7 +112,7 @@ impl Classes {
             bytes.take(length)?;
         }
         let length = bytes.number()? as usize;
-        let mut bytes = Reader(bytes.take(length)?);
+        let mut bytes = ClassFileReader(bytes.take(length)?);
         let base = bytes.number()? as usize;
         let outside = bytes.number()?.checked_sub(1);
         let mut classes = match base.checked_sub(1) {
@@ -129,7 +129,7 @@ impl Classes {
     }
 
     /// A run is: how many characters after the last one it begins, how many it has and of which kind, and what they become.
-    fn unpack_run(&mut self, at: u32, bytes: &mut Reader<'_>) -> Option<u32> {
+    fn unpack_run(&mut self, at: u32, bytes: &mut ClassFileReader<'_>) -> Option<u32> {
         let first = at + bytes.number()?;
         let head = bytes.number()?;
         let end = first + (head >> 2) + 1;
@@ -161,8 +161,8 @@ fn jamo(syllable: u32) -> Vec<u32> {
     if tail == 0x11A7 { vec![lead, vowel] } else { vec![lead, vowel, tail] }
 }
 
-fn names() -> Option<Reader<'static>> {
-    let mut bytes = Reader(DATA);
+fn names() -> Option<ClassFileReader<'static>> {
+    let mut bytes = ClassFileReader(DATA);
     for _ in 0..bytes.number()? {
         let length = bytes.number()? as usize;
         bytes.take(length)?;
@@ -170,9 +170,9 @@ fn names() -> Option<Reader<'static>> {
     Some(bytes)
 }
 
-struct Reader<'a>(&'a [u8]);
+struct ClassFileReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ClassFileReader<'a> {
     fn take(&mut self, n: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(n)?;
         self.0 = rest;
