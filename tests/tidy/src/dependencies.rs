@@ -132,7 +132,9 @@ pub fn violations(graph: &Graph) -> Vec<String> {
             continue;
         }
         let Some(law) = known.get(name.as_str()) else {
-            found.push(format!("{name} is not in the table of laws: say in tests/tidy/src/dependencies.rs what it may use"));
+            found.push(format!(
+                "{name} is not in the table of laws: say in tests/tidy/src/dependencies.rs what it may use"
+            ));
             continue;
         };
         for dep in ours {

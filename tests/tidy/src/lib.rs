@@ -1,8 +1,9 @@
 //! Conventions that are checked as tests: allowed dependencies, and what source files may not contain. The sizes of
 //! files and functions are printed but not judged.
 
-pub mod import_cycles;
 pub mod citations;
+pub mod code_map;
 pub mod dependencies;
+pub mod import_cycles;
 pub mod sizes;
 pub mod tree;

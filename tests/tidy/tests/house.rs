@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dm_tidy::{import_cycles, citations, dependencies, sizes, tree};
+use dm_tidy::{citations, code_map, dependencies, import_cycles, sizes, tree};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
@@ -54,6 +54,13 @@ fn cited_pages_and_rules_exist() {
     let citing = tree::files(&root(), &["md", "rs", "toml", "proto", "yaml", "sh"]).unwrap();
     let citing: Vec<_> = citing.into_iter().filter(|source| !source.path.starts_with("tests/tidy")).collect();
     let found = citations::violations(&pages, &citing);
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn the_code_map_matches_the_folders() {
+    let map = std::fs::read_to_string(root().join("docs/code-map.md")).unwrap();
+    let found = code_map::violations(&map, &tree::sources(&root()).unwrap(), |path| root().join(path).exists());
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
