@@ -98,11 +98,7 @@ impl TableProgress {
     /// Whether number and GTID of a transaction say the same. They may not after the source has failed over to a
     /// replica that has logged the transactions in another order.
     pub fn agrees(&self, transaction: SequenceNumber, gtid: &Gtid) -> bool {
-        match &self.gtids {
-            // Every replica logs one domain in the same order.
-            Some(GtidSet::MariaDb(set)) if set.iter().count() <= 1 => true,
-            Some(gtids) => gtids.contains(gtid) == self.contains(transaction),
-            None => true,
-        }
+        let gtids = self.gtids.as_ref().filter(|gtids| gtids.may_be_reordered());
+        gtids.is_none_or(|gtids| gtids.contains(gtid) == self.contains(transaction))
     }
 }

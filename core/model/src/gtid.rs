@@ -76,6 +76,14 @@ impl GtidSet {
         }
     }
 
+    /// Whether a replica may log these transactions in another order. It keeps the order within one domain of MariaDB.
+    pub fn may_be_reordered(&self) -> bool {
+        match self {
+            Self::MySql(_) => true,
+            Self::MariaDb(set) => set.iter().count() > 1,
+        }
+    }
+
     /// True when every transaction of `other` is in `self`. False for sets of different flavors, except that an empty
     /// set is in every set.
     pub fn contains_set(&self, other: &Self) -> bool {

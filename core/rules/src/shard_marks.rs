@@ -26,7 +26,9 @@ pub struct OtherWriters {
 impl ShardMarks {
     /// Repeating it has no effect.
     pub fn add(&mut self, table: &TableName, target: &TableName, mark: &[(String, String)]) {
-        self.0.entry(target.clone()).or_default().entry(mark.to_vec()).or_default().insert(table.clone());
+        // The target's collation may ignore case.
+        let mark = mark.iter().map(|(column, value)| (column.clone(), value.to_lowercase())).collect();
+        self.0.entry(target.clone()).or_default().entry(mark).or_default().insert(table.clone());
     }
 
     /// True when the table's mark, which may be empty, selects only its own rows.

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, Version, contents, subtask::LIMIT};
+use dm_tests::{Server, ServerKind, Version, contents, subtask::LIMIT};
 use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::prelude::Queryable;
 
@@ -49,19 +49,24 @@ async fn fail_over(bench: &Bench, run: Run) -> Result<Run> {
     bench.begin().await
 }
 
+pub(crate) async fn run_pt_osc(source: &Server, table: &str, alter: &str, options: &[&str]) -> Result<()> {
+    let mut command = tokio::process::Command::new("pt-online-schema-change");
+    command.args(["--execute", "--no-version-check", "--recursion-method=none", "--no-check-alter"]);
+    command.args(["--chunk-size=50", "--alter", alter]).args(options).kill_on_drop(true);
+    command.arg(format!("h=127.0.0.1,P={},u=root,D=app,t={table}", source.port()));
+    let output = tokio::time::timeout(LIMIT, command.output())
+        .await?
+        .context("run pt-online-schema-change (percona-toolkit)")?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
 /// Runs the tool while a client writes to the table.
 async fn pt_osc(bench: &Bench, table: &str, alter: &str, options: &[&str]) -> Result<()> {
     let is_done = AtomicBool::new(false);
     let tool = async {
-        let mut command = tokio::process::Command::new("pt-online-schema-change");
-        command.args(["--execute", "--no-version-check", "--recursion-method=none", "--no-check-alter"]);
-        command.args(["--chunk-size=50", "--alter", alter]).args(options).kill_on_drop(true);
-        command.arg(format!("h=127.0.0.1,P={},u=root,D=app,t={table}", bench.source.port()));
-        let output = tokio::time::timeout(LIMIT, command.output())
-            .await?
-            .context("run pt-online-schema-change (percona-toolkit)")?;
+        run_pt_osc(&bench.source, table, alter, options).await?;
         is_done.store(true, Ordering::Relaxed);
-        ensure!(output.status.success(), "{output:?}");
         Ok(())
     };
     let writer = async {

@@ -5,7 +5,7 @@ use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use dm_worker::status::AwayState;
 use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, shard_group::Group};
+use crate::{fixture::Bench, online_ddl::run_pt_osc, shard_group::Group};
 
 const ALTERS: [&str; 7] = [
     "ALTER TABLE orders_# ADD c INT NOT NULL DEFAULT 5; UPDATE orders_# SET c = id",
@@ -119,6 +119,24 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
     }
     group.until_away(1, "log_1", AwayState::WaitingForLock).await?;
     group.on((1, 8), "DELETE FROM log_#; DROP TABLE log_#").await?;
+    group.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pt_osc_on_each_shard_is_one_ddl_for_the_lock() -> Result<()> {
+    let mut group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
+    for (at, (source, shard)) in group.shards().into_iter().enumerate() {
+        let table = format!("orders_{shard}");
+        run_pt_osc(&group.sources[source], &table, "CHANGE note remark VARCHAR(20)", &[]).await?;
+        group.on((source, shard), "UPDATE orders_# SET remark = id").await?;
+        group.write().await?;
+        if at < 3 {
+            group.until_away(source, &table, AwayState::WaitingForLock).await?;
+            group.fail_over(source).await?;
+        }
+    }
+    group.same().await?;
+    ensure!(dm_tests::contents::tables(&group.target, "app").await? == ["log", "orders"]);
     group.finish().await
 }
 

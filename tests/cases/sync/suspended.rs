@@ -66,7 +66,7 @@ on_pairs!(a_refusal_suspends_only_its_table:
 );
 
 async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result<()> {
-    let run = bench.begin().await?;
+    let mut run = bench.begin().await?;
     script(
         &bench,
         "CREATE TABLE parent (id INT PRIMARY KEY); CREATE TABLE other (id INT); CREATE TABLE a (id INT); CREATE TABLE b (v INT); \
@@ -97,13 +97,20 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     script(&bench, "INSERT INTO a VALUES (8); INSERT INTO b VALUES (9, 10); DELETE FROM parent").await?;
     bench.settle_same(&run, &["app"]).await?;
 
-    command(&run, "a", TableAction::Suspend).await?;
-    script(&bench, "INSERT INTO a VALUES (11); DROP DATABASE app").await?;
-    script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
-    run.until("the schema waits", |view| view.blocked_on.as_ref().is_some_and(|it| it.contains("schema is dropped")))
+    // Both commands end the wait at a DROP DATABASE, also after a failover.
+    for way_out in [TableAction::Resume, TableAction::Copy] {
+        command(&run, "a", TableAction::Suspend).await?;
+        script(&bench, "INSERT INTO a VALUES (11); DROP DATABASE app").await?;
+        script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
+        run.abort().await;
+        run = bench.begin().await?;
+        run.until("the schema waits", |view| {
+            view.blocked_on.as_ref().is_some_and(|it| it.contains("schema is dropped"))
+        })
         .await?;
-    command(&run, "a", TableAction::Resume).await?;
-    bench.settle_same(&run, &["app"]).await?;
+        command(&run, "a", way_out).await?;
+        bench.settle_same(&run, &["app"]).await?;
+    }
     run.drain().await
 }
 

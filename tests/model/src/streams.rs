@@ -9,9 +9,9 @@ mod scenario;
 
 use dm_sync_core::table_stream::Owner;
 
-pub use self::scenario::{Mutant, NEEDS_OPERATOR, SCENARIOS, Scenario};
+pub use self::scenario::{Mutant, SCENARIOS, Scenario};
 use self::{
-    rules::{N_TABLES, Progress, Question, Row, Rows, Rules, Set, members},
+    rules::{Halt, N_TABLES, Progress, Question, Row, Rows, Rules, Set, members},
     scenario::Entry,
 };
 use crate::explore::Model;
@@ -52,6 +52,8 @@ struct Run {
     read: u8,
     /// What earlier runs have committed after `read`.
     resumed: Set,
+    /// The tables that have reached its next transaction, a DROP DATABASE, in their own streams.
+    arrived: Set,
     rows: Rows,
     pending: [Option<Work>; MAX_NUMBER + 1],
 }
@@ -84,7 +86,7 @@ pub enum Action {
         table: usize,
     },
     CatchUp(usize),
-    Return(usize),
+    Meet(usize),
     RemoveReturned,
     StrayCommit(usize),
     StrayCatchUp,
@@ -118,12 +120,13 @@ impl Streams {
                     return Some(Err(format!("transaction {} is purged", low + 1)));
                 }
                 state.runs[stream] =
-                    Some(Run { read: low, resumed: above, rows: state.known, pending: Default::default() });
+                    Some(Run { read: low, resumed: above, arrived: 0, rows: state.known, pending: Default::default() });
                 state.may_suspend = false;
             }
             Action::Read(stream) => {
                 let limit = if stream == MAIN { self.scenario.log.len() as u8 } else { state.runs[MAIN]?.read };
-                self.read(state.runs[stream].as_mut().filter(|run| run.read < limit)?, stream)?;
+                require(self.waits_for(&state, stream).is_none())?;
+                self.read(state.runs[stream].as_mut().filter(|run| run.read < limit)?, stream);
             }
             Action::Commit { stream, number } => {
                 let run = state.runs[stream]?;
@@ -168,7 +171,7 @@ impl Streams {
                 self.catch_up(&mut former, 1)?;
                 (state.rows, state.progress) = (former.rows, former.progress);
             }
-            Action::Return(stream) => self.give_back(&mut state, stream)?,
+            Action::Meet(stream) => self.meet(&mut state, stream)?,
             Action::RemoveReturned => {
                 let watermark =
                     if self.is(Mutant::RemovesRowAtOnce) { MAX_NUMBER as u8 } else { state.progress[MAIN].low };
@@ -183,13 +186,26 @@ impl Streams {
         Some(Ok(state))
     }
 
-    fn read(&self, run: &mut Run, stream: usize) -> Option<()> {
-        run.read += 1;
+    /// The table because of which the stream cannot read its next transaction, a DROP DATABASE.
+    fn waits_for(&self, state: &State, stream: usize) -> Option<usize> {
+        let run = state.runs[stream]?;
+        let Entry::DropSchema(tables) = *self.scenario.log.get(usize::from(run.read))? else { return None };
+        let number = run.read + 1;
+        let (owner, is_free) = match stream {
+            MAIN => (Owner::Other, self.is(Mutant::DropsSchemaAtOnce)),
+            _ => (Owner::This, self.is(Mutant::PassesSchemaDdl) || state.progress[MAIN].low >= number),
+        };
+        require(!is_free && run.resumed & (1 << number) == 0)?;
+        members(tables & !run.arrived).find(|table| self.rules.owner(run.rows[*table], stream as u8, number) == owner)
+    }
+
+    fn read(&self, run: &mut Run, stream: usize) {
+        (run.read, run.arrived) = (run.read + 1, 0);
         let (number, entry) = (run.read, self.entry(run.read.into()));
         let was_committed = run.resumed & (1 << number) != 0;
         run.resumed &= !up_to(number);
         if was_committed {
-            return Some(());
+            return;
         }
         let asked = if self.is(Mutant::IgnoresTableProgress) { MAX_NUMBER as u8 + 1 } else { number };
         let of = |owner| {
@@ -205,7 +221,7 @@ impl Streams {
             Entry::JointDdl(_) if others != 0 && !self.is(Mutant::SplitsJointDdl) => (0, own),
             Entry::Rows(..) | Entry::JointDdl(_) => (own, 0),
             Entry::DropSchema(_) if stream != MAIN => (0, 0),
-            Entry::DropSchema(tables) => (others == 0 || self.is(Mutant::DropsSchemaAtOnce)).then_some((tables, 0))?,
+            Entry::DropSchema(tables) => (tables, 0),
         };
         for table in members(suspends) {
             let waits = applies != 0;
@@ -216,7 +232,6 @@ impl Streams {
         }
         run.pending[usize::from(number)] =
             Some(Work { applies, suspends, passes }).filter(|work| *work != Work::default());
-        Some(())
     }
 
     fn commit(&self, mut state: State, (stream, run): (usize, Run), number: usize) -> Option<Result<State, String>> {
@@ -276,20 +291,30 @@ impl Streams {
         Some(())
     }
 
-    fn give_back(&self, state: &mut State, stream: usize) -> Option<()> {
+    fn meet(&self, state: &mut State, stream: usize) -> Option<()> {
         let (main, run) = (state.runs[MAIN]?, state.runs[stream].filter(|_| stream != MAIN)?);
         require(run.low() == run.read || self.is(Mutant::ReturnsUncommitted))?;
-        require(main.resumed == 0 || !self.is(Mutant::ReturnsOnlyAfterResumed))?;
         state.tell(stream);
-        let held = |run: Run| Progress {
-            low: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
-            above: if self.is(Mutant::ReturnsBeforeResumed) { 0 } else { run.resumed },
+        let halt = |run: Run, stream| Halt {
+            read: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
+            resumed: if self.is(Mutant::ReturnsBeforeResumed) { 0 } else { run.resumed },
+            waits_for: self.waits_for(state, stream),
         };
-        let question = Question::Return { stream: stream as u8, main: held(main), catch_up: held(run) };
+        let question = Question::Meet { stream: stream as u8, main: halt(main, MAIN), catch_up: halt(run, stream) };
         let (rows, _) = self.rules.ask(state.known, question)?;
         for table in (0..N_TABLES).filter(|table| rows[*table].is_some()) {
-            state.put(table, rows[table]);
-            state.runs[MAIN].as_mut()?.rows[table] = None;
+            match stream_of(rows[table]) {
+                Some(MAIN) => {
+                    state.put(table, rows[table]);
+                    state.runs[MAIN].as_mut()?.rows[table] = None;
+                }
+                Some(_) => state.runs[MAIN].as_mut()?.arrived |= 1 << table,
+                None => {
+                    require(!self.is(Mutant::NeverFreesStream))?;
+                    let question = Question::Suspend { table, stream: stream as u8, committed: state.progress[stream] };
+                    state.put(table, self.rules.ask(state.known, question)?.0[table]);
+                }
+            }
         }
         Some(())
     }
@@ -333,7 +358,7 @@ impl Model for Streams {
             }
             Action::Close(_) | Action::TakeOver | Action::StrayCommit(_) | Action::StrayCatchUp => "fault",
             Action::Suspend { .. } | Action::EndWait { .. } | Action::CatchUp(_) => "move",
-            Action::Return(_) | Action::RemoveReturned => "return",
+            Action::Meet(_) | Action::RemoveReturned => "return",
         }
     }
 
@@ -348,7 +373,7 @@ impl Model for Streams {
                 continue;
             };
             actions.extend(
-                [Action::Read, Action::IdleProgress, Action::Tell, Action::Close, Action::Return].map(|it| it(stream)),
+                [Action::Read, Action::IdleProgress, Action::Tell, Action::Close, Action::Meet].map(|it| it(stream)),
             );
             actions.extend(members(run.uncommitted()).map(|number| Action::Commit { stream, number }));
         }
@@ -364,10 +389,14 @@ impl Model for Streams {
 
     /// The meta tables say exactly which changes are in the target.
     fn check(&self, state: &State) -> Result<(), String> {
+        let committed = |it: Progress| up_to(it.low) | it.above;
+        // The main stream executes them, also for a table that is away.
+        let drops = set_of((1..=self.scenario.log.len()).filter(|it| matches!(self.entry(*it), Entry::DropSchema(_))));
         for (table, row) in state.rows.iter().enumerate() {
             let of_stream = stream_of(*row).map(|stream| state.progress[stream]);
             let all = of_stream.into_iter().chain(row.map(|row| row.progress));
-            let said = all.fold(0, |set, it| set | up_to(it.low) | it.above) & self.changes(table);
+            let own = all.fold(0, |set, it| set | committed(it));
+            let said = (own | (committed(state.progress[MAIN]) & drops)) & self.changes(table);
             if let Some(number) = members(said ^ state.applied[table]).next() {
                 let what = if said & (1 << number) != 0 {
                     "counts as committed, but is not"

@@ -6,6 +6,7 @@
 
 mod copy;
 mod lock;
+mod meeting;
 mod refusal;
 
 use std::{
@@ -14,7 +15,7 @@ use std::{
 };
 
 use dm_ddl::table::Table;
-use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
+use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::{GtidSet, TableName, UnixMillis};
 use dm_shard::MergedTable;
 
@@ -22,12 +23,13 @@ use self::{copy::Attempts, refusal::Retries};
 pub use self::{
     copy::CopyWait,
     lock::{LockChanges, execution_number},
+    meeting::Meeting,
     refusal::{Reaction, RefusalKind},
 };
 use crate::{
     batch::Metadata,
     catalog::is_replicated,
-    engine::{Config, Held},
+    engine::Config,
     family::Families,
     name_case::Spelling,
     table_stream::{TableState, TableStream},
@@ -235,31 +237,6 @@ impl Coordinator {
             Some(row.clone().with_state(TableState::SetAside(why)))
         };
         self.rows().filter(is_passed).filter_map(set_aside).collect()
-    }
-
-    /// The rows that give a catch-up stream's tables back. `None` unless both streams stand at the same place, and
-    /// the main stream skips exactly those later transactions that are committed for the tables.
-    pub fn returned(&self, stream: StreamId, main: &Held, catch_up: &Held) -> Option<Vec<TableStream>> {
-        let (here, there) = (&main.point, &catch_up.point);
-        let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
-        let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
-        let later = |committed: &CommittedAbove| {
-            let mut later = committed.clone();
-            later.drop_up_to(here.number);
-            later
-        };
-        let fits = |TableStream { progress, .. }: &TableStream| {
-            progress.since <= here.number.next()
-                && later(&progress.committed_above) == later(&main.resumed)
-                && (!progress.may_disagree_with(&here.source_uuid)
-                    || includes(here.location.gtid.as_ref(), progress.gtids.as_ref()))
-        };
-        let back = |row: &TableStream| {
-            let state = TableState::Applied(StreamId::MAIN);
-            TableStream::new(row.table.clone(), TableProgress::at(here.clone()), state, row.reason.since)
-        };
-        (is_same_place && later(&catch_up.resumed).is_empty() && self.tables_of(stream).all(fits))
-            .then(|| self.tables_of(stream).map(back).collect())
     }
 
     /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.

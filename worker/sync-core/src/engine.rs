@@ -28,7 +28,7 @@ pub use self::{
     input::{DdlOutcome, Input},
     look_ahead::LookAhead,
     status::{Blocked, Counters, Lag, Status},
-    streams::Held,
+    streams::{DdlId, Held},
 };
 use self::{
     committer::{Committer, IdleProgress},
@@ -140,6 +140,8 @@ impl Engine {
             Input::Archived { number, events } => self.reader.archived(number, events),
             Input::ReadUntil(limit) => self.limit = limit,
             Input::Returned(tables) => self.reader.take_back(tables),
+            Input::Arrived { ddl, tables } => self.reader.away.arrive(&ddl, tables),
+            Input::MainWatermark(reached) => self.reader.away.main_watermark = Some(reached),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
             Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low()),
             Input::Drain => self.drain(),

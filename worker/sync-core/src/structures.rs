@@ -124,6 +124,8 @@ pub struct Structures {
     later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
     /// The last transaction for which stored structures were taken.
     taken_for: Option<SequenceNumber>,
+    /// Their tables.
+    taken: Vec<TableName>,
     unsaved: Vec<StoredStructure>,
     /// Goes up with every change of a structure.
     version: u64,
@@ -197,6 +199,7 @@ impl Structures {
             doubts: BTreeMap::new(),
             later: BTreeMap::new(),
             taken_for: None,
+            taken: Vec::new(),
             unsaved: Vec::new(),
             version: 0,
         };
@@ -221,6 +224,7 @@ impl Structures {
         let mut tables = Vec::new();
         while let Some(first) = self.later.first_entry().filter(|first| *first.key() <= transaction) {
             self.taken_for = Some(*first.key());
+            self.taken = first.get().iter().map(|entry| entry.table.clone()).collect();
             for entry in first.remove() {
                 tables.push(entry.table.clone());
                 self.set(entry);
@@ -400,7 +404,12 @@ impl Structures {
         self.unsaved.push(entry);
     }
 
-    /// What was stored under the number of this transaction is not its result: it belongs to a table of another stream.
+    /// The tables whose stored structures were taken last.
+    pub(crate) fn last_taken(&self) -> &[TableName] {
+        &self.taken
+    }
+
+    /// What was stored under the number of this transaction is not its result: it belongs to another table.
     pub(crate) fn expect_result(&mut self) {
         self.taken_for = None;
     }

@@ -7,8 +7,8 @@ use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, Slicing, Strea
 use dm_model::{Flavor, Location, SourceId, TableName, UnixMillis};
 use dm_sync_core::{
     batch::Metadata,
-    coordinator::Coordinator,
-    engine::{Config, Held},
+    coordinator::{Coordinator, Meeting},
+    engine::{Config, DdlId, Held},
     literal::Dialect,
     sqlgen::WriteMode,
     table_stream::{Owner, TableState, TableStream},
@@ -46,6 +46,16 @@ pub(super) struct Row {
     pub(super) waits: bool,
 }
 
+/// A stream that stands still.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Halt {
+    pub(super) read: u8,
+    /// What its earlier runs have committed.
+    pub(super) resumed: Set,
+    /// The table because of which it waits at a DROP DATABASE.
+    pub(super) waits_for: Option<usize>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Question {
     Suspend {
@@ -54,11 +64,11 @@ pub(super) enum Question {
         committed: Progress,
     },
     CatchUp(u8),
-    /// `low` is how far each stream has read, `above` what its earlier runs have committed.
-    Return {
+    /// The answer's rows are those that return, those to suspend, or the unchanged ones that have arrived.
+    Meet {
         stream: u8,
-        main: Progress,
-        catch_up: Progress,
+        main: Halt,
+        catch_up: Halt,
     },
     /// The rows that are removed at this watermark of the main stream.
     Remove(u8),
@@ -94,7 +104,12 @@ impl Rules {
         let before: Vec<TableStream> = (0..N_TABLES).filter_map(|table| Some(expand(table, rows[table]?))).collect();
         let stored = Metadata { structures: Vec::new(), suspended: before.clone() };
         let mut core = Coordinator::new(Arc::clone(&self.config), stored, Vec::new());
-        let held = |it: Progress| Held { point: point(it.low), resumed: numbers(it.above), structures: Vec::new() };
+        let held = |it: Halt| Held {
+            point: point(it.read),
+            resumed: numbers(it.resumed),
+            structures: Vec::new(),
+            waits_at: it.waits_for.map(|table| (DdlId::Number(number(it.read + 1)), name(table))),
+        };
         let (changed, start) = match question {
             Question::Suspend { table, stream, committed } => {
                 (core.suspended(&[name(table)], &[(StreamId(stream.into()), resume(committed))].into(), NOW), 0)
@@ -102,8 +117,14 @@ impl Rules {
             Question::CatchUp(stream) => {
                 core.catch_up(StreamId(stream.into()), NOW).map(|it| (it.rows, it.start.number.0 as u8))?
             }
-            Question::Return { stream, main, catch_up } => {
-                (core.returned(StreamId(stream.into()), &held(main), &held(catch_up))?, 0)
+            Question::Meet { stream, main, catch_up } => {
+                let of = |tables: Vec<TableName>| before.into_iter().filter(move |row| tables.contains(&row.table));
+                let rows = match core.meet(StreamId(stream.into()), &held(main), &held(catch_up), NOW)? {
+                    Meeting::Return(rows) => rows,
+                    Meeting::Arrive { tables, .. } => of(tables).collect(),
+                    Meeting::FreeStream(tables) => of(tables).map(|row| row.with_state(TableState::Ready)).collect(),
+                };
+                (rows, 0)
             }
             Question::Remove(watermark) => {
                 core.forget_returned(number(watermark));

@@ -38,7 +38,7 @@ const A: Set = 1;
 const B: Set = 2;
 const C: Set = 4;
 
-pub const SCENARIOS: [Scenario; 8] = [
+pub const SCENARIOS: [Scenario; 10] = [
     Scenario { name: "drop schema", log: &[Rows(A, 0), DropSchema(A), Rows(B, 0), Rows(A | B, 1)], n_faults: 1 },
     Scenario { name: "two shards", log: &[ShardDdl(A), ShardDdl(B), JointDdl(B | C), Rows(A | C, 0)], n_faults: 0 },
     Scenario { name: "joint ddl", log: &[ShardDdl(A), JointDdl(A | B), Rows(A | B, 0)], n_faults: 1 },
@@ -51,11 +51,9 @@ pub const SCENARIOS: [Scenario; 8] = [
         log: &[Rows(A | C, 0), JointDdl(A | B), JointDdl(B | C), Rows(A | C, 0)],
         n_faults: 1,
     },
+    Scenario { name: "drop and refusals", log: &[Rows(A, 0), DropSchema(A), Rows(B, 0)], n_faults: 2 },
+    Scenario { name: "drop and busy streams", log: &[DropSchema(A), ShardDdl(B), ShardDdl(C)], n_faults: 1 },
 ];
-
-/// The table that a DROP DATABASE waits for may share its stream with one that cannot return before it.
-pub const NEEDS_OPERATOR: Scenario =
-    Scenario { name: "drop and refusals", log: &[Rows(A, 0), DropSchema(A), Rows(B, 0)], n_faults: 2 };
 
 /// A broken rule. docs/internals/shard-merge.md says what each one breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +77,8 @@ pub enum Mutant {
     PurgesForStreamsOnly,
     ClaimsMainOnly,
     UnfencedMove,
-    ReturnsOnlyAfterResumed,
+    PassesSchemaDdl,
+    NeverFreesStream,
 }
 
 impl Mutant {
@@ -103,6 +102,7 @@ impl Mutant {
         Self::PurgesForStreamsOnly,
         Self::ClaimsMainOnly,
         Self::UnfencedMove,
-        Self::ReturnsOnlyAfterResumed,
+        Self::PassesSchemaDdl,
+        Self::NeverFreesStream,
     ];
 }

@@ -2,7 +2,7 @@
 
 use dm_model_check::{
     explore::{Outcome, explore},
-    streams::{Mutant, NEEDS_OPERATOR, SCENARIOS, Streams},
+    streams::{Mutant, SCENARIOS, Streams},
 };
 
 const BOUND: usize = 2_000_000;
@@ -15,13 +15,6 @@ fn every_change_takes_effect_once_and_every_table_can_return() {
         report.outcome == Outcome::Holds && report.kinds.contains_key("return")
     });
     assert!(!outcomes.contains(&false));
-}
-
-/// This is a known gap (internals/shard-merge.md, "Limits"). No change is lost or repeated.
-#[test]
-fn a_drop_of_a_schema_can_wait_until_an_operator_acts() {
-    let report = explore(&Streams::new(NEEDS_OPERATOR, None), BOUND, true);
-    assert!(matches!(report.outcome, Outcome::Stuck { .. }), "{report}");
 }
 
 #[test]

@@ -228,8 +228,11 @@ fn blocked_text(blocked: &Blocked) -> String {
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
         Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),
         Blocked::TableAway(table) => {
-            format!("{table} to return to the main stream, because its schema is dropped next")
+            format!(
+                "the last changes of {table}, because its schema is dropped next; `table copy` for it leaves them out"
+            )
         }
+        Blocked::SchemaDdl(table) => format!("the main stream to execute a DDL of the schema of {table}"),
         Blocked::OtherStream => "a catch-up stream to reach the same position".to_owned(),
         Blocked::Memory => "the target: as much as memory may hold is on its way".to_owned(),
         Blocked::TooFarAhead => "the target: too many transactions are in flight".to_owned(),

@@ -75,6 +75,26 @@ impl Attempts {
     }
 }
 
+impl TableStream {
+    pub fn mark_for_copy(&mut self) {
+        let can_resume = match self.reason.state {
+            TableState::Copy { can_resume, .. } => can_resume,
+            TableState::AtShardDdl(_) | TableState::SetAside(_) => false,
+            TableState::Applied(_)
+            | TableState::Ready
+            | TableState::AtJointDdl
+            | TableState::DuplicateKey(_)
+            | TableState::Refused(_) => true,
+        };
+        give_up_binlog(self, TableState::Copy { can_resume, is_added: false });
+    }
+
+    /// Rows without their values must not stay in a merged table unnoticed.
+    pub fn can_give_up_copy(&self) -> bool {
+        self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying)
+    }
+}
+
 impl Coordinator {
     /// What the target has of a table that the allow list has taken in.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {

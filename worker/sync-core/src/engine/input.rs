@@ -4,8 +4,9 @@ use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, error::Report};
 
-use crate::as_of::LaterStatement;
+use super::{DdlId, Reached};
 use crate::{
+    as_of::LaterStatement,
     batch::{BatchId, StoredStructure},
     binlog_operator::Operator,
     sharing::TargetObject,
@@ -44,6 +45,10 @@ pub enum Input {
     ReadUntil(Option<SequenceNumber>),
     /// These tables are back in the main stream, with these structures. Only valid while reading is held.
     Returned(Vec<StoredStructure>),
+    /// For the main stream: these tables' changes before this DROP DATABASE are committed. Late and repeated ones have no effect.
+    Arrived { ddl: DdlId, tables: Vec<TableName> },
+    /// For a catch-up stream: how far the main stream has committed. Without it, it stops at the DDL of its tables' schemas.
+    MainWatermark(Reached),
     /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
     MergedTarget(TableName),
     /// Time has passed. Needed at least once a second for idle progress and reports.

@@ -427,7 +427,8 @@ impl Reader {
                 !is_changing && !self.postponed.holds(table)
             }
             Blocked::Archived => self.from_archive.is_some(),
-            Blocked::TableAway(table) => self.away.applies(table, self.intake.current()),
+            Blocked::TableAway(table) => !self.is_behind_ddl(table),
+            Blocked::SchemaDdl(_) => self.has_main_executed_ddl(),
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
         }
     }

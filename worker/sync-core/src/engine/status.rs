@@ -141,8 +141,10 @@ pub enum Blocked {
     Ddl(TableName),
     /// The answer to `ReadArchived`.
     Archived,
-    /// The next DDL drops the schema of this table, which has to return first.
+    /// The next DDL drops the schema of this table, whose earlier changes another stream has to apply first.
     TableAway(TableName),
+    /// The next DDL is about the schema of this table, and the main stream has to execute it first.
+    SchemaDdl(TableName),
     /// The limit of `ReadUntil` is reached.
     OtherStream,
     /// Too many bytes are in flight.

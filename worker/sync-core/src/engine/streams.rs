@@ -1,6 +1,7 @@
 //! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
 
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
+use dm_model::{TableName, gtid::Gtid};
 
 use super::{Blocked, Ending, Engine};
 use crate::batch::{Metadata, StoredStructure};
@@ -13,6 +14,15 @@ pub struct Held {
     pub resumed: CommittedAbove,
     /// The tables of a catch-up stream, as of `point`.
     pub structures: Vec<StoredStructure>,
+    /// Its next statement is the DDL of a schema, at which it waits for another stream because of this table.
+    pub waits_at: Option<(DdlId, TableName)>,
+}
+
+/// Names a DDL in the same way in all streams. After a failover of the source, they may give it different numbers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DdlId {
+    Gtid(Gtid),
+    Number(SequenceNumber),
 }
 
 impl Engine {
@@ -21,15 +31,18 @@ impl Engine {
         self.reader.last_read()
     }
 
-    /// `Some` when the limit of `ReadUntil` is reached. A catch-up stream has also committed all that it has read.
+    /// `Some` when the limit of `ReadUntil` is reached, or another stream has to act before that. A catch-up stream has
+    /// also committed all that it has read.
     pub fn held(&mut self) -> Option<Held> {
-        let is_held = self.is_at_limit()
+        let waits_at = self.reader.waits_at_schema_ddl();
+        let is_held = (self.is_at_limit() || (self.limit.is_some() && waits_at.is_some()))
             && self.ending == Ending::Running
             && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
         is_held.then(|| Held {
             point: self.reader.read_point(),
             resumed: self.reader.numbering.committed().committed_above,
             structures: self.reader.own_structures(),
+            waits_at,
         })
     }
 

@@ -8,7 +8,10 @@ use std::time::Duration;
 use dm_fence::{ReadPoint, SequenceNumber, StreamId};
 use dm_mysql::fence::{SqlWrite, prepared_xa, stream, table_stream};
 use dm_runtime::clock;
-use dm_sync_core::engine::{Held, Input, StreamRole};
+use dm_sync_core::{
+    coordinator::Meeting,
+    engine::{Blocked, Held, Input, StreamRole},
+};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -67,6 +70,7 @@ impl Streams {
 
     fn begin_round(&mut self, stream: StreamId, number: u32) {
         if let Some((main, handle)) = self.running.get(&StreamId::MAIN).zip(self.running.get(&stream)) {
+            handle.feed(Input::MainWatermark(main.status.reached.clone()));
             self.rounds
                 .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });
         }
@@ -77,34 +81,43 @@ impl Streams {
         let Ok(held) = round.held.try_recv() else { return Ok(()) };
         let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
         let is_near = round.since.elapsed() <= hold;
+        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
         // After a restart the main stream may be behind.
-        let is_behind_main = self.running.get(&StreamId::MAIN).is_some_and(|it| it.last_read() >= held.point.number);
-        if is_near && is_behind_main {
-            self.give_back(stream, hold).await?;
+        let can_meet = main.last_read() >= held.point.number && held.waits_at.is_none();
+        let is_awaited = matches!(main.status.blocked_on, Some(Blocked::TableAway(_)));
+        if (is_near && can_meet) || is_awaited {
+            self.meet(stream, hold, held.point.number).await?;
             self.feed_main(Input::ReadUntil(None));
         }
         if self.core.tables_of(stream).next().is_some() {
-            self.begin_round(stream, number.saturating_add(u32::from(is_behind_main)));
+            self.begin_round(stream, number.saturating_add(u32::from(can_meet)));
         }
         Ok(())
     }
 
     /// Leaves the main stream held, whether the tables have returned or not.
-    async fn give_back(&mut self, stream: StreamId, hold: Duration) -> Result<(), Leave> {
-        let running = &self.running;
+    async fn meet(&mut self, stream: StreamId, hold: Duration, last_read: SequenceNumber) -> Result<(), Leave> {
+        // The stream may have suspended tables, before the meeting and on its way there.
+        self.note_all();
+        let (running, core) = (&self.running, &self.core);
         let meeting = async {
             let main = running.get(&StreamId::MAIN)?.read_until(SequenceNumber(0)).await.ok()?;
-            let catch_up = running.get(&stream)?.read_until(main.point.number).await.ok()?;
+            let catch_up = running.get(&stream)?.read_until(core.meeting_point(stream, &main, last_read)).await.ok()?;
             Some((main, catch_up))
         };
         let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
-        // On its way the stream may have suspended tables.
         self.note_all();
-        let Some(rows) = self.core.returned(stream, &main, &catch_up) else { return Ok(()) };
-        let n_tables = rows.len();
-        self.commit(rows, Vec::new()).await?;
-        self.feed_main(Input::Returned(catch_up.structures));
-        info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
+        match self.core.meet(stream, &main, &catch_up, clock::wall()) {
+            Some(Meeting::Return(rows)) => {
+                let n_tables = rows.len();
+                self.commit(rows, Vec::new()).await?;
+                self.feed_main(Input::Returned(catch_up.structures));
+                info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
+            }
+            Some(Meeting::Arrive { ddl, tables }) => self.feed_main(Input::Arrived { ddl, tables }),
+            Some(Meeting::FreeStream(tables)) => Box::pin(self.suspend(&tables, Vec::new(), |_| {})).await?,
+            None => {}
+        }
         Ok(())
     }
 

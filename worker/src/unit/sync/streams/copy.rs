@@ -15,7 +15,7 @@ use dm_sync_core::{
     batch::Metadata,
     coordinator::CopyWait,
     engine::{Blocked, Config},
-    table_copy::{CopyOrder, give_up_binlog},
+    table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
 };
 use tokio::{
@@ -62,7 +62,7 @@ impl Streams {
     /// `table copy`. The rest of its family follows when the copy is due.
     pub(super) async fn copy_again(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
         let change = |row: &mut TableStream| {
-            to_copy(row);
+            row.mark_for_copy();
             row.reason.is_paused = false;
         };
         self.suspend(std::slice::from_ref(&table), done, change).await?;
@@ -107,7 +107,8 @@ impl Streams {
             Some(Blocked::TableAway(table)) => Some(table),
             Some(_) | None => None,
         };
-        if let Some(table) = dropped.as_ref().filter(|it| self.core.row(it).is_some_and(can_give_up)) {
+        if let Some(table) = dropped.as_ref().filter(|it| self.core.row(it).is_some_and(TableStream::can_give_up_copy))
+        {
             return self.give_up_copy(table).await;
         }
         let Some(family) = self.copy.is_none().then(|| self.core.due_family(clock::wall())).flatten() else {
@@ -120,7 +121,11 @@ impl Streams {
             family.iter().filter(|it| !self.core.row(it).is_some_and(TableStream::is_to_copy)).cloned().collect();
         if !others.is_empty() {
             // One of them may be on its way back for a DROP DATABASE.
-            return if dropped.is_some() { Ok(()) } else { self.suspend(&others, Vec::new(), to_copy).await };
+            return if dropped.is_some() {
+                Ok(())
+            } else {
+                self.suspend(&others, Vec::new(), TableStream::mark_for_copy).await
+            };
         }
         match self.core.copy_order(&family) {
             Ok(order) => self.start_copy(family, order).await?,
@@ -179,7 +184,7 @@ impl Streams {
             Ok(CopyEnd::NeedsParents(parents)) => {
                 let change = |row: &mut TableStream| {
                     if !row.is_to_copy() {
-                        to_copy(row);
+                        row.mark_for_copy();
                     }
                     row.reason.partners.extend(family.first().cloned());
                 };
@@ -223,7 +228,7 @@ impl Streams {
     /// The table goes on where the main stream is: that drops its schema next, or the task has left the table out.
     async fn give_up_copy(&mut self, table: &TableName) -> Result<(), Leave> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
-        let is_needless = |row: &&TableStream| can_give_up(row) || self.core.target_of(table).is_none();
+        let is_needless = |row: &&TableStream| row.can_give_up_copy() || self.core.target_of(table).is_none();
         let Some((row, main)) = self.core.row(table).filter(is_needless).zip(self.running.get(&StreamId::MAIN)) else {
             return Ok(());
         };
@@ -259,22 +264,4 @@ impl Streams {
             }
         }
     }
-}
-
-fn to_copy(row: &mut TableStream) {
-    let can_resume = match row.reason.state {
-        TableState::Copy { can_resume, .. } => can_resume,
-        TableState::AtShardDdl(_) | TableState::SetAside(_) => false,
-        TableState::Applied(_)
-        | TableState::Ready
-        | TableState::AtJointDdl
-        | TableState::DuplicateKey(_)
-        | TableState::Refused(_) => true,
-    };
-    give_up_binlog(row, TableState::Copy { can_resume, is_added: false });
-}
-
-/// Rows without their values must not stay in a merged table unnoticed.
-fn can_give_up(row: &TableStream) -> bool {
-    row.is_to_copy() && !matches!(row.reason.rows, TargetRows::Keys | TargetRows::Replaying)
 }

@@ -6,6 +6,7 @@
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
 use dm_fence::DdlEffect;
 use dm_model::{KnownFault, TableName};
+use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_shard::Execution;
 
 use super::{
@@ -130,14 +131,13 @@ impl Judge<'_> {
             let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
             Some(routed.extracted).filter(|columns| !columns.is_empty())
         };
-        let has_others = self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
-        let is_own = |own: &Vec<(String, String)>| {
-            let is_like =
-                |other: Vec<(String, String)>| other.iter().zip(own).all(|(a, b)| a.1.eq_ignore_ascii_case(&b.1));
-            (!has_others || router.extracts_source(table))
-                && !self.structures.names().filter(|other| *other != table).filter_map(mark).any(is_like)
-        };
-        let Some(own) = mark(table).filter(is_own) else {
+        let mut marks = ShardMarks::default();
+        for (shard, mark) in self.structures.names().chain([table]).filter_map(|it| Some((it, mark(it)?))) {
+            marks.add(shard, &target, &mark);
+        }
+        let in_other_sources = self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
+        let is_own = marks.tell_apart(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
+        let Some(own) = mark(table).filter(|_| is_own) else {
             decision
                 .warnings
                 .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));

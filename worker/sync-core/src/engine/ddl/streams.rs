@@ -1,7 +1,8 @@
 //! Which stream executes a DDL, and which tables leave their stream at it.
 //!
 //! A DDL of several tables is never split. A stream that has only some of them suspends these, and all go on together.
-//! Every stream follows the DDL of schemas, and only the main stream executes it.
+//! Every stream follows the DDL of schemas, and only the main stream executes it. A table of the schema passes it
+//! only after that.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +15,7 @@ use dm_model::{TableName, UnixMillis};
 use dm_rules::online_ddl::TableKind;
 
 use super::{
-    Blocked, DdlEvent, Flow, Need, Reader, RunError, Work,
+    Blocked, DdlEvent, Flow, Need, Part, Reader, RunError, Work,
     decision::{Decision, ShardChange},
     translation,
 };
@@ -37,6 +38,12 @@ pub(super) struct Named {
     /// These parents.
     parents: Vec<TableName>,
     schema: Option<(StatementKind, String)>,
+}
+
+impl Named {
+    fn includes(&self, table: &TableName) -> bool {
+        self.tables.contains(table) || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
+    }
 }
 
 impl Reader {
@@ -76,7 +83,10 @@ impl Reader {
     ) -> Result<Option<Flow>, RunError> {
         let number = self.intake.current();
         let is_committed = self.numbering.was_committed(number);
-        if !is_committed {
+        // After a failover, another committed DDL may have had this number.
+        let is_result_of_other = self.numbering.was_committed_elsewhere(number)
+            && !self.structures.last_taken().iter().any(|table| named.includes(table));
+        if !is_committed || is_result_of_other {
             self.structures.expect_result();
         }
         if !self.away.is_in_use() {
@@ -149,14 +159,11 @@ impl Reader {
             return Ok(Need::Here(BTreeSet::new()));
         }
         if let Some((kind, schema)) = &named.schema {
+            if let Some(blocked) = self.wait_at_schema_ddl(*kind, schema, &decision.parts) {
+                return Ok(Need::Wait(blocked));
+            }
             if self.away.stream() != StreamId::MAIN {
                 decision.parts.clear();
-            }
-            let is_dropped = *kind == StatementKind::DropDatabase && !decision.parts.is_empty();
-            let away =
-                self.away.tables().find(|it| it.schema == *schema && self.away.owner(it, number) == Owner::Other);
-            if let Some(table) = away.filter(|_| is_dropped) {
-                return Ok(Need::Wait(Blocked::TableAway(table.clone())));
             }
         }
         let mut tables: Vec<TableName> = decision.shards.keys().cloned().collect();
@@ -168,6 +175,22 @@ impl Reader {
             tables.extend(named.parents.iter().cloned());
         }
         self.family(&tables)
+    }
+
+    /// The streams meet at the DDL of a schema, so that it takes effect between the right changes of its tables.
+    fn wait_at_schema_ddl(&self, kind: StatementKind, schema: &str, parts: &[Part]) -> Option<Blocked> {
+        let mut tables = self.away.tables().filter(|table| table.schema == schema);
+        if self.away.stream() != StreamId::MAIN {
+            let own = tables.find(|table| self.away.applies(table, self.intake.current()))?;
+            return (!self.has_main_executed_ddl()).then(|| Blocked::SchemaDdl(own.clone()));
+        }
+        // A route may put a table into another schema, which stays.
+        let is_dropped = |table: &TableName| {
+            let target = self.catalog.target_of(&self.config, table).ok().flatten();
+            kind == StatementKind::DropDatabase
+                && target.is_some_and(|target| parts.iter().any(|part| part.target_schemas.contains(&target.schema)))
+        };
+        tables.find(|table| self.is_behind_ddl(table) && is_dropped(table)).cloned().map(Blocked::TableAway)
     }
 
     /// The shards wait for the lock, and the other tables for them.

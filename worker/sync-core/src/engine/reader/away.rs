@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis, gtid::Gtid};
 
-use super::{Error, Reader, RunError};
+use super::{Blocked, Error, Reader, RunError};
 use crate::{
     batch::StoredStructure,
     config::StreamRole,
+    engine::{DdlId, Reached},
     graph::{Access, Resource},
     table_stream::{Owner, TableState, TableStream},
 };
@@ -28,12 +29,24 @@ pub(in crate::engine) struct AwayTables {
     waits_for: BTreeSet<Resource>,
     /// A row's numbers were counted in the log of another server.
     has_other_order: bool,
+    /// In the main stream: the DROP DATABASE that a table has last reached in its own stream.
+    arrived: BTreeMap<TableName, DdlId>,
+    /// In a catch-up stream: how far the main stream has committed.
+    pub(in crate::engine) main_watermark: Option<Reached>,
 }
 
 impl AwayTables {
     pub(super) fn new(role: StreamRole) -> Self {
         let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
-        Self { stream: role.stream, rows, unsaved: BTreeMap::new(), waits_for: BTreeSet::new(), has_other_order: false }
+        Self {
+            stream: role.stream,
+            rows,
+            unsaved: BTreeMap::new(),
+            waits_for: BTreeSet::new(),
+            has_other_order: false,
+            arrived: BTreeMap::new(),
+            main_watermark: None,
+        }
     }
 
     pub(in crate::engine) fn stream(&self) -> StreamId {
@@ -81,6 +94,10 @@ impl AwayTables {
         self.unsaved.remove(table);
     }
 
+    pub(in crate::engine) fn arrive(&mut self, ddl: &DdlId, tables: Vec<TableName>) {
+        self.arrived.extend(tables.into_iter().map(|table| (table, ddl.clone())));
+    }
+
     pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
         self.rows.retain(|_, row| row.is_away() || row.progress.last() > low_watermark);
     }
@@ -104,6 +121,32 @@ impl Reader {
     pub(in crate::engine) fn read_point(&self) -> ReadPoint {
         let source_uuid = self.stream.server_uuid().to_owned();
         ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
+    }
+
+    fn ddl_id(&self) -> DdlId {
+        self.stream.place().gtid.cloned().map_or(DdlId::Number(self.intake.current()), DdlId::Gtid)
+    }
+
+    /// Whether another stream may still apply changes of the table that are older than the DDL being read.
+    pub(in crate::engine) fn is_behind_ddl(&self, table: &TableName) -> bool {
+        self.away.owner(table, self.intake.current()) == Owner::Other
+            && self.away.arrived.get(table) != Some(&self.ddl_id())
+    }
+
+    /// Whether the main stream has committed the DDL being read.
+    pub(in crate::engine) fn has_main_executed_ddl(&self) -> bool {
+        let Some(main) = &self.away.main_watermark else { return false };
+        match main.location.gtid.as_ref().zip(self.stream.place().gtid) {
+            Some((gtids, gtid)) if gtids.may_be_reordered() && self.away.has_other_order => gtids.contains(gtid),
+            Some(_) | None => main.low_watermark >= self.intake.current(),
+        }
+    }
+
+    /// See [`Held::waits_at`](crate::engine::Held::waits_at).
+    pub(in crate::engine) fn waits_at_schema_ddl(&self) -> Option<(DdlId, TableName)> {
+        let blocked = self.blocked_on().filter(|blocked| !self.is_over(blocked))?;
+        let (Blocked::TableAway(table) | Blocked::SchemaDdl(table)) = blocked else { return None };
+        Some((self.ddl_id(), table.clone()))
     }
 
     /// What orders the transactions of a source table.
@@ -200,6 +243,7 @@ impl Reader {
         let mut targets = BTreeSet::new();
         for entry in tables {
             self.away.rows.remove(&entry.table);
+            self.away.arrived.remove(&entry.table);
             self.catalog.source_changed(&entry.table);
             targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
             self.structures.forget(&entry.table);

@@ -68,10 +68,7 @@ impl Numbering {
     pub(super) fn change_server(&mut self, location: &Location, low_watermark: SequenceNumber) -> Result<(), Error> {
         let last = self.resume.committed_above.last().unwrap_or_default();
         self.elsewhere = last.max(self.handed_over);
-        let has_several_domains = match &location.gtid {
-            Some(GtidSet::MySql(_)) | None => false,
-            Some(GtidSet::MariaDb(set)) => set.iter().count() > 1,
-        };
+        let has_several_domains = matches!(&location.gtid, Some(set @ GtidSet::MariaDb(_)) if set.may_be_reordered());
         if has_several_domains && last > low_watermark {
             return Err(Error::OtherOrder { transaction: self.handed_over.next() });
         }

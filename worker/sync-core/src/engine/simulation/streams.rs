@@ -28,9 +28,9 @@ use self::{
 use super::Dice;
 use crate::{
     batch::Metadata,
-    coordinator::Coordinator,
+    coordinator::{Coordinator, Meeting},
     engine::{
-        Blocked, Command, Config, Engine, Error, Input, RunError, Start, StreamRole,
+        Command, Config, Engine, Error, Held, Input, RunError, Start, StreamRole,
         testbed::{config, start},
     },
     table_stream::{TableState, TableStream},
@@ -57,9 +57,9 @@ fn every_change_arrives_once_whichever_stream_has_its_table() {
     }
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    // A known gap, which must stay rare (internals/shard-merge.md, "Limits").
-    assert!(counts.get("stuck at a drop").is_none_or(|n| n * 40 < counts["start"]));
-    for kind in ["crash", "refusal", "lock passed", "joint DDL", "archive", "return", "failover", "other order"] {
+    for kind in
+        ["crash", "refusal", "lock passed", "joint DDL", "archive", "return", "arrival", "failover", "other order"]
+    {
         assert!(counts.contains_key(kind), "no {kind} in any seed");
     }
 }
@@ -85,8 +85,6 @@ struct World {
     may_fail_over: bool,
     /// How often an operator still resumes tables that are refused because of the failover.
     patience: u32,
-    /// For how many steps of the shell the main stream has stood at a DROP DATABASE.
-    n_steps_at_drop: u32,
     trace: Vec<(&'static str, String)>,
 }
 
@@ -119,7 +117,6 @@ impl World {
             running: BTreeMap::new(),
             meeting: None,
             patience: 5,
-            n_steps_at_drop: 0,
         }
     }
 
@@ -140,10 +137,6 @@ impl World {
             let is_read = self.running.get(&MAIN).is_some_and(|main| {
                 main.events.is_empty() && main.engine.wants_events() && main.engine.committer.is_settled()
             });
-            if self.n_steps_at_drop > 1000 {
-                self.trace.push(("stuck at a drop", String::new()));
-                return Ok(());
-            }
             if self.patience == 0 {
                 self.trace.push(("given up", String::new()));
                 return Ok(());
@@ -296,18 +289,21 @@ impl World {
     fn steer(&mut self) -> Result<(), String> {
         self.open(MAIN);
         if let Some(stream) = self.meeting {
-            if self.give_back(stream).is_some() || self.dice.one_in(10) {
+            if let Some((main, catch_up)) = self.held(stream) {
+                self.meet(stream, &main, catch_up)?;
+                self.end_meeting();
+            } else if self.dice.one_in(10) {
                 self.end_meeting();
             }
             return Ok(());
         }
         let main = &self.running[&MAIN].engine;
         let (last_read, watermark) = (main.last_read(), main.watermark().low_watermark);
-        let is_at_drop = matches!(main.reader.blocked_on(), Some(Blocked::TableAway(_)));
-        self.n_steps_at_drop = if is_at_drop { self.n_steps_at_drop + 1 } else { 0 };
+        let reached = main.watermark().clone();
         let stream = StreamId::CATCH_UP[self.dice.roll(2)];
         if self.core.tables_of(stream).next().is_some() {
             self.open(stream);
+            self.feed(stream, Input::MainWatermark(reached));
             self.feed(stream, Input::ReadUntil(Some(last_read)));
             if self.dice.one_in(6) {
                 self.meeting = Some(stream);
@@ -336,15 +332,31 @@ impl World {
     }
 
     /// `None` while one of the two streams is still on its way.
-    fn give_back(&mut self, stream: StreamId) -> Option<()> {
+    fn held(&mut self, stream: StreamId) -> Option<(Held, Held)> {
         let main = self.running.get_mut(&MAIN)?.engine.held()?;
-        self.feed(stream, Input::ReadUntil(Some(main.point.number)));
-        let catch_up = self.running.get_mut(&stream)?.engine.held()?;
-        if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
-            self.commit("return", rows);
-            self.feed(MAIN, Input::Returned(catch_up.structures));
+        let limit = self.core.meeting_point(stream, &main, self.running.get(&stream)?.engine.last_read());
+        self.feed(stream, Input::ReadUntil(Some(limit)));
+        Some((main, self.running.get_mut(&stream)?.engine.held()?))
+    }
+
+    fn meet(&mut self, stream: StreamId, main: &Held, catch_up: Held) -> Result<(), String> {
+        match self.core.meet(stream, main, &catch_up, self.now) {
+            Some(Meeting::Return(rows)) => {
+                self.commit("return", rows);
+                self.feed(MAIN, Input::Returned(catch_up.structures));
+            }
+            Some(Meeting::Arrive { ddl, tables }) => {
+                self.trace.push(("arrival", format!("{stream} {ddl:?}")));
+                self.feed(MAIN, Input::Arrived { ddl, tables });
+            }
+            Some(Meeting::FreeStream(tables)) => {
+                self.close(stream)?;
+                let rows = self.core.suspended(&tables, &[(stream, self.target.resume(stream))].into(), self.now);
+                self.commit("freed stream", rows);
+            }
+            None => {}
         }
-        Some(())
+        Ok(())
     }
 
     fn end_meeting(&mut self) {

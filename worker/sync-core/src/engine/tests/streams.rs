@@ -3,7 +3,10 @@
 use dm_fence::{SequenceNumber, TableProgress};
 
 use super::*;
-use crate::table_stream::{TableState, TableStream};
+use crate::{
+    batch::StoredStructure,
+    table_stream::{TableState, TableStream},
+};
 
 const SHAPE: Shape = Shape::MySqlGtid;
 
@@ -85,4 +88,33 @@ fn a_postponed_row_that_does_not_fit_ends_the_run_after_all_earlier_transactions
     assert_eq!((stop.report.code, stop.tables), (36027, vec![t()]));
     assert!(script.log.contains(r#"+["5", "NULL"]"#), "{}", script.log);
     assert_eq!(script.engine.committer.watermark().low(), SequenceNumber(5));
+}
+
+#[test]
+fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
+    let outcome = |order: [&str; 2]| {
+        let mut binlog = Binlog::new(SHAPE);
+        one_insert(&mut binlog, &TableName::new("s", "other"), 1);
+        order.iter().for_each(|table| binlog.statement("s", &format!("ALTER TABLE {table} MODIFY v INT FIRST")));
+        let mut start = start(SHAPE, &config(SHAPE));
+        start.resume.source_uuid = "primary".to_owned();
+        for (table, number) in [("t", 2), ("u", 3)] {
+            start.resume.committed_above.insert(SequenceNumber(number));
+            for (from, create) in [(0, CREATE), (number, "CREATE TABLE t (v INT, id INT PRIMARY KEY)")] {
+                start.structures.push(StoredStructure {
+                    table: TableName::new("s", table),
+                    from_sequence_number: SequenceNumber(from),
+                    structure: Some(structure(create).into()),
+                    tool_table: None,
+                });
+            }
+        }
+        let mut script = Script::new(config(SHAPE), start, CREATE);
+        let location = script.engine.stream_location().clone();
+        let events = binlog.stream(&location.position);
+        script.input(Input::StreamStarted { location, server_uuid: "replica".into() }).unwrap();
+        events.into_iter().try_for_each(|raw| script.input(Input::RawEvent(raw))).map_err(|stop| stop.report.code)
+    };
+    assert_eq!(outcome(["t", "u"]), Ok(()));
+    assert_eq!(outcome(["u", "t"]), Err(60027));
 }
