@@ -113,6 +113,15 @@ async fn exit_codes_and_spellings(bench: &Bench) -> Result<()> {
     ensure!(out.code == Some(1) && out.stderr.contains("master-adr"), "{out:?}");
     let unknown = dmctl.json(&["query-status", "nobody"]).await?;
     ensure!(unknown["msg"] == "task nobody has no source or not exist", "{unknown:#}");
+    watch_repeats_until_nobody_reads(&first).await
+}
+
+async fn watch_repeats_until_nobody_reads(master: &str) -> Result<()> {
+    let dmctl = dm_tests::process::binary("dmctl")?;
+    let line = format!("'{}' --master-addr {master} query-status -w nobody | grep -m 2 'not exist'", dmctl.display());
+    let run = tokio::process::Command::new("bash").args(["-o", "pipefail", "-c", &line]).kill_on_drop(true).output();
+    let out = tokio::time::timeout(SOON, run).await.context("the watch does not end")??;
+    ensure!(out.status.success() && String::from_utf8_lossy(&out.stdout).lines().count() == 2, "{out:?}");
     Ok(())
 }
 
