@@ -15,6 +15,9 @@ use dm_ddl::{
 
 use super::lineage::{ColumnFate, Lineage};
 
+/// What a charset becomes that the target lacks.
+const SUBSTITUTE: &str = "utf8mb4_bin";
+
 impl Lineage {
     /// The error names a charset that nothing tells.
     pub(super) fn in_source_terms(
@@ -50,14 +53,17 @@ impl Lineage {
                 None if self.fate(column) == ColumnFate::Dropped || charset != "utf8mb4" => {}
                 // Rows have the numbers of members, not their texts.
                 None if super::has_members(column) => {}
+                // This column alone may have had a charset that the target lacks.
+                None if !inherits && target.column_collation(idx) == Some(SUBSTITUTE) && !self.is_dropped => {
+                    return Err(unknown(&format!("column `{}`", column.name)));
+                }
                 None => unproven = Some(format!("column `{}`", column.name)),
             }
         }
         if self.with_same_default().is_none() && self.uses_default() {
             unproven = Some("the table".to_owned());
         }
-        // This is what a charset becomes that the target lacks.
-        let may_be_substitute = target.collation.as_deref() == Some("utf8mb4_bin");
+        let may_be_substitute = target.collation.as_deref() == Some(SUBSTITUTE);
         let is_doubtful = comparisons.contains(&false) || (comparisons.is_empty() && may_be_substitute);
         match unproven {
             Some(what) if is_doubtful && !self.is_dropped => Err(unknown(&what)),

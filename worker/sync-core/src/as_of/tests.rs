@@ -217,6 +217,14 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
 }
 
 #[test]
+fn a_substitute_in_one_column_is_not_taken_for_its_charset() {
+    let (change, last) = ("ALTER TABLE t MODIFY v LONGTEXT", "(v LONGTEXT) CHARSET utf8mb4");
+    let with = |column: &str| then(change, None, last, &format!("(v {column}) CHARSET utf8mb4"));
+    assert_eq!(with("TEXT").as_deref(), Ok("v:utf8mb4 utf8mb4"));
+    assert!(with("TEXT CHARSET utf8mb4 COLLATE utf8mb4_bin").unwrap_err().contains("which charset"));
+}
+
+#[test]
 fn a_structure_is_found_without_rows() {
     for (changes, last, target, expected) in [
         ("ALTER TABLE t ADD b INT", "(a INT, b INT)", "(a INT, b INT, shard INT)", Some("a:-")),
