@@ -8,7 +8,7 @@ mod calls;
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{Epoch, SubtaskId};
-use dm_shard::{LockAnswer, Report};
+use dm_shard::{LockAnswer, ShardReport};
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -35,7 +35,7 @@ pub struct Requests(mpsc::Receiver<QueuedRequest>);
 struct QueuedRequest {
     id: SubtaskId,
     epoch: Epoch,
-    report: Arc<Report>,
+    report: Arc<ShardReport>,
     reply: oneshot::Sender<LockAnswer>,
 }
 
@@ -46,7 +46,7 @@ impl LockClient {
     }
 
     /// The leader's answer to exactly this report. `None` if there is none within a second. Cancel safe.
-    pub async fn exchange(&self, id: &SubtaskId, epoch: Epoch, report: &Arc<Report>) -> Option<LockAnswer> {
+    pub async fn exchange(&self, id: &SubtaskId, epoch: Epoch, report: &Arc<ShardReport>) -> Option<LockAnswer> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
             self.requests
@@ -83,7 +83,7 @@ mod tests {
         };
         let unit = async {
             // A unit that is resumed under the same epoch counts from the start again.
-            let [old, new] = [7, 1].map(|version| Arc::new(Report { version, ..Report::default() }));
+            let [old, new] = [7, 1].map(|version| Arc::new(ShardReport { version, ..ShardReport::default() }));
             assert_eq!(client.exchange(&id, Epoch(1), &old).await, None);
             let (answer, ()) = tokio::join!(client.exchange(&id, Epoch(1), &new), async { gate.add_permits(1) });
             assert_eq!(answer.unwrap().versions[0].1, 2);

@@ -1,7 +1,7 @@
 //! The shard-DDL lock: decides when a DDL of one shard changes the table into which all shards are merged
 //! (docs/internals/shard-lock.md).
 //!
-//! There is no I/O and no clock here. Workers send a [`Report`] to [`Locks`], and get an [`LockAnswer`].
+//! There is no I/O and no clock here. Workers send a [`ShardReport`] to [`Locks`], and get a [`LockAnswer`].
 
 mod alter;
 mod cohort;
@@ -26,5 +26,5 @@ pub use self::join::{Conflict, join};
 pub use self::locks::Locks;
 pub use self::operator::{DdlKind, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
-    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, Report, StructureId, Verdict,
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport, StructureId, Verdict,
 };

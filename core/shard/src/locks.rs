@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::group::{Group, Members, TaskSettings};
 use crate::operator::{LockView, Mode, Unlock};
-use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, Report};
+use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, ShardReport};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locks {
@@ -69,7 +69,7 @@ impl Locks {
     }
 
     /// A report that comes twice or late changes nothing. One that lacks a structure makes its source count as silent.
-    pub fn on_report(&mut self, source: &SourceId, epoch: Epoch, report: Report) {
+    pub fn on_report(&mut self, source: &SourceId, epoch: Epoch, report: ShardReport) {
         if self.has_report(source, epoch, report.version) {
             return;
         }

@@ -16,7 +16,7 @@ pub type StructureId = String;
 
 /// The replicated tables of one subtask, and what it has done to their targets.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Report {
+pub struct ShardReport {
     /// Grows with every change of the report within one epoch.
     pub version: u64,
     /// Sorted by table. A table that was dropped is not listed.
@@ -111,7 +111,7 @@ pub enum Verdict {
     SetAside { reason: String },
 }
 
-/// The leader's answer to a [`Report`]. A member without a verdict stays as it is.
+/// The leader's answer to a [`ShardReport`]. A member without a verdict stays as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LockAnswer {
     pub verdicts: Vec<(TableName, Verdict)>,

@@ -5,7 +5,7 @@
 
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_proto::session::{LockRequest, LockResponse};
-use dm_shard::{LockAnswer, Report};
+use dm_shard::{LockAnswer, ShardReport};
 use dm_state::{Command, Rejection, State, command::ReportShards};
 use tokio::task::spawn_blocking;
 
@@ -19,8 +19,8 @@ pub async fn answer(context: &Context, leading: &LeaderState, request: LockReque
     };
     let (id, epoch) = (SubtaskId::new(task, source), Epoch(epoch));
     if let Some(bytes) = report {
-        let report: Report = blocking(move || serde_json::from_slice(&bytes).map_err(unreadable)).await?;
-        let command = ReportShards { subtask: id.clone(), epoch, report: Report { version, ..report } };
+        let report: ShardReport = blocking(move || serde_json::from_slice(&bytes).map_err(unreadable)).await?;
+        let command = ReportShards { subtask: id.clone(), epoch, report: ShardReport { version, ..report } };
         leading.propose(Command::ReportShards(command)).await.inspect_err(|error| {
             if matches!(error, Error::Propose(dm_raft::ProposeError::TooLarge { .. })) {
                 context.metrics.shard_report_refused(&id.task);

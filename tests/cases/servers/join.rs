@@ -10,7 +10,7 @@ use dm_ddl::translate::{Product, Subject, Translator};
 use dm_ddl::{ParseContext, SqlMode, pieces};
 use dm_model::{Epoch, SourceId, TableName, UnixMillis};
 use dm_mysql::{capabilities, facts};
-use dm_shard::{Announcement, Locks, Member, MemberState, MergedTable, Mode, Report, Verdict, join};
+use dm_shard::{Announcement, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict, join};
 use dm_tests::{Server, ServerOptions, Version};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -276,7 +276,7 @@ fn alter(old: &Shape, new: &Shape, before: &Table) -> String {
 struct Group {
     locks: Locks,
     source: SourceId,
-    report: Report,
+    report: ShardReport,
     announcements: Vec<Announcement>,
 }
 
@@ -284,7 +284,7 @@ impl Group {
     fn new(shards: [&[Table; 2]; 2], sql: String) -> Result<Self> {
         let (mut locks, source) = (Locks::new(Mode::Optimistic), SourceId::parse("source")?);
         locks.set_sources([source.clone()].into());
-        let (mut report, mut announcements) = (Report::default(), Vec::new());
+        let (mut report, mut announcements) = (ShardReport::default(), Vec::new());
         for ([before, after], name) in shards.into_iter().zip(["a", "b"]) {
             report.structures.extend([before, after].map(|it| (it.hash(), it.clone())));
             let (table, target) = (TableName::new("s", name), TableName::new("j", "altered"));

@@ -11,7 +11,7 @@ use std::{
 
 use dm_config::{TaskConfig, task::ShardMode};
 use dm_model::TaskName;
-use dm_shard::{LockAnswer, Locks, Mode, Report};
+use dm_shard::{LockAnswer, Locks, Mode, ShardReport};
 use dm_worker::lock_client::{self, LockClient, LockQuestion};
 
 type Leaders = BTreeMap<(TaskName, u16), Weak<Mutex<State>>>;
@@ -77,7 +77,7 @@ impl Leader {
             return None;
         }
         if !state.locks.has_report(&id.source, epoch, version) {
-            state.locks.on_report(&id.source, epoch, Report { version, ..Arc::unwrap_or_clone(report) });
+            state.locks.on_report(&id.source, epoch, ShardReport { version, ..Arc::unwrap_or_clone(report) });
         }
         Some(state.locks.answer(&id.source))
     }

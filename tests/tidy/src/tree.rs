@@ -46,7 +46,8 @@ pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<Source>> {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if path.is_dir() {
-                if name != "target" && name != "vendor" && !name.starts_with('.') {
+                // Cargo marks its build folders with this file. A module may be named `target`, too.
+                if !path.join("CACHEDIR.TAG").exists() && name != "vendor" && !name.starts_with('.') {
                     folders.push(path);
                 }
             } else if path.extension().is_some_and(|found| extensions.iter().any(|wanted| found == *wanted)) {

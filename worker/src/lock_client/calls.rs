@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::{Epoch, SubtaskId};
 use dm_proto::session::{LockRequest, session_client::SessionClient};
-use dm_shard::{LockAnswer, Report};
+use dm_shard::{LockAnswer, ShardReport};
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::{oneshot, watch},
@@ -30,7 +30,7 @@ pub struct LockQuestion {
     pub epoch: Epoch,
     /// Replaces the report's own version. An epoch outlives a unit that is paused, but never this process.
     pub version: u64,
-    pub report: Arc<Report>,
+    pub report: Arc<ShardReport>,
 }
 
 /// The newest request of a subtask.

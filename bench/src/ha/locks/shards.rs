@@ -9,7 +9,7 @@ use dm_ddl::{
 };
 use dm_model::{Epoch, SubtaskId, TableName, UnixMillis};
 use dm_proto::session::Assignment;
-use dm_shard::{Announcement, LockAnswer, Member, MemberState, MergedTable, Report, Verdict};
+use dm_shard::{Announcement, LockAnswer, Member, MemberState, MergedTable, ShardReport, Verdict};
 use dm_tests::wait;
 use dm_worker::{assignment, lock_client::LockClient};
 use tokio::time::{Instant, sleep};
@@ -23,7 +23,7 @@ pub(super) struct Shards {
     client: LockClient,
     id: SubtaskId,
     epoch: Epoch,
-    report: Arc<Report>,
+    report: Arc<ShardReport>,
 }
 
 /// Ten columns. The last one is named after the round.
@@ -42,7 +42,7 @@ impl Shards {
             state: MemberState::Active,
         };
         let members = (0..n_tables).map(member).collect();
-        let report = Report { members, structures: [(first.hash(), first)].into(), ..Report::default() };
+        let report = ShardReport { members, structures: [(first.hash(), first)].into(), ..ShardReport::default() };
         Ok(Self { client, id, epoch: assigned.epoch, report: Arc::new(report) })
     }
 

@@ -30,22 +30,22 @@ pub fn fills_rebuild_table(statement: &Statement) -> bool {
 /// Follows the steps of an ALTER, so that its offer fits the table as the earlier steps have left it.
 pub(super) struct Rebuild {
     /// `None`: the structure is not known, or the target cannot compute the rows after the statement.
-    plan: Option<Plan>,
+    plan: Option<RebuildPlan>,
 }
 
-struct Plan {
+struct RebuildPlan {
     create: String,
     /// The statements that put the new table in the place of the old one.
     swap: String,
     /// The names in the target.
     old: TableName,
     new: TableName,
-    values: Vec<(String, Value)>,
+    values: Vec<(String, ColumnOrigin)>,
     /// New columns whose values in existing rows only the source knows.
     left_out: Vec<String>,
 }
 
-enum Value {
+enum ColumnOrigin {
     Column(String),
     Expression(String),
 }
@@ -64,25 +64,25 @@ impl Rebuild {
         Self {
             plan: after
                 .filter(|_| !may_change_rows)
-                .and_then(|after| Plan::new(alter, subject, after, conversions, translate)),
+                .and_then(|after| RebuildPlan::new(alter, subject, after, conversions, translate)),
         }
     }
 
     /// The target has executed a step.
     pub(super) fn follow(&mut self, step: &Piece) {
         for (_, value) in self.plan.iter_mut().flat_map(|plan| &mut plan.values) {
-            if let Value::Column(name) = value {
+            if let ColumnOrigin::Column(name) = value {
                 *name = step.column_name_after(name).unwrap_or(name).to_owned();
             }
         }
     }
 
     pub(super) fn offer(&self, reason: Unsupported) -> Unsupported {
-        Unsupported { advice: self.plan.as_ref().map_or_else(|| COPY_AGAIN.to_owned(), Plan::advice), ..reason }
+        Unsupported { advice: self.plan.as_ref().map_or_else(|| COPY_AGAIN.to_owned(), RebuildPlan::advice), ..reason }
     }
 }
 
-impl Plan {
+impl RebuildPlan {
     fn new(
         alter: &Piece,
         subject: Subject<'_>,
@@ -97,7 +97,7 @@ impl Plan {
         let (mut values, mut left_out) = (Vec::new(), Vec::new());
         for column in after.columns.iter().filter(|column| column.generated.is_none()) {
             let found = match conversions.get(&column.name) {
-                Some(expression) => Some(Value::Expression(expression.clone()?)),
+                Some(expression) => Some(ColumnOrigin::Expression(expression.clone()?)),
                 None => value(alter, before, column),
             };
             match found {
@@ -124,9 +124,9 @@ impl Plan {
     fn advice(&self) -> String {
         let Self { create, swap, old, new, values, left_out } = self;
         let columns: Vec<&str> = values.iter().map(|(column, _)| column.as_str()).collect();
-        let select = |(_, value): &(String, Value)| match value {
-            Value::Column(name) => quote_identifier(name),
-            Value::Expression(text) => text.clone(),
+        let select = |(_, value): &(String, ColumnOrigin)| match value {
+            ColumnOrigin::Column(name) => quote_identifier(name),
+            ColumnOrigin::Expression(text) => text.clone(),
         };
         let (columns, values) = (columns.join(", "), values.iter().map(select).collect::<Vec<_>>().join(", "));
         // With the condition, a worker that has lost the answer may repeat the statement.
@@ -148,13 +148,13 @@ impl Plan {
 }
 
 /// Where a column of the new table gets its values. `None` if the target cannot compute them.
-fn value(alter: &Piece, before: &Table, column: &Column) -> Option<Value> {
+fn value(alter: &Piece, before: &Table, column: &Column) -> Option<ColumnOrigin> {
     let becomes_it =
         |old: &&Column| alter.column_name_after(&old.name).is_some_and(|it| it.eq_ignore_ascii_case(&column.name));
     if let Some(old) = before.columns.iter().find(becomes_it) {
-        return Some(Value::Column(old.name.clone()));
+        return Some(ColumnOrigin::Column(old.name.clone()));
     }
     let implicit = if column.nullable { "NULL" } else { implicit_default(&column.data_type) };
     let text = column.default.as_deref().unwrap_or(implicit);
-    (!column.auto_increment && !is_volatile(text)).then(|| Value::Expression(text.to_owned()))
+    (!column.auto_increment && !is_volatile(text)).then(|| ColumnOrigin::Expression(text.to_owned()))
 }

@@ -35,7 +35,7 @@ enum Phase {
 }
 
 #[derive(Debug, Default)]
-struct Plan {
+struct StepPlan {
     steps: Vec<(Phase, String)>,
     /// Old and new names.
     column_renames: Vec<(String, String)>,
@@ -45,7 +45,7 @@ struct Plan {
 impl Rewrite<'_> {
     /// One clause for each step. `translated`: the whole ALTER, with clauses that TiDB understands.
     pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
-        let mut plan = Plan::default();
+        let mut plan = StepPlan::default();
         let editor = Editor::new(translated);
         for clause in translated.clauses() {
             let mut text = editor.text(clause.run.clone());
@@ -106,7 +106,7 @@ impl Rewrite<'_> {
         }
     }
 
-    fn drop_key(&self, name: &str, plan: &mut Plan) {
+    fn drop_key(&self, name: &str, plan: &mut StepPlan) {
         let adds_key = self.changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))));
         if adds_key && self.piece.keeps_columns() && !name.eq_ignore_ascii_case("PRIMARY") {
             let spare = format!("_dm_replaced_{}", plan.key_renames.len());
@@ -118,7 +118,7 @@ impl Rewrite<'_> {
     }
 
     /// TiDB neither drops a column out of a key nor changes its collation there. Such keys are dropped and added again.
-    fn recreate_keys(&mut self, before: &Table, after: &Table, plan: &mut Plan) -> Result<(), Refusal> {
+    fn recreate_keys(&mut self, before: &Table, after: &Table, plan: &mut StepPlan) -> Result<(), Refusal> {
         for key in &before.indexes {
             let rename = plan.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
             let kept = after.index(rename.map_or(&key.name, |at| &plan.key_renames[at].1));

@@ -10,7 +10,7 @@ use dm_model::{Epoch, SourceId};
 use serde::Serialize;
 
 use super::world::{Phase, World, deliver, reloaded, target};
-use crate::{Execution, Locks, Mode, Report, Unlock, Verdict};
+use crate::{Execution, Locks, Mode, ShardReport, Unlock, Verdict};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operator {
@@ -65,7 +65,7 @@ struct Explorer {
     shards: Vec<String>,
     worlds: Pool<World>,
     leaders: Pool<Locks>,
-    reports: Pool<Report>,
+    reports: Pool<ShardReport>,
     answers: Pool<Vec<Demand>>,
     results: HashMap<Step, u32>,
 }
@@ -194,8 +194,8 @@ impl Explorer {
                 if let Some(new) = self.leaders.values.get(n_known) {
                     let mut successor = reloaded(new);
                     deliver(&mut successor, source, report.clone());
-                    successor.on_report(source, Epoch(1), Report::default());
-                    successor.on_report(source, Epoch(0), Report { version: 9, ..Report::default() });
+                    successor.on_report(source, Epoch(1), ShardReport::default());
+                    successor.on_report(source, Epoch(0), ShardReport { version: 9, ..ShardReport::default() });
                     assert!(successor == *new, "a repeated or old report has changed something");
                 }
                 next

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::alter::{follow, parse};
 use crate::ddl::STRICT;
-use crate::{Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, Report, Verdict};
+use crate::{Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict};
 
 type Row = BTreeMap<String, String>;
 
@@ -61,7 +61,7 @@ pub(super) fn source(shard: &str) -> SourceId {
 }
 
 /// Delivers a report as the newest one. Its number is forgotten, so that equal states stay equal.
-pub(super) fn deliver(locks: &mut Locks, source: &SourceId, report: Report) {
+pub(super) fn deliver(locks: &mut Locks, source: &SourceId, report: ShardReport) {
     locks.on_report(source, Epoch(2), report);
     locks.sources.entry(source.clone()).and_modify(|newest| *newest = Some((Epoch(1), 1)));
 }
@@ -112,8 +112,8 @@ impl World {
         }
     }
 
-    pub(super) fn report(&self, of: &SourceId) -> Report {
-        let mut report = Report { merged_tables: vec![self.stored[of].clone()], ..Report::default() };
+    pub(super) fn report(&self, of: &SourceId) -> ShardReport {
+        let mut report = ShardReport { merged_tables: vec![self.stored[of].clone()], ..ShardReport::default() };
         let mut id = |table: Table| {
             let id = table.hash();
             report.structures.insert(id.clone(), table);

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_model::{Epoch, SourceId, SubtaskId, TableName, TaskName};
-use dm_shard::{Locks, Mode, Report, Unlock};
+use dm_shard::{Locks, Mode, ShardReport, Unlock};
 use serde::{Deserialize, Serialize};
 
 use super::{StateUpdate, Transition};
@@ -24,7 +24,7 @@ pub struct Sharding {
 pub struct ReportShards {
     pub subtask: SubtaskId,
     pub epoch: Epoch,
-    pub report: Report,
+    pub report: ShardReport,
 }
 
 /// `shard-ddl-lock unlock`. The reply says what it has done.

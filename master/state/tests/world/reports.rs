@@ -2,7 +2,7 @@
 
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::{Epoch, SubtaskId, TableName, UnixMillis};
-use dm_shard::{Announcement, Member, MemberState, Report};
+use dm_shard::{Announcement, Member, MemberState, ShardReport};
 use dm_state::{Command, command::ReportShards};
 
 pub(crate) fn table() -> TableName {
@@ -22,6 +22,6 @@ pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command
         state: MemberState::Waiting(announcement),
     };
     let structures = [before, after].map(|table| (table.hash(), table)).into();
-    let report = Report { version, members: vec![member], structures, merged_tables: Vec::new() };
+    let report = ShardReport { version, members: vec![member], structures, merged_tables: Vec::new() };
     Command::ReportShards(ReportShards { subtask, epoch, report })
 }

@@ -99,7 +99,7 @@ pub(super) struct Streams {
 }
 
 /// What the loop has waited for.
-enum Turn {
+enum LoopEvent {
     Stream(StreamId, StreamEvent),
     Lock(LockEvent),
     Desired,
@@ -201,16 +201,18 @@ impl Streams {
             // every branch is cancel safe
             let turn = tokio::select! {
                 biased;
-                event = self.lock.next() => Turn::Lock(event),
-                Ok(()) = self.desired.changed() => Turn::Desired,
-                Some((stream, event)) = self.events.recv() => Turn::Stream(stream, event),
-                () = sleep(step) => Turn::Time,
+                event = self.lock.next() => LoopEvent::Lock(event),
+                Ok(()) = self.desired.changed() => LoopEvent::Desired,
+                Some((stream, event)) = self.events.recv() => LoopEvent::Stream(stream, event),
+                () = sleep(step) => LoopEvent::Time,
             };
             match turn {
-                Turn::Stream(stream, event) => self.note(stream, event),
-                Turn::Lock(event) => Box::pin(self.on_lock(event)).await?,
-                Turn::Desired => self.feed_all(&Input::Operators(config::operators(&self.desired.borrow().operators))),
-                Turn::Time => {}
+                LoopEvent::Stream(stream, event) => self.note(stream, event),
+                LoopEvent::Lock(event) => Box::pin(self.on_lock(event)).await?,
+                LoopEvent::Desired => {
+                    self.feed_all(&Input::Operators(config::operators(&self.desired.borrow().operators)))
+                }
+                LoopEvent::Time => {}
             }
         }
     }

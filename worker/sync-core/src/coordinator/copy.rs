@@ -34,7 +34,7 @@ pub enum CopyWait<'a> {
 
 #[derive(Debug)]
 pub(super) struct Attempts {
-    membership: Membership,
+    membership: JoinState,
     error: Option<Report>,
     n_failures: u32,
     n_refusals: u32,
@@ -44,7 +44,7 @@ pub(super) struct Attempts {
 }
 
 #[derive(Debug)]
-enum Membership {
+enum JoinState {
     Out,
     Joining { structure: Table, number: u64, reason: String },
     Joined(Table),
@@ -54,7 +54,7 @@ enum Membership {
 impl Default for Attempts {
     fn default() -> Self {
         Self {
-            membership: Membership::Out,
+            membership: JoinState::Out,
             error: None,
             n_failures: 0,
             n_refusals: 0,
@@ -167,7 +167,7 @@ impl Coordinator {
             order.tables.push(DueTable {
                 row: row.clone(),
                 stored: self.structures.get(&row.table).and_then(|(_, structure)| structure.clone()),
-                joined: if let Some(Membership::Joined(it)) = attempts.map(|it| &it.membership) {
+                joined: if let Some(JoinState::Joined(it)) = attempts.map(|it| &it.membership) {
                     Some(it.clone())
                 } else {
                     None
@@ -194,7 +194,7 @@ impl Coordinator {
             attempts.error = Some(Report { retry, ..error.clone() });
             attempts.pause(now);
             if attempts.needs_operator() || attempts.n_failures >= MAX_TRIES {
-                attempts.membership = Membership::Out;
+                attempts.membership = JoinState::Out;
             }
         }
     }
@@ -209,12 +209,12 @@ impl Coordinator {
         }
         for (table, structure) in shards {
             let membership = &mut self.copies.entry(table).or_default().membership;
-            if !matches!(membership, Membership::Joining { structure: asked, .. } | Membership::Rejected { structure: asked, .. } if *asked == structure)
+            if !matches!(membership, JoinState::Joining { structure: asked, .. } | JoinState::Rejected { structure: asked, .. } if *asked == structure)
             {
                 // The lock remembers the numbers that have passed, so each try has a new one.
                 let (number, reason) =
                     (now.0.unsigned_abs(), "it waits for the answer of the shard-DDL lock".to_owned());
-                *membership = Membership::Joining { structure, number, reason };
+                *membership = JoinState::Joining { structure, number, reason };
             }
         }
     }
@@ -223,9 +223,9 @@ impl Coordinator {
         let attempts = self.copies.get(table)?;
         match (&attempts.error, &attempts.membership) {
             (Some(error), _) => Some(CopyWait::Failed(error)),
-            (None, Membership::Joining { reason, .. }) => Some(CopyWait::Lock(reason)),
-            (None, Membership::Rejected { reason, .. }) => Some(CopyWait::Structure(reason)),
-            (None, Membership::Out | Membership::Joined(_)) => None,
+            (None, JoinState::Joining { reason, .. }) => Some(CopyWait::Lock(reason)),
+            (None, JoinState::Rejected { reason, .. }) => Some(CopyWait::Structure(reason)),
+            (None, JoinState::Out | JoinState::Joined(_)) => None,
         }
     }
 
@@ -245,16 +245,16 @@ impl Coordinator {
     }
 
     pub(super) fn is_a_copy_joining(&self) -> bool {
-        self.copies.values().any(|it| matches!(it.membership, Membership::Joining { .. }))
+        self.copies.values().any(|it| matches!(it.membership, JoinState::Joining { .. }))
     }
 
-    pub(super) fn report_copies(&self, report: &mut dm_shard::Report) {
+    pub(super) fn report_copies(&self, report: &mut dm_shard::ShardReport) {
         for (table, attempts) in &self.copies {
             let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else { continue };
             let (own, number) = match &attempts.membership {
-                Membership::Out | Membership::Rejected { .. } => continue,
-                Membership::Joining { structure, number, .. } => (structure, Some(*number)),
-                Membership::Joined(structure) => (structure, None),
+                JoinState::Out | JoinState::Rejected { .. } => continue,
+                JoinState::Joining { structure, number, .. } => (structure, Some(*number)),
+                JoinState::Joined(structure) => (structure, None),
             };
             let (after, since) = (own.hash(), row.reason.since);
             report.structures.insert(after.clone(), own.clone());
@@ -286,7 +286,7 @@ impl Coordinator {
             && ddl.before.is_none()
             && self.copy_family(table).len() == 1
         {
-            let membership = Membership::Rejected { structure: ddl.after.clone(), reason: reason.clone() };
+            let membership = JoinState::Rejected { structure: ddl.after.clone(), reason: reason.clone() };
             self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
             let mut row = row.clone();
             give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true });
@@ -298,15 +298,15 @@ impl Coordinator {
         }
         let attempts = self.copies.entry(table.clone()).or_default();
         attempts.membership = match (&mut attempts.membership, verdict) {
-            (Membership::Joined(_), Verdict::SetAside { .. }) => return false,
-            (Membership::Joining { structure, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
+            (JoinState::Joined(_), Verdict::SetAside { .. }) => return false,
+            (JoinState::Joining { structure, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
                 attempts.wait.1 = attempts.wait.0;
-                Membership::Joined(structure.clone())
+                JoinState::Joined(structure.clone())
             }
-            (Membership::Joining { structure, .. }, Verdict::SetAside { reason }) => {
-                Membership::Rejected { structure: structure.clone(), reason: reason.clone() }
+            (JoinState::Joining { structure, .. }, Verdict::SetAside { reason }) => {
+                JoinState::Rejected { structure: structure.clone(), reason: reason.clone() }
             }
-            (Membership::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
+            (JoinState::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
                 known.clone_from(reason);
                 return true;
             }

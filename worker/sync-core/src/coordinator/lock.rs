@@ -6,7 +6,9 @@ use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 use dm_rules::route::Reachability;
-use dm_shard::{Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Report, StructureId, Verdict};
+use dm_shard::{
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, StructureId, Verdict,
+};
 
 use super::Coordinator;
 use crate::{
@@ -36,8 +38,9 @@ pub fn execution_number(target: &TableName) -> SequenceNumber {
 
 impl Coordinator {
     /// The caller sets the version.
-    pub fn report(&self) -> Report {
-        let mut report = Report { merged_tables: self.merged.values().cloned().collect(), ..Report::default() };
+    pub fn report(&self) -> ShardReport {
+        let mut report =
+            ShardReport { merged_tables: self.merged.values().cloned().collect(), ..ShardReport::default() };
         // Shards have few structures, and it is cheaper to compare than to hash them.
         let mut recent: Vec<(&Table, StructureId)> = Vec::new();
         for (table, structure) in self.existing() {

@@ -23,7 +23,7 @@ use dm_model::{TableName, UnixMillis};
 pub use self::merged::{MergedStep, merged_steps};
 use self::{
     decision::{DdlRefusal, Decision, Judge},
-    streams::Named,
+    streams::DdlObjects,
 };
 use super::{
     Blocked, Error, RunError,
@@ -62,7 +62,12 @@ impl Reader {
     }
 
     /// This stream applies all tables of the DDL.
-    fn own_ddl(&mut self, event: DdlEvent<'_>, named: &Named, src_ts: Option<UnixMillis>) -> Result<Flow, RunError> {
+    fn own_ddl(
+        &mut self,
+        event: DdlEvent<'_>,
+        named: &DdlObjects,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Flow, RunError> {
         let transaction = self.intake.current();
         let online = match self.online_change(&event)? {
             Need::Here(online) => online,

@@ -1,7 +1,9 @@
 //! Examples of the commands and records about merged and single tables.
 
 use dm_model::{Epoch, TableName};
-use dm_shard::{Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, Record, Report, Shard, Unlock};
+use dm_shard::{
+    Announcement, Execution, Locks, Member, MemberState, MergedTable, Mode, Record, Shard, ShardReport, Unlock,
+};
 use dm_state::{
     command::{PutTableCommands, ReportShards, Sharding, UnlockShards, UpdateTask},
     record::{ConfigText, TableAction, TableCommand},
@@ -16,7 +18,7 @@ fn table(n: usize) -> TableName {
     TableName::new("db", format!("t{n}"))
 }
 
-fn report(fill: &Fill, n_members: usize) -> Report {
+fn report(fill: &Fill, n_members: usize) -> ShardReport {
     let record = Record { version: 1, structure: Default::default(), history: Default::default() };
     let (id, statements) = (record.structure.hash(), vec![fill.text.clone()]);
     let announcement = Announcement {
@@ -37,7 +39,7 @@ fn report(fill: &Fill, n_members: usize) -> Report {
         sql_mode: 4,
         record: Record { version: 2, ..record.clone() },
     };
-    Report {
+    ShardReport {
         version: fill.number,
         members: (1..=n_members).zip(states.into_iter().cycle()).map(member).collect(),
         structures: [(id, record.structure.clone())].into(),

@@ -48,7 +48,7 @@ pub(super) struct LockWork {
     /// When the last question ended; `None` while one is open.
     answered_at: Option<Instant>,
     /// With the coordinator's revision that it was made from.
-    report: (u64, Arc<dm_shard::Report>),
+    report: (u64, Arc<dm_shard::ShardReport>),
     /// The rows of the appliers that execute nothing.
     free: Vec<ProgressRow>,
     executing: BTreeSet<TableName>,
@@ -97,9 +97,10 @@ impl Streams {
         }
         if is_changed {
             *revision = self.core.revision();
-            let report = dm_shard::Report { version: last.version, ..self.core.report() };
+            let report = dm_shard::ShardReport { version: last.version, ..self.core.report() };
             if report != **last || report.version == 0 {
-                *last = Arc::new(dm_shard::Report { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
+                *last =
+                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
             }
         }
         let (ownership, report) = (Arc::clone(&self.ownership), Arc::clone(last));

@@ -32,7 +32,7 @@ use crate::{
 
 /// What a DDL is about.
 #[derive(Debug, Default)]
-pub(super) struct Named {
+pub(super) struct DdlObjects {
     /// Replicated tables and those of online schema change tools. It includes the parents of new foreign keys.
     pub(super) tables: Vec<TableName>,
     /// These parents.
@@ -40,15 +40,15 @@ pub(super) struct Named {
     schema: Option<(StatementKind, String)>,
 }
 
-impl Named {
+impl DdlObjects {
     fn includes(&self, table: &TableName) -> bool {
         self.tables.contains(table) || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
     }
 }
 
 impl Reader {
-    pub(super) fn named_tables(&self, event: &DdlEvent<'_>) -> Named {
-        let mut named = Named::default();
+    pub(super) fn named_tables(&self, event: &DdlEvent<'_>) -> DdlObjects {
+        let mut named = DdlObjects::default();
         for piece in pieces(event) {
             named.schema = piece.database().map(|schema| (piece.kind(), schema.to_owned()));
             named
@@ -78,7 +78,7 @@ impl Reader {
     /// `None`: this stream has to decide the DDL.
     pub(super) fn leave_to_other_stream(
         &mut self,
-        named: &Named,
+        named: &DdlObjects,
         src_ts: Option<UnixMillis>,
     ) -> Result<Option<Flow>, RunError> {
         let number = self.intake.current();
@@ -151,7 +151,7 @@ impl Reader {
     /// The tables that are suspended after this DDL. Takes out of the decision what another stream executes.
     pub(super) fn leaving_tables(
         &mut self,
-        named: &Named,
+        named: &DdlObjects,
         decision: &mut Decision,
     ) -> Result<Need<BTreeSet<TableName>>, RunError> {
         let number = self.intake.current();

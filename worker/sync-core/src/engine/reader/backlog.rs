@@ -18,7 +18,7 @@ pub(super) enum Raw {
 
 /// A compressed transaction that is being unpacked.
 #[derive(Debug)]
-struct Payload {
+struct OpenPayload {
     events: InnerEvents<'static>,
     /// The header of the outer event.
     header: Header,
@@ -29,7 +29,7 @@ pub(super) struct Backlog {
     decoder: Decoder,
     events: VecDeque<Raw>,
     /// Its events come before the others.
-    payload: Option<Payload>,
+    payload: Option<OpenPayload>,
 }
 
 impl Backlog {
@@ -78,7 +78,7 @@ impl Backlog {
 
     /// Events that were kept come before the others; `header` is of the event that calls for them.
     pub(super) fn replay(&mut self, events: Vec<u8>, header: Header) -> Result<(), Error> {
-        self.payload = Some(Payload { events: InnerEvents::plain(events, self.decoder.limits())?, header });
+        self.payload = Some(OpenPayload { events: InnerEvents::plain(events, self.decoder.limits())?, header });
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl Backlog {
     /// A compressed transaction is unpacked event by event, as far as there is space for them.
     pub(super) fn unpack(&mut self, place: PayloadRange, header: Header, event: Raw) -> Result<(), Error> {
         let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = event;
-        self.payload = Some(Payload { events: place.events(bytes, self.decoder.limits())?, header });
+        self.payload = Some(OpenPayload { events: place.events(bytes, self.decoder.limits())?, header });
         Ok(())
     }
 }
