@@ -4,6 +4,8 @@
 mod charsets;
 #[path = "servers/collations.rs"]
 mod collations;
+#[path = "servers/conversions.rs"]
+mod conversions;
 #[path = "servers/join.rs"]
 mod join;
 #[path = "servers/login.rs"]

@@ -13,6 +13,14 @@ impl SqlMode {
     pub const ANSI_QUOTES: Self = Self(1 << 2);
     pub const IGNORE_SPACE: Self = Self(1 << 3);
     pub const NO_BACKSLASH_ESCAPES: Self = Self(1 << 20);
+    /// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
+    pub const STRICT: Self = Self(0b11 << 21);
+    pub const NO_ZERO_IN_DATE: Self = Self(1 << 23);
+    pub const ALLOW_INVALID_DATES: Self = Self(1 << 25);
+    /// Only in MySQL.
+    pub const TIME_TRUNCATE_FRACTIONAL: Self = Self(1 << 32);
+    /// Only in MariaDB.
+    pub const TIME_ROUND_FRACTIONAL: Self = Self(1 << 34);
 
     /// The value of `@@sql_mode` as text. Names that do not change the reading of DDL text are ignored.
     pub fn parse(text: &str) -> Self {

@@ -25,6 +25,7 @@ mod rewrite;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod value_check;
 
 use std::collections::BTreeSet;
 
@@ -35,6 +36,7 @@ pub use self::collation::{CollationPolicy, standard_name};
 pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
 pub use self::refusal::{Refusal, Unsupported};
 pub use self::rewrite::Subject;
+pub use self::value_check::VALUE_FOUND;
 use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
 use crate::alter::{Change, PartitionChange};
 use crate::statement::{Body, parse};
@@ -116,10 +118,13 @@ impl Translator {
     /// Whether an ALTER could give other rows than in the source if it were translated without the source's structure.
     /// `target`: the table that it changes there.
     pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
+        let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
         let converts = |old: &str, new: &Column| {
             let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
             let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && column::is_bytes(bytes);
-            is_address || target.column(old).is_some_and(|(_, old)| recodes(old, new) || recodes(new, old))
+            let differs =
+                |old| recodes(old, new) || recodes(new, old) || !rewrite.doubtful_conversions(old, new).is_empty();
+            is_address || target.column(old).is_some_and(|(_, old)| differs(old))
         };
         let needs = |change: &Change| match change {
             Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
@@ -188,6 +193,7 @@ impl Translator {
         let mut rebuild = Rebuild::new(&piece, subject, after.as_ref(), &rewrite.conversions(), |create| {
             self.definition(create).ok()?.steps.pop().map(|step| step.piece)
         });
+        let check = rewrite.value_check(subject.target.unwrap_or(&piece.table()));
         let texts = match rewrite.alter_table(subject.target) {
             Err(Refusal::Unsupported(unsupported)) if unsupported.advice.is_empty() => {
                 return Err(Refusal::Unsupported(rebuild.offer(unsupported)));
@@ -195,6 +201,9 @@ impl Translator {
             texts => texts?,
         };
         let mut steps = Vec::new();
+        if let Some((query, reason)) = check {
+            steps.push(Step { piece: piece.sibling(&query)?, if_unsupported: Some(reason) });
+        }
         for text in texts {
             let piece = piece.sibling(&text)?;
             let reason = self.servers.is_to_tidb().then(|| Unsupported::in_tidb(&piece, subject.before));

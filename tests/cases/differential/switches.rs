@@ -13,6 +13,11 @@ type Between = fn(Servers) -> bool;
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
 const REFUSED: &[(&str, Between, &str)] = &[
     (
+        "be trusted to convert some values",
+        |servers| servers.source.kind != servers.target.kind || servers.target == Version::TIDB,
+        "an ALTER converts values for which the two servers may have different rules",
+    ),
+    (
         "the target's TIMESTAMP has no room for it",
         |servers| {
             servers.source.kind != servers.target.kind

@@ -197,7 +197,7 @@ fn position(view: &dm_worker::status::UnitView) -> Option<dm_model::BinlogPositi
     Some(view.synced.position.clone())
 }
 
-async fn translator(pair: &Pair) -> Result<Translator> {
+pub(crate) async fn translator(pair: &Pair) -> Result<Translator> {
     let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
     let (source, target) = (facts(&mut from).await?, facts(&mut to).await?);
     let source = capabilities::of_source(&mut from, &source).await?;

@@ -2,7 +2,7 @@
 
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 
-use super::Product;
+use super::{Product, VALUE_FOUND};
 use crate::Piece;
 use crate::alter::Change;
 use crate::table::Table;
@@ -60,8 +60,9 @@ impl Coded for Refusal {
 }
 
 impl Unsupported {
-    /// The errors with which TiDB says that it cannot make a change that the source has made.
-    pub const ERROR_NUMBERS: [u16; 13] = [1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
+    /// The errors with which the target says that it cannot make a change that the source has made.
+    pub const ERROR_NUMBERS: [u16; 14] =
+        [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
 
     pub fn to_report(&self) -> Report {
         Report { workaround: self.advice.clone(), ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone()) }

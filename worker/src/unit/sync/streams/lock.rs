@@ -125,6 +125,11 @@ impl Streams {
                 self.lock.executing.remove(&execution.target);
                 let refusal = match outcome {
                     Ok(()) => None,
+                    Err(WriteRefusal::Data { number: dm_ddl::translate::VALUE_FOUND, .. }) => Some(
+                        "it may convert some values otherwise than the sources: alter the table by hand, skip the DDL, \
+                         and run `table copy` for each shard"
+                            .to_owned(),
+                    ),
                     Err(WriteRefusal::Data { number, message }) => Some(format!("error {number}{message}")),
                     Err(WriteRefusal::Leave(leave)) => return Err(leave),
                 };

@@ -1,12 +1,9 @@
 //! Translates a piece that the rules have kept into what the target executes.
 
-use dm_ddl::{Piece, statement::Body, translate::Subject};
+use dm_ddl::{Piece, SqlMode, statement::Body, translate::Subject};
 
 use super::{DdlEvent, Part, decision::Judge};
 use crate::{batch::DdlSession, engine::Error, structures::Doubt};
-
-/// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
-const STRICT_MODES: u64 = 0b11 << 21;
 
 impl Judge<'_> {
     /// The routed steps of the piece. The warnings of its translation are added to `warnings`.
@@ -35,7 +32,7 @@ impl Judge<'_> {
 pub(super) fn session(event: &DdlEvent<'_>) -> DdlSession {
     let mut session = event.text.session.clone();
     if event.parsed.as_ref().is_ok_and(|statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore)) {
-        session.sql_mode = session.sql_mode.map(|mode| mode & !STRICT_MODES);
+        session.sql_mode = session.sql_mode.map(|mode| mode & !SqlMode::STRICT.0);
     }
     session
 }

@@ -1,0 +1,232 @@
+//! Stops an ALTER that may give the target other values than it gave the source.
+//!
+//! The binlog does not show what an ALTER did to the rows, and servers convert some values differently: MySQL rounds
+//! `04:05:06.7` to whole seconds, and MariaDB cuts it. So a query runs before the ALTER, and fails if the table has such a
+//! value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` proves the list.
+
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
+
+use super::capabilities::{Product, Servers};
+use super::collation::charset_of;
+use super::refusal::{COPY_AGAIN, Unsupported};
+use super::{column::is_bytes, rewrite::Rewrite};
+use crate::SqlMode;
+use crate::alter::{AlterClause, Change, PartitionChange};
+use crate::index::Constraint;
+use crate::statement::Body;
+use crate::table::{Column, DataType, Table};
+
+/// The error with which the query says that it has found a value: "Subquery returns more than 1 row".
+pub const VALUE_FOUND: u16 = 1242;
+
+/// Types whose values are converted by the same rules. The numbers are the digits of a second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TypeClass {
+    Integer,
+    Decimal,
+    Float,
+    Bit,
+    Year,
+    Date,
+    DateTime(u8),
+    Time(u8),
+    Text,
+    Bytes,
+    Enum,
+    Set,
+    Json,
+    Other,
+}
+
+/// The values that both servers convert in the same way.
+enum EqualValues {
+    All,
+    Where(String),
+    None,
+}
+
+impl TypeClass {
+    fn of(column: &Column) -> Self {
+        use DataType as T;
+        match column.data_type {
+            T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt => Self::Integer,
+            T::Decimal { .. } => Self::Decimal,
+            T::Float | T::Double => Self::Float,
+            T::Bit { .. } => Self::Bit,
+            T::Year => Self::Year,
+            T::Date => Self::Date,
+            T::DateTime { fsp } | T::Timestamp { fsp } => Self::DateTime(fsp),
+            T::Time { fsp } => Self::Time(fsp),
+            T::Enum { .. } => Self::Enum,
+            T::Set { .. } => Self::Set,
+            T::Json => Self::Json,
+            _ if is_bytes(column) => Self::Bytes,
+            _ if column.data_type.has_charset() => Self::Text,
+            _ => Self::Other,
+        }
+    }
+}
+
+impl Rewrite<'_> {
+    /// The query that comes before the ALTER, and what its failure means. `target`: the table's name there.
+    pub(super) fn value_check(&self, target: &TableName) -> Option<(String, Unsupported)> {
+        let (before, after) = (self.before?, self.after?);
+        let may_copy = self.may_copy_rows(before, after);
+        let (mut names, mut conditions) = (Vec::new(), Vec::new());
+        for old in before.columns.iter().filter(|column| !column.left_out) {
+            let new = self.piece.column_name_after(&old.name).and_then(|name| after.column(name));
+            let Some((_, new)) = new.filter(|(_, new)| new.generated.is_none()) else { continue };
+            let mut doubts = self.doubtful_conversions(old, new);
+            if may_copy {
+                doubts.extend(self.doubtful_dates(old));
+            }
+            if !doubts.is_empty() {
+                names.push(quote_identifier(&old.name));
+                conditions.append(&mut doubts);
+            }
+        }
+        if conditions.is_empty() {
+            return None;
+        }
+        let found = format!("SELECT 1 FROM {target} WHERE {} LIMIT 1", conditions.join(" OR "));
+        let what = format!("be trusted to convert some values of {} as the source has done", names.join(" or "));
+        let page = "sql-statement-modify-column/#mysql-compatibility";
+        let advice = format!("{COPY_AGAIN} To accept the target's results, `binlog replace` the statement by itself.");
+        let reason = Unsupported { advice, ..Unsupported::cannot(self.servers.target.product, &what, page) };
+        Some((format!("SELECT (SELECT 1 UNION ALL SELECT 1 FROM ({found}) AS doubtful)"), reason))
+    }
+
+    /// Conditions that find the values which the new definition may change in another way than in the source.
+    pub(super) fn doubtful_conversions(&self, old: &Column, new: &Column) -> Vec<String> {
+        if self.servers.source.product == self.servers.target.product && self.rounds_as_source() {
+            return Vec::new();
+        }
+        let name = quote_identifier(&old.name);
+        let converted = match self.equal_values(&name, old, new) {
+            EqualValues::All => None,
+            EqualValues::Where(equal) => Some(format!("({name} IS NOT NULL AND ({equal}) IS NOT TRUE)")),
+            EqualValues::None => Some(format!("{name} IS NOT NULL")),
+        };
+        // NULL becomes the current time, the zero date or an error.
+        let gets_time = old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. });
+        converted.into_iter().chain(gets_time.then(|| format!("{name} IS NULL"))).collect()
+    }
+
+    fn equal_values(&self, name: &str, old: &Column, new: &Column) -> EqualValues {
+        use TypeClass::{
+            Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,
+        };
+        let text = |test: &str| EqualValues::Where(format!("CONVERT({name} USING utf8mb4) {test}"));
+        let has_digits = |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
+        match (TypeClass::of(old), TypeClass::of(new)) {
+            (Integer, Integer | Decimal | Float | Bit | Text | Bytes | Enum | Json)
+            | (Decimal, Integer | Decimal | Float | Text | Bytes)
+            | (Float, Decimal | Float)
+            | (Bit, Integer | Decimal | Float | Bit)
+            | (Year, Integer | Decimal | Float | Year)
+            | (Date, Date | DateTime(_))
+            | (DateTime(0), Date)
+            | (Date | DateTime(_) | Time(_) | Text | Enum | Set | Json | Other, Text | Bytes)
+            | (Text | Enum | Set, Enum)
+            | (Enum | Set, Integer)
+            | (Text | Json, Json)
+            | (Bytes, Bytes)
+            | (Other | Bytes, Other) => EqualValues::All,
+            (DateTime(from), DateTime(to)) | (Time(from), Time(to)) if from <= to => EqualValues::All,
+            (DateTime(_), DateTime(_)) if self.rounds_as_source() => EqualValues::All,
+            (DateTime(_), DateTime(to)) | (Time(_), Time(to)) => has_digits(to),
+            (DateTime(_), Date) => text("NOT LIKE '% 23:59:59.%'"),
+            (Float, Integer) => EqualValues::Where(format!("ABS({name}) < 9e18")),
+            (Float, Text | Bytes) if !self.servers.is_to_tidb() => EqualValues::All,
+            (Integer, Year) | (Year, Text | Bytes) => EqualValues::Where(format!("{name} BETWEEN 1901 AND 2155")),
+            (Text, Integer) => text("REGEXP '^-?[0-9]{0,18}$'"),
+            (Text, Decimal | Float) => text("REGEXP '^-?[0-9]*([.][0-9]+)?$'"),
+            (Text, Date | DateTime(_)) => {
+                text("REGEXP '^[0-9]{4}(-(0[1-9]|[1-3][0-9])){2}( [0-9]{2}(:[0-9]{2}){2})?$'")
+            }
+            (Set, Set) if keeps_members(old, new) => EqualValues::All,
+            // A number that is no member is read as a bit mask.
+            (Text | Enum | Set, Set) => text("NOT REGEXP '^[ 0-9+-]+$'"),
+            (Bytes, Text) if self.is_strict() => EqualValues::All,
+            (Bytes, Text) => self.column_collation(self.after, new).map_or(EqualValues::None, |collation| {
+                let collation = self.in_target(&collation, None);
+                EqualValues::Where(format!("HEX(CONVERT({name} USING {})) = HEX({name})", charset_of(&collation)))
+            }),
+            _ => EqualValues::None,
+        }
+    }
+
+    /// Without strict mode, some servers turn dates that the session forbids into zero dates while they copy the rows.
+    fn doubtful_dates(&self, column: &Column) -> Vec<String> {
+        let mut doubts = Vec::new();
+        if self.is_strict() || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
+            return doubts;
+        }
+        let (mode, text) = (self.sql_mode(), format!("CAST({} AS CHAR)", quote_identifier(&column.name)));
+        if self.servers.source.product != self.servers.target.product && !mode.contains(SqlMode::ALLOW_INVALID_DATES) {
+            doubts.push(format!("SUBSTRING({text}, 9, 2) > DAY(LAST_DAY(CONCAT(LEFT({text}, 8), '01')))"));
+        }
+        // The target's session never has this mode.
+        if mode.contains(SqlMode::NO_ZERO_IN_DATE) {
+            doubts.push(format!("({text} LIKE '%-00%' AND {text} NOT LIKE '0000-00-00%')"));
+        }
+        doubts
+    }
+
+    /// False where InnoDB executes all clauses without converting the rows.
+    fn may_copy_rows(&self, before: &Table, after: &Table) -> bool {
+        let is_innodb = |table: &Table| table.engine.as_deref().is_none_or(|it| it.eq_ignore_ascii_case("InnoDB"));
+        let copies = |clause: &AlterClause| match &clause.change {
+            Change::AddColumn { .. } | Change::AddList { .. } => {
+                let is_computed = |it: &Column| it.default.as_deref().is_some_and(|text| text.starts_with('('));
+                self.editor.find(clause.run.clone(), &["STORED", "PERSISTENT", "CHECK"]).is_some()
+                    || after.columns.iter().any(|it| before.column(&it.name).is_none() && is_computed(it))
+            }
+            Change::Hint => self.editor.find(clause.run.clone(), &["COPY"]).is_some(),
+            Change::AddConstraint(Constraint::Index(_))
+            | Change::DropColumn { .. }
+            | Change::RenameColumn { .. }
+            | Change::SetDefault { .. }
+            | Change::SetVisibility { .. }
+            | Change::DropIndex { .. }
+            | Change::DropForeignKey { .. }
+            | Change::DropConstraint { .. }
+            | Change::RenameIndex { .. }
+            | Change::IndexVisibility { .. }
+            | Change::RenameTable { .. }
+            | Change::Options(_)
+            | Change::Partition(
+                PartitionChange::Add { .. } | PartitionChange::Drop { .. } | PartitionChange::Truncate,
+            ) => false,
+            _ => true,
+        };
+        !is_innodb(before) || !is_innodb(after) || self.piece.clauses().iter().any(copies)
+    }
+
+    /// Whether both servers round the digits of a second that a column cannot hold, or both cut them.
+    fn rounds_as_source(&self) -> bool {
+        let Servers { source, target } = self.servers;
+        let source_rounds = match source.product {
+            Product::MariaDb => self.sql_mode().contains(SqlMode::TIME_ROUND_FRACTIONAL),
+            Product::MySql | Product::TiDb => !self.sql_mode().contains(SqlMode::TIME_TRUNCATE_FRACTIONAL),
+        };
+        source_rounds == (target.product != Product::MariaDb)
+    }
+
+    fn is_strict(&self) -> bool {
+        let ignores = matches!(&self.piece.statement.body, Body::AlterTable(alter) if alter.ignore);
+        self.sql_mode().0 & SqlMode::STRICT.0 != 0 && !ignores
+    }
+
+    fn sql_mode(&self) -> SqlMode {
+        self.piece.statement.source.context.sql_mode
+    }
+}
+
+fn keeps_members(old: &Column, new: &Column) -> bool {
+    let (DataType::Set { members: old }, DataType::Set { members: new }) = (&old.data_type, &new.data_type) else {
+        return false;
+    };
+    old.iter().all(|member| new.contains(member))
+}
