@@ -231,7 +231,7 @@ impl MasterMetrics {
         }
     }
 
-    /// A step of the planner was committed.
+    /// A step of the scheduler was committed.
     pub fn placed(&self, step: &Move) {
         let kind = match &step.step {
             PlacementStep::Expire { .. } => "expire",

@@ -85,14 +85,18 @@ impl Piece {
 
     /// The columns that an ALTER adds to its table.
     pub fn added_columns(&self) -> Vec<&str> {
+        self.added_definitions().into_iter().map(|column| column.name.as_str()).collect()
+    }
+
+    pub(crate) fn added_definitions(&self) -> Vec<&crate::table::Column> {
         let Body::AlterTable(alter) = &self.statement.body else { return Vec::new() };
         let mut columns = Vec::new();
         for clause in &alter.clauses {
             match &clause.change {
-                Change::AddColumn { def, .. } => columns.push(def.column.name.as_str()),
+                Change::AddColumn { def, .. } => columns.push(&def.column),
                 Change::AddList { elements, .. } => {
                     columns.extend(elements.iter().filter_map(|listed| match &listed.element {
-                        Element::Column(def) => Some(def.column.name.as_str()),
+                        Element::Column(def) => Some(&def.column),
                         Element::Constraint(_) => None,
                     }))
                 }

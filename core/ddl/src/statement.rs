@@ -217,6 +217,20 @@ impl Statement {
         self.kind.treatment()
     }
 
+    /// The first table that a SELECT reads, if its schema is written, too.
+    pub fn queried_table(&self) -> Option<dm_model::TableName> {
+        let mut parser = Parser::new(&self.source);
+        if !parser.take(&["SELECT"]) {
+            return None;
+        }
+        (0..self.source.lexed.tokens.len()).find_map(|at| {
+            parser.at = at;
+            parser.take(&["FROM"]).then(|| parser.table(TableRole::Target).ok())??;
+            let name = parser.tables.pop()?;
+            Some(dm_model::TableName::new(name.schema?, name.table))
+        })
+    }
+
     /// The table behind `INSERT INTO` or `DELETE FROM`, if its schema is written, too.
     pub fn written_table(&self) -> Option<dm_model::TableName> {
         let mut parser = Parser::new(&self.source);

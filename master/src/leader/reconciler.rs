@@ -1,4 +1,4 @@
-//! Places sources: gives the state and facts about workers to the planner, and proposes the commands that the planner
+//! Places sources: gives the state and facts about workers to the scheduler, and proposes the commands that the scheduler
 //! returns.
 
 use std::{pin::pin, sync::Arc, time::Duration};

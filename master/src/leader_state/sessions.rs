@@ -1,6 +1,6 @@
 //! The sessions that this leader hears, when it heard them last, and which streams to wake for a new assignment.
 //!
-//! No session is ended here: the planner gets the facts, and a committed command ends the session. All of this is in
+//! No session is ended here: the scheduler gets the facts, and a committed command ends the session. All of this is in
 //! memory; a new leader starts its timers again.
 
 use std::{

@@ -141,7 +141,7 @@ async fn not_understood(bench: &Bench) -> Result<()> {
     bench.start_task("parsed", "all", &["ops"], "parsed").await?;
     bench.wait_stage("parsed", "Running", "Sync").await?;
     for sql in [
-        "ALTER TABLE parsed.t ADD COLUMN u UUID INVISIBLE DEFAULT UUID()",
+        "ALTER TABLE parsed.t ADD COLUMN u UUID INVISIBLE",
         "CREATE TABLE parsed.p (id INT, a DATE, b DATE, PERIOD FOR app (a, b))",
         "CREATE SEQUENCE parsed.s",
     ] {

@@ -13,7 +13,7 @@ type Between = fn(Servers) -> bool;
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
 const REFUSED: &[(&str, Between, &str)] = &[
     (
-        "be trusted to convert some values",
+        "be trusted to compute the same values",
         |servers| servers.source.kind != servers.target.kind || servers.target == Version::TIDB,
         "an ALTER converts values for which the two servers may have different rules",
     ),

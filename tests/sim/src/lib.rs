@@ -9,7 +9,7 @@ pub mod client;
 pub mod disk;
 pub mod history;
 pub mod leader;
-pub mod log;
+pub mod log_store;
 pub mod master;
 pub mod mutants;
 pub mod nemesis;

@@ -1,6 +1,6 @@
 //! Computes the steps from the subtasks that run to those that the leader wants. Pure.
 //!
-//! A subtask is identified by its epoch: under another epoch it has another owner, even when that is the same worker.
+//! A subtask is identified by its epoch: with a new epoch it is started again, even on the same worker.
 //! Instructions with an older epoch than the present one are ignored.
 
 use std::collections::BTreeMap;

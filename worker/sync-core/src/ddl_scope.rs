@@ -28,6 +28,10 @@ impl DdlScope {
         let Ok(statement) = dm_ddl::parse(sql, &ParseContext { sql_mode, ..ParseContext::default() }) else {
             return Self::AllDdls;
         };
+        // The check of a table's values before an ALTER.
+        if statement.queried_table().is_some() {
+            return Self::Table;
+        }
         if statement.tables.len() != 1 {
             return Self::AllDdls;
         }

@@ -48,8 +48,8 @@ pub struct Engine {
     reader: Reader,
     committer: Committer,
     /// The log now comes from another server, which may have another order. Nothing of it is read before a progress row
-    /// says that everything read until now is committed, so that no committed-above set ever contains numbers of two
-    /// orders.
+    /// says that everything read until now is committed, so that no committed-above set ever mixes numbers from the
+    /// logs of two servers.
     is_settling: bool,
     /// See [`Input::ReadUntil`].
     limit: Option<SequenceNumber>,
@@ -73,7 +73,7 @@ enum Ending {
 impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
     pub fn new(mut config: Config, mut start: Start) -> Self {
-        // By the names under which the target has them.
+        // This comes first, because it needs the table names as they are stored.
         let stored = SchemaVersions::new(&start.structures);
         Spelling::new(&config).correct_start(&mut start);
         if start.role.combines {
@@ -157,7 +157,7 @@ impl Engine {
 
     /// False: pass in no more events for now (they would be kept without a limit). Check again after any other input.
     pub fn wants_events(&self) -> bool {
-        self.ending == Ending::Running && !self.reader.has_more() && self.room().is_none()
+        self.ending == Ending::Running && !self.reader.has_more() && self.limit_reached().is_none()
     }
 
     /// Where to open the source's log, at first and after every broken connection: the end of the last complete
@@ -200,7 +200,7 @@ impl Engine {
         self.commit_what_was_read();
         while self.ending == Ending::Running {
             self.is_settling &= !self.committer.is_settled();
-            if self.room().is_some() {
+            if self.limit_reached().is_some() {
                 return;
             }
             let turn = self.reader.read_event();
@@ -226,14 +226,14 @@ impl Engine {
     }
 
     /// Why no event may be read at the moment because of limited space.
-    fn room(&self) -> Option<Blocked> {
+    fn limit_reached(&self) -> Option<Blocked> {
         if self.is_settling {
             return Some(Blocked::TooFarAhead);
         }
         if self.is_at_limit() {
             return Some(Blocked::OtherStream);
         }
-        self.committer.room(self.reader.n_bytes())
+        self.committer.limit_reached(self.reader.n_bytes())
     }
 
     fn idle_progress(&self) -> IdleProgress {

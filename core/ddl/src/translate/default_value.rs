@@ -8,7 +8,7 @@ use std::ops::Range;
 use dm_model::name::quote_identifier;
 
 use super::capabilities::Feature;
-use super::expression::{functions, is_volatile};
+use super::expression::functions;
 use super::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
 use super::rewrite::Rewrite;
 use crate::column::ColumnDef;
@@ -49,9 +49,6 @@ impl Rewrite<'_> {
         let column = &def.column;
         let data_type = self.type_in_target(self.after, column);
         let Some(value) = self.column_default(def) else {
-            if column.default.as_deref().is_some_and(is_volatile) {
-                self.warn(format!("existing rows get other values in column `{}` than in the source", column.name));
-            }
             self.write_implicit_default(def, &data_type);
             return Ok(None);
         };

@@ -2,13 +2,16 @@
 
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 
-use super::{Product, VALUE_FOUND};
+use super::Product;
 use crate::Piece;
 use crate::alter::Change;
 use crate::table::Table;
 
 const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
 pub(super) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
+
+/// The error with which the check before an ALTER says that it has found a value: "Subquery returns more than 1 row".
+pub const VALUE_FOUND: u16 = 1242;
 
 const COLLATION: Code = Code::new(
     60500,

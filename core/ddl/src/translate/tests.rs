@@ -60,3 +60,22 @@ fn only_the_insert_of_a_rebuild_is_one() {
     assert!(fills("INSERT INTO `d`.`_dm_rebuild_t` (a) SELECT a FROM d.t"));
     assert!(!fills("INSERT INTO d.t SELECT a FROM d._dm_rebuild_t") && !fills("INSERT INTO _dm_rebuild_t SELECT 1"));
 }
+
+#[test]
+fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
+    for (columns, clause, is_checked) in [
+        ("(a INT)", "ADD u CHAR(36) DEFAULT UUID()", true),
+        ("", "ADD (u DOUBLE DEFAULT RAND())", true),
+        ("(a TIME(3))", "CHANGE a b TIME", true),
+        ("(a TIME)", "CHANGE a b TIME(3)", false),
+        ("(a INT, d DATE)", "MODIFY a BIGINT", true),
+        ("(a INT, d DATE)", "ADD b INT, ADD KEY (a)", false),
+    ] {
+        let steps = translate(columns, &format!("ALTER TABLE t {clause}")).unwrap().steps;
+        assert_eq!(
+            steps[0].piece.statement().queried_table(),
+            is_checked.then(|| TableName::new("to", "u")),
+            "{clause}"
+        );
+    }
+}

@@ -10,15 +10,12 @@ use dm_model::name::quote_identifier;
 use super::capabilities::{Product, Servers};
 use super::collation::charset_of;
 use super::refusal::{COPY_AGAIN, Unsupported};
-use super::{column::is_bytes, rewrite::Rewrite};
+use super::{column::is_bytes, expression::is_volatile, rewrite::Rewrite};
 use crate::SqlMode;
 use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::index::Constraint;
 use crate::statement::Body;
 use crate::table::{Column, DataType, Table};
-
-/// The error with which the query says that it has found a value: "Subquery returns more than 1 row".
-pub const VALUE_FOUND: u16 = 1242;
 
 /// Types whose values are converted by the same rules. The numbers are the digits of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,9 +68,30 @@ impl TypeClass {
 impl Rewrite<'_> {
     /// The query that comes before the ALTER, and what its failure means. `target`: the table's name there.
     pub(super) fn value_check(&self, target: &TableName) -> Option<(String, Unsupported)> {
+        let doubts = self.random_defaults().chain(self.doubtful_columns().unwrap_or_default());
+        let (names, conditions): (Vec<String>, Vec<String>) = doubts.unzip();
+        if conditions.is_empty() {
+            return None;
+        }
+        let found = format!("SELECT 1 FROM {target} WHERE {} LIMIT 1", conditions.join(" OR "));
+        let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
+        let page = "sql-statement-modify-column/#mysql-compatibility";
+        let advice = format!("{COPY_AGAIN} To accept the target's results, `binlog replace` the statement by itself.");
+        let reason = Unsupported { advice, ..Unsupported::cannot(self.servers.target.product, &what, page) };
+        Some((format!("SELECT (SELECT 1 UNION ALL SELECT 1 FROM ({found}) AS doubtful)"), reason))
+    }
+
+    /// New columns whose default, such as `UUID()`, gives every row a value that only the source knows.
+    fn random_defaults(&self) -> impl Iterator<Item = (String, String)> {
+        let added = self.piece.added_definitions().into_iter();
+        let random = added.filter(|column| column.default.as_deref().is_some_and(is_volatile));
+        random.map(|column| (quote_identifier(&column.name), "TRUE".to_owned()))
+    }
+
+    /// Existing columns, each with the condition that finds its doubtful values.
+    fn doubtful_columns(&self) -> Option<Vec<(String, String)>> {
         let (before, after) = (self.before?, self.after?);
-        let may_copy = self.may_copy_rows(before, after);
-        let (mut names, mut conditions) = (Vec::new(), Vec::new());
+        let (may_copy, mut columns) = (self.may_copy_rows(before, after), Vec::new());
         for old in before.columns.iter().filter(|column| !column.left_out) {
             let new = self.piece.column_name_after(&old.name).and_then(|name| after.column(name));
             let Some((_, new)) = new.filter(|(_, new)| new.generated.is_none()) else { continue };
@@ -82,19 +100,10 @@ impl Rewrite<'_> {
                 doubts.extend(self.doubtful_dates(old));
             }
             if !doubts.is_empty() {
-                names.push(quote_identifier(&old.name));
-                conditions.append(&mut doubts);
+                columns.push((quote_identifier(&old.name), doubts.join(" OR ")));
             }
         }
-        if conditions.is_empty() {
-            return None;
-        }
-        let found = format!("SELECT 1 FROM {target} WHERE {} LIMIT 1", conditions.join(" OR "));
-        let what = format!("be trusted to convert some values of {} as the source has done", names.join(" or "));
-        let page = "sql-statement-modify-column/#mysql-compatibility";
-        let advice = format!("{COPY_AGAIN} To accept the target's results, `binlog replace` the statement by itself.");
-        let reason = Unsupported { advice, ..Unsupported::cannot(self.servers.target.product, &what, page) };
-        Some((format!("SELECT (SELECT 1 UNION ALL SELECT 1 FROM ({found}) AS doubtful)"), reason))
+        Some(columns)
     }
 
     /// Conditions that find the values which the new definition may change in another way than in the source.

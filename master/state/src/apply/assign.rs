@@ -21,7 +21,7 @@ use crate::{
 pub struct Assign {
     pub source: SourceId,
     pub session: SessionId,
-    /// Where the source was when the planner decided. Refused when it has moved since.
+    /// Where the source was when the scheduler decided. Refused when it has moved since.
     pub expect: Option<SessionId>,
 }
 

@@ -18,7 +18,7 @@ use crate::{
     disk::Disk,
     history::{self, Event},
     leader,
-    log::LogStore,
+    log_store::LogStore,
     network::{self, Addr},
     raft_network::Factory,
     runtime::{self, timeout},

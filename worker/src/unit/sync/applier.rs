@@ -1,7 +1,7 @@
 //! One applier: a task that owns a target connection and its row of `dm_applier_progress`.
 //!
 //! Takes jobs in order and answers each. If the target refuses something for a reason that passes (a lost connection, a
-//! deadlock), the applier tries again. If the target does not have what we remember, the applier ends, and the target
+//! deadlock), the applier tries again. If the target has lost commits, the applier ends, and the target
 //! ownership with it.
 
 use std::{

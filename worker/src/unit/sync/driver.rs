@@ -1,7 +1,7 @@
 //! The event loop of one stream: its `select!` for stop, appliers, structures, requests, time and the source.
 //!
 //! Passes every input to the engine and executes the engine's commands in order. Ends when the engine is drained or
-//! stops, when an applier says that the target does not have what we remember, or when its handle is closed. It says so
+//! stops, when an applier says that the target has lost commits, or when its handle is closed. It says so
 //! at once, and then closes all appliers, so that the next owner need not wait for them. An applier first finishes what
 //! it is working on, which may take hours for a DDL; a kill ends the wait.
 

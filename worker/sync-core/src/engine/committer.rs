@@ -155,7 +155,7 @@ impl Committer {
 
     /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by the transaction that
     /// is being read.
-    pub(super) fn room(&self, n_bytes: usize) -> Option<Blocked> {
+    pub(super) fn limit_reached(&self, n_bytes: usize) -> Option<Blocked> {
         let span = self.watermark.last().0 - self.watermark.low().0 + Self::SLICES_PER_EVENT;
         let n_waiting = self.watermark.n_pending() as u64 + Self::SLICES_PER_EVENT;
         if CommittedAbove::max_bytes(n_waiting, span) > CommittedAbove::MAX_BYTES as u64 {

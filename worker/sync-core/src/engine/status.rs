@@ -89,7 +89,7 @@ impl Engine {
             Ending::Running | Ending::Draining | Ending::Ended => None,
         };
         let blocked_on = match self.ending {
-            Ending::Running => self.reader.blocked_on().cloned().or_else(|| self.room()),
+            Ending::Running => self.reader.blocked_on().cloned().or_else(|| self.limit_reached()),
             Ending::Draining | Ending::Stopping(_) | Ending::Ended => Some(Blocked::Ending),
         };
         let (watermark, appliers) = (self.committer.watermark(), self.committer.appliers());

@@ -257,7 +257,7 @@ impl Streams {
             (None, Some(CopyWait::Lock(reason))) => (
                 AwayState::WaitingForLock,
                 reason.to_owned(),
-                format!("shard-ddl-lock {}", self.ownership.context.id.task),
+                format!("dmctl shard-ddl-lock {}", self.ownership.context.id.task),
             ),
             (None, Some(CopyWait::Structure(reason))) => {
                 (AwayState::SetAside, format!("{reason} It is copied when its structure fits."), again)

@@ -114,7 +114,7 @@ impl Streams {
     /// The state, the reason, and what an operator can type.
     fn explain(&self, row: &TableStream) -> (AwayState, String, String) {
         let (id, TableName { schema, table }) = (&self.ownership.context.id, &row.table);
-        let command = |verb: &str| format!("table {verb} {} {schema}.{table} -s {}", id.task, id.source);
+        let command = |verb: &str| format!("dmctl table {verb} {} {schema}.{table} -s {}", id.task, id.source);
         match &row.reason.state {
             TableState::SetAside(why) => (AwayState::SetAside, why.clone(), command("copy")),
             _ if row.reason.is_paused => {
@@ -134,7 +134,7 @@ impl Streams {
             }
             TableState::AtShardDdl(_) => {
                 let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
-                (AwayState::WaitingForLock, reason.to_owned(), format!("shard-ddl-lock {}", id.task))
+                (AwayState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))
             }
             TableState::DuplicateKey(report) => {
                 let reason = format!("another shard has one of its keys; it is tried again by itself: {report}");

@@ -138,7 +138,12 @@ impl Judge<'_> {
         let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
         Ok(Part {
             sql: piece.rename(&to) + commit,
-            targets: changed.iter().map(to).chain(piece.statement().written_table()).collect(),
+            targets: changed
+                .iter()
+                .map(to)
+                .chain(piece.statement().written_table())
+                .chain(piece.statement().queried_table())
+                .collect(),
             target_schemas: Vec::new(),
             effect: effect(piece),
             zone_use: piece.zone_use(),
