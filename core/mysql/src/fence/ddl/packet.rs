@@ -46,7 +46,8 @@ impl Failed {
             // TiDB parses the whole packet before it executes the first statement.
             0 if product == Product::TiDb => Self::Ddl,
             2 => Self::Check,
-            4 => Self::Ddl,
+            // A step that reads or writes rows can also fail after its result has begun, or at its COMMIT.
+            4 | 5 => Self::Ddl,
             _ => Self::Lead,
         }
     }
