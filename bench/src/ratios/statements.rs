@@ -68,6 +68,7 @@ impl Work {
             dialect: Dialect::MariaDb,
             parent_keys: false,
             logs_generated: true,
+            rewrites_json_doubles: false,
             ends_in_2038: true,
         })
         .context("map the table")?;

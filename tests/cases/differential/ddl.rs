@@ -164,9 +164,14 @@ fn swap_names(world: &mut World) -> Option<Vec<String>> {
 }
 
 fn convert_charset(world: &mut World) -> Option<Vec<String>> {
-    let (_, name) = table(world)?;
+    let (at, name) = table(world)?;
     let collation = column::collation(&mut world.dice, world.servers);
     let charset = collation.split('_').next().unwrap_or(collation);
+    // Servers damage the members of an ENUM or SET in their own table, each in another way (translation.md).
+    let has_members = world.tables[at].columns.iter().any(|it| it.class == column::Class::Member);
+    if has_members && world.servers.source != world.servers.target {
+        return None;
+    }
     Some(vec![format!("ALTER TABLE {name} CONVERT TO CHARACTER SET {charset} COLLATE {collation}")])
 }
 

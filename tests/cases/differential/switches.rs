@@ -14,7 +14,7 @@ type Between = fn(Servers) -> bool;
 const REFUSED: &[(&str, Between, &str)] = &[
     (
         "be trusted to compute the same values",
-        |servers| servers.source.kind != servers.target.kind || servers.target == Version::TIDB,
+        |servers| [servers.source, servers.target].iter().any(|it| it.kind != dm_tests::ServerKind::MariaDb),
         "an ALTER converts values for which the two servers may have different rules",
     ),
     (
@@ -29,6 +29,11 @@ const REFUSED: &[(&str, Between, &str)] = &[
         "the default of its schema was changed later",
         |_| true,
         "a task began before a CREATE TABLE, and both the schema and the table have got other charsets since",
+    ),
+    (
+        "the source does not show any more which charset column `j",
+        |servers| servers.source.kind == dm_tests::ServerKind::MariaDb,
+        "a task began before MariaDB's JSON got another definition, and in the target it looks like a substitute",
     ),
 ];
 

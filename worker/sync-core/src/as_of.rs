@@ -281,7 +281,9 @@ impl Since {
                 DataType::Enum { members } | DataType::Set { members } => Some(members.as_slice()),
                 _ => None,
             };
-            let charset = if has_same_charsets { None } else { table.column_charset(idx) };
+            // MariaDB shows JSON as a LONGTEXT in this charset.
+            let charset = if column.data_type == DataType::Json { Some("utf8mb4") } else { table.column_charset(idx) };
+            let charset = charset.filter(|_| !has_same_charsets);
             (column.name.to_lowercase(), members, charset)
         };
         table.columns.iter().enumerate().map(column).collect()

@@ -267,6 +267,7 @@ fn spec<'a>(config: &Config, routed: &'a Routed, source: &'a Table, target: &'a 
         dialect: config.dialect,
         parent_keys: config.parent_keys,
         logs_generated: config.flavor != Flavor::MariaDb,
+        rewrites_json_doubles: config.flavor == Flavor::MySql && config.source_version.is_some_and(|it| it < 80_000),
         ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
     }
 }

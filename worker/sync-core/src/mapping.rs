@@ -31,10 +31,34 @@ pub(crate) struct MappedColumn {
     /// Its name in the target, quoted.
     pub(crate) quoted: String,
     pub(crate) from: ValueOrigin,
-    /// Comparing with `=` in WHERE needs a cast on this target.
-    pub(crate) json: bool,
-    /// Text that the target does not compare by its bytes: finding a row by all columns needs more than `<=>`.
-    pub(crate) collated: bool,
+    pub(crate) equality: Equality,
+}
+
+/// How a value is compared when a row is found by all its columns.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Equality {
+    Plain,
+    /// Text that the target does not compare by its bytes.
+    Collated,
+    /// The literal needs a cast.
+    Json,
+    /// JSON that MariaDB holds as text, in which `1` may stand for `1.0`.
+    JsonText,
+}
+
+impl Equality {
+    fn of(spec: &Spec<'_>, source: Option<&DataType>, target: &dm_ddl::table::Column) -> Self {
+        let is_mariadb = spec.dialect == Dialect::MariaDb;
+        if target.data_type == DataType::Json && !is_mariadb {
+            Self::Json
+        } else if source == Some(&DataType::Json) && is_mariadb && spec.rewrites_json_doubles {
+            Self::JsonText
+        } else if plan::is_collated(spec.target_structure, target, spec.dialect) {
+            Self::Collated
+        } else {
+            Self::Plain
+        }
+    }
 }
 
 /// Where a value comes from.
@@ -98,8 +122,7 @@ impl Mapping {
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Row { column: index, plan },
-                json: target.data_type == DataType::Json && spec.dialect != Dialect::MariaDb,
-                collated: plan::is_collated(spec.target_structure, target, spec.dialect),
+                equality: Equality::of(spec, Some(&source.data_type), target),
             });
         }
         for (name, text) in spec.extracted {
@@ -112,8 +135,7 @@ impl Mapping {
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Constant { literal },
-                json: false,
-                collated: plan::is_collated(spec.target_structure, target, spec.dialect),
+                equality: Equality::of(spec, None, target),
             });
         }
         if columns.is_empty() {

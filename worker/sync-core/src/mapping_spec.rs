@@ -20,6 +20,8 @@ pub struct Spec<'a> {
     pub parent_keys: bool,
     /// All row images of the source have the values of generated columns. MariaDB 11 omits them from updates and deletes.
     pub logs_generated: bool,
+    /// The source may show the JSON number `1.0` as `1`, as MySQL 5.7 does. Then copied texts differ from those of the binlog.
+    pub rewrites_json_doubles: bool,
     /// The target's TIMESTAMP ends in January 2038.
     pub ends_in_2038: bool,
 }

@@ -190,6 +190,7 @@ impl DueTable {
             dialect: config.dialect,
             parent_keys: false,
             logs_generated: true,
+            rewrites_json_doubles: false,
             ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
         }
     }

@@ -66,6 +66,8 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
     for (columns, clause, is_checked) in [
         ("(a INT)", "ADD u CHAR(36) DEFAULT UUID()", true),
         ("", "ADD (u DOUBLE DEFAULT RAND())", true),
+        ("(e ENUM('ä')) CHARSET latin1", "CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin", true),
+        ("(e ENUM('a')) CHARSET latin1", "CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin", false),
         ("(a TIME(3))", "CHANGE a b TIME", true),
         ("(a TIME)", "CHANGE a b TIME(3)", false),
         ("(a INT, d DATE)", "MODIFY a BIGINT", true),

@@ -96,6 +96,9 @@ impl Rewrite<'_> {
             let new = self.piece.column_name_after(&old.name).and_then(|name| after.column(name));
             let Some((_, new)) = new.filter(|(_, new)| new.generated.is_none()) else { continue };
             let mut doubts = self.doubtful_conversions(old, new);
+            if !self.servers.is_to_mariadb() || self.servers.source.product != Product::MariaDb {
+                doubts.extend(self.doubtful_between_versions(old, new));
+            }
             if may_copy {
                 doubts.extend(self.doubtful_dates(old));
             }
@@ -139,13 +142,17 @@ impl Rewrite<'_> {
             | (Date | DateTime(_) | Time(_) | Text | Enum | Set | Json | Other, Text | Bytes)
             | (Text | Enum | Set, Enum)
             | (Enum | Set, Integer)
-            | (Text | Json, Json)
+            | (Json, Json)
             | (Bytes, Bytes)
             | (Other | Bytes, Other) => EqualValues::All,
             (DateTime(from), DateTime(to)) | (Time(from), Time(to)) if from <= to => EqualValues::All,
             (DateTime(_), DateTime(_)) if self.rounds_as_source() => EqualValues::All,
             (DateTime(_), DateTime(to)) | (Time(_), Time(to)) => has_digits(to),
             (DateTime(_), Date) => text("NOT LIKE '% 23:59:59.%'"),
+            // MySQL rewrites the text, and MariaDB keeps it.
+            (Text, Json) if self.servers.source.product == Product::MariaDb || !self.servers.is_to_mariadb() => {
+                EqualValues::All
+            }
             (Float, Integer) => EqualValues::Where(format!("ABS({name}) < 9e18")),
             (Float, Text | Bytes) if !self.servers.is_to_tidb() => EqualValues::All,
             (Integer, Year) | (Year, Text | Bytes) => EqualValues::Where(format!("{name} BETWEEN 1901 AND 2155")),
@@ -166,15 +173,39 @@ impl Rewrite<'_> {
         }
     }
 
+    /// Here even the versions of MySQL disagree.
+    fn doubtful_between_versions(&self, old: &Column, new: &Column) -> Option<String> {
+        let text = as_text(old);
+        match &old.data_type {
+            // Rounding computes with the date.
+            DataType::DateTime { fsp: 1.. } if old.data_type != new.data_type => {
+                Some(format!("({text} REGEXP '[.]0*[1-9]' AND ({text} LIKE '%-00%' OR {}))", is_invalid_date(&text)))
+            }
+            // CONVERT TO keeps the bytes of the members, which damages those that need other bytes.
+            DataType::Enum { members } | DataType::Set { members }
+                if self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. })) =>
+            {
+                let collations = [self.column_collation(self.before, old)?, self.column_collation(self.after, new)?];
+                let charsets = collations.each_ref().map(|name| charset_of(name));
+                let is_wide = charsets.iter().any(|name| ["ucs2", "utf16", "utf16le", "utf32"].contains(name));
+                let keeps_bytes = charsets[0] == charsets[1]
+                    || charsets.iter().all(|name| name.starts_with("utf8"))
+                    || (!is_wide && members.iter().all(|member| member.is_ascii()));
+                (!keeps_bytes).then(|| "TRUE".to_owned())
+            }
+            _ => None,
+        }
+    }
+
     /// Without strict mode, some servers turn dates that the session forbids into zero dates while they copy the rows.
     fn doubtful_dates(&self, column: &Column) -> Vec<String> {
         let mut doubts = Vec::new();
         if self.is_strict() || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
             return doubts;
         }
-        let (mode, text) = (self.sql_mode(), format!("CAST({} AS CHAR)", quote_identifier(&column.name)));
+        let (mode, text) = (self.sql_mode(), as_text(column));
         if self.servers.source.product != self.servers.target.product && !mode.contains(SqlMode::ALLOW_INVALID_DATES) {
-            doubts.push(format!("SUBSTRING({text}, 9, 2) > DAY(LAST_DAY(CONCAT(LEFT({text}, 8), '01')))"));
+            doubts.push(is_invalid_date(&text));
         }
         // The target's session never has this mode.
         if mode.contains(SqlMode::NO_ZERO_IN_DATE) {
@@ -231,6 +262,15 @@ impl Rewrite<'_> {
     fn sql_mode(&self) -> SqlMode {
         self.piece.statement.source.context.sql_mode
     }
+}
+
+fn as_text(column: &Column) -> String {
+    format!("CAST({} AS CHAR)", quote_identifier(&column.name))
+}
+
+/// The month has no such day.
+fn is_invalid_date(text: &str) -> String {
+    format!("SUBSTRING({text}, 9, 2) > DAY(LAST_DAY(CONCAT(LEFT({text}, 8), '01')))")
 }
 
 fn keeps_members(old: &Column, new: &Column) -> bool {

@@ -217,6 +217,7 @@ impl SnapshotRun<'_> {
             dialect,
             parent_keys: false,
             logs_generated: true,
+            rewrites_json_doubles: false,
             ends_in_2038: self.ownership.translator.servers.target_lacks(Feature::LateTimestamp),
         });
         let copy =

@@ -48,6 +48,7 @@ fn copy(sql: &str) -> Copy {
         dialect: Dialect::MySql,
         parent_keys: false,
         logs_generated: true,
+        rewrites_json_doubles: false,
         ends_in_2038: true,
     })
     .expect("copy")

@@ -136,6 +136,7 @@ mod tests {
             dialect: Dialect::MariaDb,
             parent_keys: false,
             logs_generated: true,
+            rewrites_json_doubles: false,
             ends_in_2038: true,
         })
     }

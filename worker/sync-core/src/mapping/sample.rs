@@ -31,6 +31,7 @@ pub(crate) fn try_mapping(
         dialect,
         parent_keys: true,
         logs_generated: true,
+        rewrites_json_doubles: false,
         ends_in_2038: true,
     })
 }

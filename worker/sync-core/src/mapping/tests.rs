@@ -92,6 +92,7 @@ fn a_child_shares_its_parents_key() {
         dialect: Dialect::MySql,
         parent_keys: true,
         logs_generated: true,
+        rewrites_json_doubles: false,
         ends_in_2038: true,
     })
     .expect("mapping");
@@ -138,6 +139,7 @@ fn of_shard(source: &str, target: &str) -> std::sync::Arc<Mapping> {
         dialect: Dialect::MySql,
         parent_keys: false,
         logs_generated: true,
+        rewrites_json_doubles: false,
         ends_in_2038: true,
     };
     Mapping::of_shard(&spec).expect("mapping")

@@ -42,6 +42,7 @@ fn unchecked(sql: &str) -> Arc<Mapping> {
         dialect: Dialect::MySql,
         parent_keys: false,
         logs_generated: true,
+        rewrites_json_doubles: false,
         ends_in_2038: true,
     })
     .expect("mapping")

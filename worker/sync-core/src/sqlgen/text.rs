@@ -8,7 +8,7 @@ use super::{
 use crate::{
     change::{Identity, LiteralRow, RowKey},
     literal::{Dialect, write_to},
-    mapping::Mapping,
+    mapping::{Equality, Mapping},
 };
 
 pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml> {
@@ -178,6 +178,8 @@ fn key_columns(mapping: &Mapping, identity: Identity) -> Vec<&str> {
 }
 
 fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
+    /// Arguments of REGEXP_REPLACE that remove `.0` from the ends of numbers, and leave strings alone.
+    const WITHOUT_POINT_ZERO: &str = r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
     if mapping.unique_key(key.identity).is_some() {
         for (index, column) in key_columns(mapping, key.identity).iter().enumerate() {
             let and = if index == 0 { "" } else { " AND " };
@@ -192,19 +194,29 @@ fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
         let and = if index == 0 { "" } else { " AND " };
         if literal == b"NULL" {
             write_to(sql, format_args!("{and}{quoted} IS NULL"));
-        } else if column.json {
-            write_to(sql, format_args!("{and}{quoted}=CAST("));
+            continue;
+        }
+        sql.extend_from_slice(and.as_bytes());
+        let mut compare = |before: std::fmt::Arguments<'_>, after: &str| {
+            write_to(sql, before);
             sql.extend_from_slice(literal);
-            sql.extend_from_slice(b" AS JSON)");
-        } else {
-            write_to(sql, format_args!("{and}{quoted}="));
-            sql.extend_from_slice(literal);
-            if column.collated && !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") {
-                // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
-                write_to(sql, format_args!(" AND CAST(CONVERT({quoted} USING utf8mb4) AS BINARY)=CAST(CONVERT("));
-                sql.extend_from_slice(literal);
-                sql.extend_from_slice(b" USING utf8mb4) AS BINARY)");
+            sql.extend_from_slice(after.as_bytes());
+        };
+        match column.equality {
+            Equality::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
+            Equality::JsonText => compare(
+                format_args!("BINARY REGEXP_REPLACE({quoted}{WITHOUT_POINT_ZERO}=BINARY REGEXP_REPLACE("),
+                WITHOUT_POINT_ZERO,
+            ),
+            // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
+            Equality::Collated if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
+                compare(format_args!("{quoted}="), " AND ");
+                compare(
+                    format_args!("CAST(CONVERT({quoted} USING utf8mb4) AS BINARY)=CAST(CONVERT("),
+                    " USING utf8mb4) AS BINARY)",
+                );
             }
+            Equality::Plain | Equality::Collated => compare(format_args!("{quoted}="), ""),
         }
     }
 }
