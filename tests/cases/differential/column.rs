@@ -127,7 +127,8 @@ pub(crate) fn any(dice: &mut StdRng, servers: Servers) -> Type {
         9 => (pick(dice, &["BINARY(5)", "VARBINARY(40)", "BLOB", "TINYBLOB", "LONGBLOB"]).to_owned(), Class::Binary),
         10 => {
             let kind = pick(dice, &["ENUM", "SET"]);
-            let members = pick(dice, &["'a','b','c'", "'b','a','ä'", "'2','1','','x'", "'x','y','z','a'"]);
+            // No two members are equal in any collation (translation.md, "Limits").
+            let members = pick(dice, &["'a','b','c'", "'b','a','ö'", "'2','1','','x'", "'x','y','z','a'"]);
             (format!("{kind}({members}){}", text_clause(dice, servers)), Class::Member)
         }
         _ => return text(dice, servers),
