@@ -31,9 +31,13 @@ while read -r command; do
 done < <(sed -n 's/^ *command: //p' $files/compose.yaml)
 DM_MASTER_ADDR=$(sed -n 's/^ *DM_MASTER_ADDR: //p' $files/compose.yaml)
 export DM_MASTER_ADDR
-has() { [ "$(dmctl "${@:3}" | grep -c "$2")" = "$1" ]; }
+has() {
+  answer=$(dmctl "${@:3}" 2>&1) || true
+  [ "$(grep -c "$2" <<<"$answer")" = "$1" ] || { echo "dmctl ${*:3}: $answer" >&2 && false; }
+}
 eventually has 3 '"alive": true' list-member
 eventually has 2 '"stage": "free"' list-member
 for name in master1 master2 master3 worker1 worker2; do
-  has 1 "advertise-addr = ..$name:" config "${name%?}" $name
+  # A master tells its address a moment after its start.
+  eventually has 1 "advertise-addr = ..$name:" config "${name%?}" $name
 done

@@ -39,6 +39,9 @@ pub(super) async fn of_member(service: &ApiService, request: Request<GetCfgReque
         ("worker", state.workers().find(|it| it.name.as_str() == name).map(|it| it.addr.clone()))
     };
     let Some(addr) = addr.filter(|_| !was_forwarded(&metadata)) else { return refusal(format!("{kind} not found")) };
+    if addr.is_empty() {
+        return refusal(format!("{kind} {name} has not told its address yet; try again when it has started"));
+    }
     let ask = async {
         if is_master {
             return service.master_at(&addr)?.get_cfg(marked(request)).await;
