@@ -40,7 +40,7 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
     let (mut n_compared, mut differences) = (0, Vec::new());
     'pairs: for ((from, values), (to, _)) in types().flat_map(|from| types().map(move |to| (from, to))) {
         let create = format!("CREATE TABLE t (id INT PRIMARY KEY, c {from}) COLLATE utf8mb4_general_ci");
-        let alter = format!("ALTER TABLE t MODIFY c {to}");
+        let alter = format!("ALTER TABLE t MODIFY c {to}, ALGORITHM = COPY");
         let doubtful = condition(&translator, &create, &alter)?;
         if doubtful.starts_with("`c` IS NOT NULL") {
             continue;
@@ -51,9 +51,9 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
             conn.query_drop(format!("SET sql_mode = 'ALLOW_INVALID_DATES'; {fill}; SET sql_mode = ''")).await?;
         }
         let found: Vec<String> = conns[1].query(format!("SELECT id FROM t WHERE {doubtful}")).await?;
-        for (conn, hint) in conns.iter_mut().zip([", ALGORITHM = COPY", ""]) {
+        for (conn, alter) in conns.iter_mut().zip([alter.as_str(), alter.trim_end_matches(", ALGORITHM = COPY")]) {
             conn.query_drop(format!("DELETE FROM t WHERE FIND_IN_SET(id, '{}')", found.join(","))).await?;
-            if conn.query_drop(format!("{alter}{hint}")).await.is_err() {
+            if conn.query_drop(alter).await.is_err() {
                 continue 'pairs;
             }
         }

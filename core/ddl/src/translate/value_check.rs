@@ -2,7 +2,8 @@
 //!
 //! The binlog does not show what an ALTER did to the rows, and servers convert some values differently: MySQL rounds
 //! `04:05:06.7` to whole seconds, and MariaDB cuts it. So a query runs before the ALTER, and fails if the table has such a
-//! value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` proves the list.
+//! value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries the list on
+//! real servers, without strict mode and without the types of class `Other`.
 
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
@@ -15,7 +16,7 @@ use crate::SqlMode;
 use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::index::Constraint;
 use crate::statement::Body;
-use crate::table::{Column, DataType, Table};
+use crate::table::{Column, DataType, Table, max_bytes_per_char};
 
 /// Types whose values are converted by the same rules. The numbers are the digits of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,14 +93,15 @@ impl Rewrite<'_> {
     fn doubtful_columns(&self) -> Option<Vec<(String, String)>> {
         let (before, after) = (self.before?, self.after?);
         let (may_copy, mut columns) = (self.may_copy_rows(before, after), Vec::new());
-        for old in before.columns.iter().filter(|column| !column.left_out) {
+        for old in &before.columns {
             let new = self.piece.column_name_after(&old.name).and_then(|name| after.column(name));
             let Some((_, new)) = new.filter(|(_, new)| new.generated.is_none()) else { continue };
             let mut doubts = self.doubtful_conversions(old, new);
             if !self.servers.is_to_mariadb() || self.servers.source.product != Product::MariaDb {
                 doubts.extend(self.doubtful_between_versions(old, new));
             }
-            if may_copy {
+            // The target may lack a column that an operator's statement has added.
+            if may_copy && !old.left_out {
                 doubts.extend(self.doubtful_dates(old));
             }
             if !doubts.is_empty() {
@@ -156,6 +158,7 @@ impl Rewrite<'_> {
             (Float, Integer) => EqualValues::Where(format!("ABS({name}) < 9e18")),
             (Float, Text | Bytes) if !self.servers.is_to_tidb() => EqualValues::All,
             (Integer, Year) | (Year, Text | Bytes) => EqualValues::Where(format!("{name} BETWEEN 1901 AND 2155")),
+            (Text, Integer) if self.is_strict() => text("REGEXP '^-?[0-9]+$'"),
             (Text, Integer) => text("REGEXP '^-?[0-9]{0,18}$'"),
             (Text, Decimal | Float) => text("REGEXP '^-?[0-9]*([.][0-9]+)?$'"),
             (Text, Date | DateTime(_)) => {
@@ -217,12 +220,17 @@ impl Rewrite<'_> {
     /// False where InnoDB executes all clauses without converting the rows.
     fn may_copy_rows(&self, before: &Table, after: &Table) -> bool {
         let is_innodb = |table: &Table| table.engine.as_deref().is_none_or(|it| it.eq_ignore_ascii_case("InnoDB"));
+        let retypes = |old: &str, new: &str| {
+            before.column(old).zip(after.column(new)).is_none_or(|((_, old), (_, new))| !self.is_stored_alike(old, new))
+        };
         let copies = |clause: &AlterClause| match &clause.change {
             Change::AddColumn { .. } | Change::AddList { .. } => {
                 let is_computed = |it: &Column| it.default.as_deref().is_some_and(|text| text.starts_with('('));
                 self.editor.find(clause.run.clone(), &["STORED", "PERSISTENT", "CHECK"]).is_some()
                     || after.columns.iter().any(|it| before.column(&it.name).is_none() && is_computed(it))
             }
+            Change::ModifyColumn { def, .. } => retypes(&def.column.name, &def.column.name),
+            Change::ChangeColumn { old, def, .. } => retypes(old, &def.column.name),
             Change::Hint => self.editor.find(clause.run.clone(), &["COPY"]).is_some(),
             Change::AddConstraint(Constraint::Index(_))
             | Change::DropColumn { .. }
@@ -242,6 +250,26 @@ impl Rewrite<'_> {
             _ => true,
         };
         !is_innodb(before) || !is_innodb(after) || self.piece.clauses().iter().any(copies)
+    }
+
+    /// Whether InnoDB gives the column its new definition in place.
+    fn is_stored_alike(&self, old: &Column, new: &Column) -> bool {
+        let collation = self.column_collation(self.before, old);
+        let keeps_format = match (&old.data_type, &new.data_type) {
+            // The length takes one byte up to 255 bytes, and two above that.
+            (DataType::VarChar { n_chars: old }, DataType::VarChar { n_chars: new }) => {
+                let width = collation.as_deref().and_then(|name| max_bytes_per_char(charset_of(name))).map(u32::from);
+                old <= new && width.is_some_and(|width| (*old > 255 / width) == (*new > 255 / width))
+            }
+            (DataType::Enum { members: old }, DataType::Enum { members: new }) => {
+                new.starts_with(old) && new.len() < 256
+            }
+            (old, new) => old == new,
+        };
+        keeps_format
+            && collation == self.column_collation(self.after, new)
+            && (old.unsigned, old.auto_increment, old.nullable) == (new.unsigned, new.auto_increment, new.nullable)
+            && old.generated == new.generated
     }
 
     /// Whether both servers round the digits of a second that a column cannot hold, or both cut them.

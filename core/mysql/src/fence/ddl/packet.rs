@@ -1,7 +1,8 @@
 //! The packet that begins a DDL under the fence, and the meaning of its results.
 //!
 //! The statement first commits the fence's UPDATE and `state = sent`, and does not run if that fails. So a former
-//! owner's packet has no effect, however late it arrives.
+//! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`, and is one
+//! transaction with the fence.
 
 use std::time::{Duration, Instant};
 
@@ -91,7 +92,12 @@ impl Applier {
         };
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
         let sent = intent::sent_sql(&self.target, announced);
-        let statement = format!("/* {} */ {}", announced.lock_name(), piece.statement);
+        // On TiDB a new owner spares marked statements. It must be able to kill one that locks the progress row.
+        let statement = if facts.is_tidb && piece.statement.ends_with("; COMMIT") {
+            piece.statement.clone()
+        } else {
+            format!("/* {} */ {}", announced.lock_name(), piece.statement)
+        };
         let all = ["BEGIN", &fence, check_sql(facts), &sent, &statement].join(";");
         let (product, id, since) = (facts.product(), session.connection, Instant::now());
         let show = |activity| {

@@ -1,8 +1,12 @@
 //! Translates a piece that the rules have kept into what the target executes.
 
-use dm_ddl::{Piece, SqlMode, statement::Body, translate::Subject};
+use dm_ddl::{
+    Piece, SqlMode,
+    statement::Body,
+    translate::{Step, Subject},
+};
 
-use super::{DdlEvent, Part, decision::Judge};
+use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
 use crate::{batch::DdlSession, engine::Error, structures::Doubt};
 
 impl Judge<'_> {
@@ -23,8 +27,15 @@ impl Judge<'_> {
         let translation = self.config.translator.translate(piece, subject)?;
         let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
         warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
-        let steps = translation.steps.into_iter();
-        steps.map(|step| Ok(Part { if_unsupported: step.if_unsupported, ..self.routed(&step.piece)? })).collect()
+        let part = |step: Step| {
+            let mut part = Part { if_unsupported: step.if_unsupported, ..self.routed(&step.piece)? };
+            if step.piece.statement().queried_table().is_some() {
+                // If the column was renamed already, the check of its values fails as the ALTER does.
+                part.ignorable = ignorable(piece);
+            }
+            Ok(part)
+        };
+        translation.steps.into_iter().map(part).collect()
     }
 }
 
