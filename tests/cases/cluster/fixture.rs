@@ -162,11 +162,16 @@ impl Bench {
 
     /// Waits until an error pauses the task, and returns the error.
     pub(crate) async fn wait_error(&self, task: &str) -> Result<Value> {
+        self.wait_error_where(task, |_| true).await
+    }
+
+    /// As [`wait_error`](Self::wait_error), but passes over other errors.
+    pub(crate) async fn wait_error_where(&self, task: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Value> {
         let what = format!("an error of {task}");
         let waited = wait::until(&what, SOON, || async {
             let status = self.subtask(task).await?;
             let error = status["result"]["errors"][0].clone();
-            Ok((status["stage"] == "Paused" && error.is_object()).then_some(error))
+            Ok((status["stage"] == "Paused" && error.is_object() && is_wanted(&error)).then_some(error))
         });
         match waited.await {
             Ok(error) => Ok(error),

@@ -10,6 +10,8 @@ use dm_tests::{
     process::free_port,
 };
 
+use serde_json::Value;
+
 use super::{
     fixture::{Bench, SOON, execute, has_code, refused, rows, source_text},
     runner::Cases,
@@ -309,9 +311,10 @@ async fn rights_that_are_missing(bench: &Bench) -> Result<()> {
     for pid in pids {
         bench.target.execute_as_root(&[&format!("KILL {pid}")]).await.ok();
     }
-    let error = bench.wait_error("rights2").await?;
+    // A killed connection may pause the subtask first. It resumes from that by itself.
+    let is_denied = |error: &Value| ["1142", "1044"].iter().any(|it| error["RawCause"].to_string().contains(it));
+    let error = bench.wait_error_where("rights2", is_denied).await?;
     println!("no right to write: {} {}", error["ErrCode"], error["Message"]);
-    ensure!(error.to_string().contains("1142") || error.to_string().contains("1044"), "{error:#}");
     bench.target.execute_as_root(&["GRANT ALL ON *.* TO 'writer'@'%'"]).await?;
     dmctl.json(&["resume-task", "rights2"]).await?;
     bench.same_rows("rights").await?;
