@@ -236,10 +236,22 @@ impl Split<'_> {
         self.names.iter().map(|table| format!("DROP INDEX /*T! IF EXISTS */ {index} ON {table}")).collect()
     }
 
-    /// The whole ALTER without ALGORITHM and LOCK: the target chooses how to execute it.
+    /// The whole ALTER without ALGORITHM and LOCK: the target chooses how to execute it. `ALGORITHM=COPY` stays if the
+    /// session is not strict, because the copy may then change values.
     fn alter_table(&self, alter: &AlterTable) -> Option<String> {
+        let is_strict = self.statement.source.context.sql_mode.is_strict();
+        let mut clauses = what(alter);
+        if !is_strict {
+            clauses.extend(alter.clauses.iter().filter(|it| it.change == Change::Hint && self.says_copy(it)));
+            clauses.sort_by_key(|clause| clause.run.start);
+            clauses.dedup();
+        }
         // Servers accept an ALTER without clauses and do nothing.
-        self.alter_table_with(alter, &what(alter))
+        self.alter_table_with(alter, &clauses)
+    }
+
+    fn says_copy(&self, hint: &AlterClause) -> bool {
+        self.slice(&(hint.run.end - 1..hint.run.end)).trim_matches('`').eq_ignore_ascii_case("COPY")
     }
 
     /// The ALTER with these clauses only.

@@ -41,6 +41,10 @@ impl SqlMode {
         Self(bits)
     }
 
+    pub fn is_strict(self) -> bool {
+        self.0 & Self::STRICT.0 != 0
+    }
+
     pub fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }

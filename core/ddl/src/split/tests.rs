@@ -112,7 +112,7 @@ fn alter_stays_whole_without_hints() {
             ALTER TABLE `def`.`t` remove partitioning
             ALTER TABLE `def`.`t` default charset=latin1 collate latin1_bin, comment 'x'
             ALTER TABLE `def`.`t` exchange partition p with table `def`.`u`
-            ALTER TABLE `def`.`t` force
+            ALTER TABLE `def`.`t` force, algorithm=copy
             ALTER TABLE `def`.`t` algorithm=copy
             ALTER TABLE `def`.`t` add a int remove partitioning
             ALTER TABLE /*M! IF EXISTS */ `def`.`t` ADD COLUMN IF NOT EXISTS a INT

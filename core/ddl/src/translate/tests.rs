@@ -74,6 +74,8 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
         ("(a TIME)", "CHANGE a b TIME(3)", false),
         ("(a INT, d DATE)", "MODIFY a BIGINT", true),
         ("(a INT, d DATE)", "ADD b INT, ADD KEY (a)", false),
+        ("(a INT, d DATE)", "ADD b INT, ALGORITHM = INPLACE", false),
+        ("(a INT, d DATE)", "ADD b INT, ALGORITHM = COPY", true),
     ] {
         let steps = translate(columns, &format!("ALTER TABLE t {clause}")).unwrap().steps;
         assert_eq!(

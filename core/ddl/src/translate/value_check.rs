@@ -284,7 +284,7 @@ impl Rewrite<'_> {
 
     fn is_strict(&self) -> bool {
         let ignores = matches!(&self.piece.statement.body, Body::AlterTable(alter) if alter.ignore);
-        self.sql_mode().0 & SqlMode::STRICT.0 != 0 && !ignores
+        self.sql_mode().is_strict() && !ignores
     }
 
     fn sql_mode(&self) -> SqlMode {
