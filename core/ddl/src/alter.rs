@@ -124,7 +124,7 @@ pub enum Change {
     NotModelled,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PartitionChange {
     Add {
         n_partitions: usize,
@@ -141,7 +141,10 @@ pub enum PartitionChange {
     Exchange {
         with: usize,
     },
-    PartitionBy,
+    /// The whole clause.
+    PartitionBy {
+        text: String,
+    },
     RemovePartitioning,
     /// Maintenance and TiDB's attributes of partitions.
     Other,

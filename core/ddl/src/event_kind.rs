@@ -147,7 +147,7 @@ fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
             PartitionChange::Exchange { .. } => E::ExchangePartition,
             PartitionChange::Add { .. }
             | PartitionChange::Split
-            | PartitionChange::PartitionBy
+            | PartitionChange::PartitionBy { .. }
             | PartitionChange::RemovePartitioning
             | PartitionChange::Other => E::AlterTable,
         },

@@ -11,6 +11,7 @@ mod difference;
 mod identity;
 mod normalize;
 mod parse;
+mod partitioning;
 pub mod print;
 #[cfg(test)]
 mod tests;

@@ -59,7 +59,7 @@ fn of_change(change: &Change) -> ZoneUse {
             PartitionChange::Add { .. }
             | PartitionChange::Reorganize
             | PartitionChange::Split
-            | PartitionChange::PartitionBy,
+            | PartitionChange::PartitionBy { .. },
         ) => ZoneUse::AnyMoment,
         Change::AddConstraint(_)
         | Change::DropColumn { .. }

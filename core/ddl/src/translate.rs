@@ -5,6 +5,7 @@
 //! the values. The result depends only on the statement, the source's structure and the [`Capabilities`] of the
 //! servers, so a worker that takes over in the middle of the steps computes the same steps.
 
+mod added_columns;
 mod alter;
 mod capabilities;
 mod collation;
@@ -19,6 +20,7 @@ mod guards;
 mod key;
 mod key_collation;
 mod options;
+mod partition;
 mod rebuild;
 mod refusal;
 mod rewrite;
@@ -125,6 +127,12 @@ impl Translator {
                 |old| recodes(old, new) || recodes(new, old) || !rewrite.doubtful_conversions(old, new).is_empty();
             is_address || target.column(old).is_some_and(|(_, old)| differs(old))
         };
+        let partitioning = target.partitioning();
+        let is_partitioned_by_text = expression::mentions(&partitioning, "key")
+            || target
+                .columns
+                .iter()
+                .any(|it| it.data_type.has_charset() && expression::mentions(&partitioning, &it.name));
         let needs = |change: &Change| match change {
             Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
             Change::ChangeColumn { old, def, .. } => converts(old, &def.column),
@@ -132,9 +140,8 @@ impl Translator {
             Change::ConvertCharset { .. } => {
                 self.servers.is_to_mariadb() && target.columns.iter().any(|it| it.data_type == DataType::LongText)
             }
-            Change::Partition(PartitionChange::Truncate | PartitionChange::Exchange { .. }) => {
-                self.servers.is_to_tidb()
-            }
+            Change::Partition(PartitionChange::Drop { .. }) => is_partitioned_by_text,
+            Change::Partition(change) => change.removes_rows() && (self.servers.is_to_tidb() || is_partitioned_by_text),
             _ => false,
         };
         let ignores = matches!(&piece.statement.body, Body::AlterTable(alter) if alter.ignore);
@@ -183,6 +190,9 @@ impl Translator {
     fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
         let piece = match self.servers.target.product {
             Product::MariaDb => Some(piece.clone()),
+            Product::MySql | Product::TiDb if self.servers.leaves_mariadb() => {
+                piece.without_guards(subject.before)?.map(Piece::with_final_columns).transpose()?
+            }
             Product::MySql | Product::TiDb => piece.without_guards(subject.before)?,
         };
         let Some(piece) = piece else { return Ok(Translation::default()) };

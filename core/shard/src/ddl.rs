@@ -188,6 +188,6 @@ impl ElementChange {
 
 /// The PARTITION BY clause, without what servers add when they print it.
 fn partitions(table: &Table) -> Vec<String> {
-    let words = plain_words(&table.tail, SqlMode::default()).into_iter().skip_while(|word| word != "partition");
+    let words = plain_words(&table.partitioning(), SqlMode::default()).into_iter();
     words.filter(|word| !["engine", "=", "innodb", "(", ")"].contains(&word.as_str())).collect()
 }

@@ -80,11 +80,20 @@ async fn rows_that_only_the_source_knows_arrive_by_the_offered_copy() -> Result<
     let mut run = pair.begin().await?;
     for (table, options, alter) in [
         ("hashed", "PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE @ TRUNCATE PARTITION p0"),
+        ("rehashed", "", "ALTER TABLE @ PARTITION BY KEY (id) PARTITIONS 2; ALTER TABLE @ TRUNCATE PARTITION p0"),
+        (
+            "ranged",
+            "CHARSET latin1 PARTITION BY RANGE COLUMNS (s) \
+             (PARTITION p VALUES LESS THAN ('C'), PARTITION q VALUES LESS THAN (MAXVALUE))",
+            "ALTER TABLE @ DROP PARTITION p",
+        ),
+        ("checked", "", "ALTER IGNORE TABLE @ ADD CHECK (id > 1)"),
         ("ignored", "CHARSET latin1", "ALTER IGNORE TABLE @ ADD UNIQUE (s)"),
         ("converted", "CHARSET latin2", "ALTER TABLE @ MODIFY s BLOB"),
     ] {
+        let key = if table == "ranged" { "id, s" } else { "id" };
         for sql in [
-            &format!("CREATE TABLE @ (id INT PRIMARY KEY, s VARCHAR(9)) {options}"),
+            &format!("CREATE TABLE @ (id INT, s VARCHAR(9), PRIMARY KEY ({key})) {options}"),
             "INSERT INTO @ VALUES (1, 'ä'), (2, 'Ä'), (3, 'b'), (4, 'c')",
             alter,
             "INSERT INTO @ VALUES (5, 'd')",

@@ -6,13 +6,24 @@ use crate::lexer::TokenKind;
 use crate::parser::Parser;
 use crate::statement::TableRole;
 
+impl P {
+    /// Whether the rows of some partitions leave the table.
+    pub fn removes_rows(&self) -> bool {
+        matches!(self, Self::Drop { .. } | Self::Truncate | Self::Exchange { .. })
+    }
+}
+
 impl Parser<'_> {
     /// The partition clause that starts here, if one does.
     pub(super) fn partition_change(&mut self) -> Result<Option<P>, Error> {
         let word = self.raw(0).to_ascii_uppercase();
         let change = match word.as_str() {
             "EXCHANGE" if self.is_word(1, "PARTITION") => return self.exchange().map(Some),
-            "PARTITION" if self.is_word(1, "BY") => P::PartitionBy,
+            "PARTITION" if self.is_word(1, "BY") => {
+                let start = self.at;
+                self.skip_to_end()?;
+                P::PartitionBy { text: self.source.slice(start..self.at) }
+            }
             "PARTITION" => P::Other,
             "REMOVE" if self.is_word(1, "PARTITIONING") => {
                 self.at += 2;

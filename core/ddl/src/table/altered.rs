@@ -6,7 +6,7 @@
 
 use dm_model::{Flavor, KnownFault, TableName};
 
-use crate::alter::Change;
+use crate::alter::{Change, PartitionChange};
 use crate::table::{Table, Unknown};
 use crate::tracker::SchemaDefaults;
 
@@ -47,6 +47,13 @@ impl Table {
         next.columns = columns.into_iter().map(|slot| slot.column).collect();
         keys::add(&mut next, self, setting.name, changes)?;
         next.primary_key_is_not_null();
+        for change in changes {
+            match change {
+                Change::Partition(PartitionChange::PartitionBy { text }) => next.set_partitioning(text),
+                Change::Partition(PartitionChange::RemovePartitioning) => next.set_partitioning(""),
+                _ => {}
+            }
+        }
         Ok(next)
     }
 }

@@ -7,10 +7,9 @@ use dm_model::name::quote_identifier;
 
 use super::capabilities::Feature;
 use super::collation::describe;
-use super::expression::mentions;
-use super::refusal::{COPY_AGAIN, Refusal, Unsupported};
+use super::refusal::Refusal;
 use super::rewrite::{Rewrite, charset_clause};
-use crate::alter::{AlterClause, Change, PartitionChange};
+use crate::alter::{AlterClause, Change};
 use crate::column::ColumnDef;
 use crate::create_table::Element;
 use crate::index::Constraint;
@@ -147,7 +146,7 @@ impl<'a> Rewrite<'a> {
             Change::ConvertCharset { charset, collation } => {
                 self.convert((charset.as_deref(), collation.as_deref()), run, out)?
             }
-            Change::Partition(change) => self.partitions(*change, run)?,
+            Change::Partition(change) => self.partitions(change, run)?,
             Change::Hint if servers.source.product != servers.target.product => self.editor.remove(run),
             Change::Inert
                 if servers.is_to_tidb() && self.editor.is(run.start, &["FORCE", "ENABLE", "DISABLE", "ORDER"]) =>
@@ -335,24 +334,6 @@ impl<'a> Rewrite<'a> {
         Ok((!clauses.is_empty()).then(|| joined(&clauses)))
     }
 
-    fn partitions(&mut self, change: PartitionChange, run: Range<usize>) -> Result<(), Refusal> {
-        self.partition_options(run.clone());
-        if !self.servers.is_to_tidb() {
-            return Ok(());
-        }
-        let moves_rows = matches!(change, PartitionChange::Truncate | PartitionChange::Exchange { .. });
-        let is_hashed = self.before.is_some_and(|it| mentions(&it.tail, "linear") || mentions(&it.tail, "key"));
-        if moves_rows && is_hashed && !self.editor.is(run.end - 1, &["ALL"]) {
-            let what = "tell which rows the source has in a partition by KEY or LINEAR HASH";
-            let reason = Unsupported::tidb_cannot(what, "partitioned-table/#key-partitioning");
-            return Err(Refusal::Unsupported(Unsupported { advice: COPY_AGAIN.to_owned(), ..reason }));
-        }
-        if self.editor.is(run.start, &["REBUILD", "OPTIMIZE", "REPAIR", "CHECK", "ANALYZE"]) {
-            self.leave_out_clause(run);
-        }
-        Ok(())
-    }
-
     /// The clause that takes AUTO_INCREMENT from a column before a generated column begins to use it.
     fn remove_auto_increment(&mut self) -> Result<Option<String>, Refusal> {
         let loses =
@@ -371,7 +352,7 @@ impl<'a> Rewrite<'a> {
         self.after?.column(name).map(|(_, column)| column)
     }
 
-    fn leave_out_clause(&mut self, run: Range<usize>) {
+    pub(super) fn leave_out_clause(&mut self, run: Range<usize>) {
         self.warn(format!("{} has no meaning in the target and is left out", self.editor.text(run.clone())));
         self.editor.remove(run);
     }

@@ -127,6 +127,7 @@ impl Rewrite<'_> {
                 if self.editor.is(run.end - 1, &["PERSISTENT"]) && servers.leaves_mariadb() {
                     self.editor.replace(run.end - 1..run.end, "STORED");
                 }
+                self.warn_of_computed_values(column);
                 return self.expression(run);
             }
             "CONSTRAINT" | "CHECK" => {
@@ -162,6 +163,18 @@ impl Rewrite<'_> {
             self.editor.remove(run);
         }
         Ok(())
+    }
+
+    /// The target computes a generated column itself, and `LENGTH(s)` or `s = 'a'` depend on the collation of `s`.
+    fn warn_of_computed_values(&mut self, column: &Column) {
+        let (Some(table), Some(generated)) = (self.after, &column.generated) else { return };
+        let differs = |it: &&Column| mentions(&generated.expression, &it.name) && self.compares_otherwise(table, it);
+        if let Some(used) = table.columns.iter().find(differs) {
+            self.warn(format!(
+                "the generated column `{}` may get other values, because `{}` has another collation in the target",
+                column.name, used.name
+            ));
+        }
     }
 
     /// Only MariaDB computes columns from an AUTO_INCREMENT column.

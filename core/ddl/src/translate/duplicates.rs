@@ -60,7 +60,7 @@ fn read_order(table: &Table) -> Option<&Column> {
     use crate::table::DataType::{BigInt, Int, MediumInt, SmallInt, TinyInt};
     let key = table.primary_key().filter(|key| matches!(key.parts.as_slice(), [part] if !part.descending))?;
     let is_innodb = table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"));
-    let is_ordered = is_innodb && !super::expression::mentions(&table.tail, "partition");
+    let is_ordered = is_innodb && table.partitioning().is_empty();
     columns(table, key)
         .pop()
         .filter(|it| is_ordered && matches!(it.data_type, TinyInt | SmallInt | MediumInt | Int | BigInt))

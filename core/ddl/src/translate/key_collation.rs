@@ -20,6 +20,12 @@ impl<'a> Rewrite<'a> {
         for_keys
     }
 
+    /// Whether a text column of `table` has another collation in the target.
+    pub(super) fn compares_otherwise(&self, table: &Table, column: &Column) -> bool {
+        let own = self.column_collation(Some(table), column);
+        own.is_some_and(|own| self.in_target(&own, None) != own) || self.key_collation(Some(table), column).is_some()
+    }
+
     /// The binary collation of some column of the table after the statement.
     pub(super) fn any_key_collation(&self) -> Option<String> {
         self.after?.columns.iter().find_map(|column| self.key_collation(self.after, column))

@@ -26,6 +26,10 @@ fn what_would_give_other_rows_is_refused() {
         ("(a INT, s BLOB) CHARSET latin1", "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT"),
         ("(id INT PRIMARY KEY, s CHAR(3)) CHARSET latin1", "ALTER IGNORE TABLE t ADD UNIQUE (s)"),
         ("(id INT) PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE t TRUNCATE PARTITION p0"),
+        (
+            "(s CHAR(3)) CHARSET latin1 /*!50500 PARTITION BY RANGE COLUMNS (s) (PARTITION p VALUES LESS THAN ('M')) */",
+            "ALTER TABLE t DROP PARTITION p",
+        ),
         ("", "ALTER TABLE t ADD w INT DEFAULT (a + 1)"),
     ] {
         let Err(Refusal::Unsupported(reason)) = translate(columns, sql) else { panic!("{sql}") };
@@ -83,5 +87,53 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
             is_checked.then(|| TableName::new("to", "u")),
             "{clause}"
         );
+    }
+}
+
+#[test]
+fn the_partitioning_of_an_earlier_alter_counts() {
+    let mut tracker = crate::tracker::Tracker::new(true);
+    for (sql, tail) in [
+        ("CREATE TABLE t (id INT) ROW_FORMAT=COMPACT /*!50100 PARTITION BY HASH (id) */", None),
+        (
+            "ALTER TABLE t PARTITION BY KEY (id) PARTITIONS 2",
+            Some("ROW_FORMAT=COMPACT PARTITION BY KEY (id) PARTITIONS 2"),
+        ),
+        ("ALTER TABLE t ADD a INT REMOVE PARTITIONING", Some("ROW_FORMAT=COMPACT")),
+    ] {
+        tracker.apply(&pieces(sql, &ParseContext::default(), "d").unwrap()[0]);
+        let table = tracker.table(&TableName::new("d", "t")).unwrap();
+        assert!(tail.is_none_or(|tail| table.tail == tail), "{}", table.tail);
+        let truncated = translate(&format!("(id INT) {}", table.tail), "ALTER TABLE t TRUNCATE PARTITION p0");
+        assert_eq!(truncated.is_err(), sql.contains("KEY"), "{sql}");
+    }
+}
+
+#[test]
+fn an_added_column_gets_its_final_definition_at_once() {
+    for (clauses, steps) in [
+        ("ADD w INT, ALTER w SET DEFAULT 5", "ADD w INT DEFAULT 5"),
+        ("ALTER w DROP DEFAULT, ADD w INT DEFAULT 7 FIRST", "ADD w INT FIRST"),
+        ("ADD w INT DEFAULT 7, ADD x INT, MODIFY w BIGINT DEFAULT 9", "ADD x INT; ADD w BIGINT DEFAULT 9"),
+        ("ADD w INT, ALTER a SET DEFAULT 5", "ADD w INT; ALTER a SET DEFAULT 5"),
+    ] {
+        let translation = translate("(a INT)", &format!("ALTER TABLE t {clauses}")).unwrap();
+        let texts: Vec<&str> = translation.steps.iter().map(|step| step.piece.text()).collect();
+        assert_eq!(texts.join("; ").replace("ALTER TABLE `d`.`t` ", ""), steps);
+    }
+}
+
+#[test]
+fn alter_ignore_with_a_new_check_goes_on_only_in_an_empty_table() {
+    let steps = translate("(a INT)", "ALTER IGNORE TABLE t ADD CHECK (a > 1)").unwrap().steps;
+    assert!(steps[0].piece.text().contains("FROM `to`.`u` WHERE TRUE"), "{steps:?}");
+}
+
+#[test]
+fn a_generated_column_of_text_with_a_substitute_gets_a_warning() {
+    for (charset, is_named) in [("latin1", true), ("utf8mb4 COLLATE utf8mb4_bin", false)] {
+        let sql = format!("CREATE TABLE t (s CHAR(3), n INT AS (LENGTH(s))) CHARSET {charset}");
+        let warnings = translate("", &sql).unwrap().warnings;
+        assert_eq!(warnings.iter().any(|it| it.contains("generated column `n`")), is_named, "{warnings:?}");
     }
 }

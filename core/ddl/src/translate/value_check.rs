@@ -69,7 +69,8 @@ impl TypeClass {
 impl Rewrite<'_> {
     /// The query that comes before the ALTER, and what its failure means. `target`: the table's name there.
     pub(super) fn value_check(&self, target: &TableName) -> Option<(String, Unsupported)> {
-        let doubts = self.random_defaults().chain(self.doubtful_columns().unwrap_or_default());
+        let doubts =
+            self.random_defaults().chain(self.ignored_check()).chain(self.doubtful_columns().unwrap_or_default());
         let (names, conditions): (Vec<String>, Vec<String>) = doubts.unzip();
         if conditions.is_empty() {
             return None;
@@ -87,6 +88,16 @@ impl Rewrite<'_> {
         let added = self.piece.added_definitions().into_iter();
         let random = added.filter(|column| column.default.as_deref().is_some_and(is_volatile));
         random.map(|column| (quote_identifier(&column.name), "TRUE".to_owned()))
+    }
+
+    /// ALTER IGNORE deletes the rows that a new CHECK refuses. The target does not.
+    fn ignored_check(&self) -> Option<(String, String)> {
+        let adds_check = |clause: &AlterClause| {
+            !matches!(clause.change, Change::Check | Change::Partition(_))
+                && self.editor.find(clause.run.clone(), &["CHECK"]).is_some()
+        };
+        (self.ignores() && self.piece.clauses().iter().any(adds_check))
+            .then(|| ("the rows that a new CHECK refuses".to_owned(), "TRUE".to_owned()))
     }
 
     /// Existing columns, each with the condition that finds its doubtful values.
@@ -283,8 +294,11 @@ impl Rewrite<'_> {
     }
 
     fn is_strict(&self) -> bool {
-        let ignores = matches!(&self.piece.statement.body, Body::AlterTable(alter) if alter.ignore);
-        self.sql_mode().is_strict() && !ignores
+        self.sql_mode().is_strict() && !self.ignores()
+    }
+
+    fn ignores(&self) -> bool {
+        matches!(&self.piece.statement.body, Body::AlterTable(alter) if alter.ignore)
     }
 
     fn sql_mode(&self) -> SqlMode {
