@@ -12,8 +12,8 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use anyhow::{Context, Result, bail};
 use dm_ddl::{
     ParseContext, SqlMode, pieces,
-    table::{Table, parse_create},
-    tracker::{SchemaDefaults, Tracked, Tracker},
+    table::{SchemaDefaults, Table, parse_create},
+    tracker::{Tracked, Tracker},
 };
 use dm_model::{Flavor, TableName};
 use dm_tests::{Server, ServerKind, ServerOptions};

@@ -7,7 +7,7 @@ use crate::lexer::{Span, Token, TokenKind, unquote_name};
 use crate::parser::TokenizedText;
 use crate::piece::Piece;
 use crate::statement::{Body, StatementKind, parse};
-use crate::tracker::SchemaDefaults;
+use crate::table::SchemaDefaults;
 
 /// The source's defaults when the statement ran, as names of collations. `None`: not known, so the target's defaults
 /// are used.

@@ -111,7 +111,7 @@ fn option_value(tokens: &[Token], at: usize) -> Option<&Token> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{lexer::ParseContext, piece::pieces};
+    use crate::{lexer::ParseContext, pieces};
 
     fn in_target(sql: &str) -> String {
         let pieces = pieces(sql, &ParseContext::default(), "s").expect("a statement");

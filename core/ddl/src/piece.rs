@@ -9,8 +9,7 @@ use crate::create_table::Element;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds};
 use crate::index::Constraint;
-use crate::lexer::{ParseContext, Span};
-use crate::split::split;
+use crate::lexer::Span;
 use crate::statement::{Body, Statement, StatementKind, TableRole, parse};
 use crate::table::{ForeignKey, Table};
 
@@ -18,14 +17,6 @@ use crate::table::{ForeignKey, Table};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
     pub(crate) statement: Statement,
-}
-
-/// Parses a text and splits it, as all users of a query event need it.
-///
-/// # Errors
-/// As [`parse`] and [`split`].
-pub fn pieces(sql: &str, context: &ParseContext, default_schema: &str) -> Result<Vec<Piece>, Error> {
-    split(&parse(sql, context)?, default_schema)
 }
 
 impl Piece {

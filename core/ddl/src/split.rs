@@ -12,7 +12,7 @@ use crate::alter::{AlterClause, AlterTable, Change};
 use crate::create_table::CreateTable;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds_of_clauses};
-use crate::lexer::Span;
+use crate::lexer::{ParseContext, Span};
 use crate::piece::Piece;
 use crate::statement::{Body, Database, Statement, StatementKind, TableRef, TableRole, Treatment, parse};
 use crate::table::Table;
@@ -20,6 +20,14 @@ use crate::table::Table;
 mod names;
 #[cfg(test)]
 mod tests;
+
+/// Parses a text and splits it, as all users of a query event need it.
+///
+/// # Errors
+/// As [`parse`] and [`split`].
+pub fn pieces(sql: &str, context: &ParseContext, default_schema: &str) -> Result<Vec<Piece>, Error> {
+    split(&parse(sql, context)?, default_schema)
+}
 
 /// Splits and normalises (spec 6.7.2). `default_schema` is the session's database, empty when none was selected.
 ///

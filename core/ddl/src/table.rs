@@ -13,6 +13,7 @@ mod normalize;
 mod parse;
 mod partitioning;
 pub mod print;
+mod schema_defaults;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ pub use charset::{max_bytes_per_char, of_collation};
 pub use difference::AmbiguousColumns;
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
+pub use schema_defaults::SchemaDefaults;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {

@@ -12,7 +12,7 @@ use crate::create_table::CreateTable;
 use crate::index::Constraint;
 use crate::piece::Piece;
 use crate::statement::{Body, StatementKind, TableRole};
-use crate::table::{Setting, Table, Unknown};
+use crate::table::{SchemaDefaults, Setting, Table, Unknown};
 
 #[cfg(test)]
 mod recorded_tests;
@@ -34,20 +34,6 @@ struct TrackedTable {
     name: TableName,
     /// `None`: stale.
     table: Option<Table>,
-}
-
-/// A schema's defaults for tables created in it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SchemaDefaults {
-    pub charset: Option<String>,
-    pub collation: Option<String>,
-}
-
-impl SchemaDefaults {
-    /// A table without columns that has these defaults: in this form they are stored with the structures.
-    pub fn to_table(&self) -> Table {
-        Table { charset: self.charset.clone(), collation: self.collation.clone(), ..Table::default() }
-    }
 }
 
 /// Source tables by name. `Clone` it to be able to return to a state.

@@ -19,22 +19,7 @@ type Module = Vec<String>;
 /// Circles that may exist: the crate's folder and its modules. Only a recursive grammar is a reason.
 const KNOWN: &[(&str, &[&str])] = &[
     // A column can hold an expression, a statement a table, a table a statement.
-    (
-        "core/ddl",
-        &[
-            "alter",
-            "column",
-            "create_table",
-            "event_kind",
-            "index",
-            "parser",
-            "piece",
-            "split",
-            "statement",
-            "table",
-            "tracker",
-        ],
-    ),
+    ("core/ddl", &["alter", "column", "create_table", "index", "parser", "statement", "table"]),
 ];
 
 /// Every circle that is not known, as a sentence.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use dm_checkpoint::replay::Replay;
-use dm_ddl::{Timestamps, tracker::SchemaDefaults, translate::Translator};
+use dm_ddl::{Timestamps, table::SchemaDefaults, translate::Translator};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{Flavor, Location, SourceId, TableName};
 use dm_rules::{

@@ -11,8 +11,8 @@ use std::{
 
 use dm_ddl::{
     Piece,
-    table::Table,
-    tracker::{SchemaDefaults, Tracker},
+    table::{SchemaDefaults, Table},
+    tracker::Tracker,
 };
 use dm_fence::SequenceNumber;
 use dm_model::{Flavor, TableName};

@@ -7,8 +7,7 @@
 use dm_model::{Flavor, KnownFault, TableName};
 
 use crate::alter::{Change, PartitionChange};
-use crate::table::{Table, Unknown};
-use crate::tracker::SchemaDefaults;
+use crate::table::{SchemaDefaults, Table, Unknown};
 
 mod charset;
 mod columns;

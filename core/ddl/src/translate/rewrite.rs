@@ -8,7 +8,7 @@ use super::capabilities::Servers;
 use super::collation::{CollationPolicy, charset_of, describe, standard_name};
 use super::{editor::Editor, refusal::Refusal};
 use crate::table::{Column, Table, of_collation};
-use crate::{Piece, tracker::SchemaDefaults};
+use crate::{Piece, table::SchemaDefaults};
 
 /// What is known about the table of a statement.
 #[derive(Debug, Clone, Copy, Default)]

@@ -6,7 +6,8 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use dm_ddl::{
     CharsetDefaults, ParseContext, Treatment, pieces,
-    tracker::{SchemaDefaults, Tracker},
+    table::SchemaDefaults,
+    tracker::Tracker,
     translate::{CollationPolicy, Servers, Subject, Translation, Translator},
 };
 use dm_tests::Version;

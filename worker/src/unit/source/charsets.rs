@@ -1,6 +1,6 @@
 //! The charsets that the source gives to what names none.
 
-use dm_ddl::tracker::SchemaDefaults;
+use dm_ddl::table::SchemaDefaults;
 use dm_sync_core::engine::SourceCharsets;
 use mysql_async::{Conn, prelude::Queryable};
 
