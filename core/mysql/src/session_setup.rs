@@ -147,12 +147,9 @@ pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<Str
     settings.into_iter().chain(idle).map(|setting| format!("SET SESSION {setting}")).collect()
 }
 
-/// The value of `foreign_key_checks` in sessions that write, as SQL text; `None` when it is certainly off, which is the
-/// default. Servers accept several words for on, and `default` means their own setting.
+/// The value of `foreign_key_checks` in sessions that write, as SQL text; `None` when it is certainly off.
 pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> Option<String> {
-    let value = session.get("foreign_key_checks")?.trim();
-    let is_off = value.parse::<i64>() == Ok(0) || ["off", "false"].iter().any(|off| value.eq_ignore_ascii_case(off));
-    (!is_off).then(|| user_value(value))
+    dm_config::db::foreign_key_checks(session).map(user_value)
 }
 
 fn is_identifier(name: &str) -> bool {

@@ -103,11 +103,7 @@ pub(super) fn import_modes(instances: &[Instance], mode: TaskMode, shard_mode: O
 
 /// When rows are merged or regrouped, they may reach the target in an order that violates foreign keys.
 pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<(), Error> {
-    let on = target
-        .session
-        .get("foreign_key_checks")
-        .is_some_and(|value| ["1", "on", "true"].iter().any(|spelling| value.trim().eq_ignore_ascii_case(spelling)));
-    if !on {
+    if crate::db::foreign_key_checks(&target.session).is_none() {
         return Ok(());
     }
     if instances.iter().any(|instance| instance.sync.compact) {
