@@ -65,19 +65,18 @@ pub async fn run(number: u64, n_masters: u64) {
         wanted: BTreeMap::new(),
         lives: BTreeMap::new(),
     };
-    let mut pause = Duration::from_millis(50);
+    let mut pauses = dm_model::Pauses::new(Duration::from_millis(50), Duration::from_millis(500));
     loop {
         let masters: Vec<u64> = worker.hint.into_iter().chain(1..=n_masters).collect();
         for master in masters {
             if let Some(streams) = worker.attach(master).await {
                 worker.hint = Some(master);
-                pause = Duration::from_millis(50);
+                pauses.reset();
                 worker.converse(streams).await;
                 break;
             }
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(Duration::from_millis(500));
+        sleep(pauses.after_failure()).await;
     }
 }
 
