@@ -21,13 +21,23 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
     let entries = listed
         .map_err(|_| Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
+    taken_in(subtask, entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))
+}
+
+/// The tables that replication still follows. It is behind the source, which may have dropped or renamed some of them.
+pub(crate) async fn followed(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+    let mut names = taken_in(subtask, stored(subtask).await?)?;
+    names.extend(away(subtask).await?);
+    Ok(names)
+}
+
+fn taken_in(subtask: &SubtaskConfig, names: impl IntoIterator<Item = TableName>) -> Result<BTreeSet<TableName>, Error> {
     let (rules, patterns) = (subtask.rules()?, &subtask.online_ddl);
     // The patterns were checked when the task file was read.
     let tools =
         OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok().filter(|_| patterns.enabled);
     let is_real = |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
-    let names = entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name);
-    Ok(names.filter(|name| rules.block_allow.allows_table(name) && is_real(name)).collect())
+    Ok(names.into_iter().filter(|name| rules.block_allow.allows_table(name) && is_real(name)).collect())
 }
 
 /// The tables that the main stream does not replicate at present.
@@ -44,12 +54,16 @@ pub(crate) async fn away(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>,
 
 /// The replicated tables that an earlier run of the subtask has not seen. Empty if it has seen none.
 pub(crate) async fn unknown_to_meta(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let read = async { Ok(current_structure::list(&meta_tables(subtask).await?).await?) };
-    let known = in_target(subtask, Box::pin(read)).await?;
+    let known = stored(subtask).await?;
     if known.is_empty() {
         return Ok(BTreeSet::new());
     }
-    Ok(replicated(subtask).await?.into_iter().filter(|table| !known.contains_key(table)).collect())
+    Ok(replicated(subtask).await?.into_iter().filter(|table| !known.contains(table)).collect())
+}
+
+async fn stored(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+    let read = async { Ok(current_structure::list(&meta_tables(subtask).await?).await?.into_keys().collect()) };
+    in_target(subtask, Box::pin(read)).await
 }
 
 async fn in_target<T>(subtask: &SubtaskConfig, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

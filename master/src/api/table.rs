@@ -2,6 +2,8 @@
 //!
 //! All sources are checked before the first command is stored.
 
+use std::collections::BTreeSet;
+
 use dm_model::{SubtaskId, TableName, TaskName};
 use dm_proto::pb::{self, AwayState, OperateTableRequest, OperateTableResponse, TableOp, sub_task_status::Status};
 use dm_state::{
@@ -14,6 +16,16 @@ use tracing::info;
 
 use super::{binlog::check_unit, status::unknown_task, task::select, wait};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
+
+const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; its target table is dropped, \
+                            unless that is merged or a filter ignores `drop table`";
+
+/// The table that an operator has named.
+struct NamedTable {
+    name: TableName,
+    /// The source is known to have dropped or renamed it.
+    is_gone: bool,
+}
 
 pub(super) async fn operate(
     context: &Context,
@@ -50,10 +62,11 @@ async fn carry_out(
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let Some(ids) = select(&state, &task, &request.sources)? else { return Ok(None) };
-    let mut found = Vec::new();
+    let (mut found, mut effects) = (Vec::new(), Vec::new());
     for id in &ids {
         if let Some(table) = find(context, &state, id, &request.table, action).await? {
-            let command = TableCommand { table, action };
+            effects.push(if table.is_gone && action == TableAction::Copy { COPY_OF_GONE } else { effect });
+            let command = TableCommand { table: table.name, action };
             check(leading, id, &command)?;
             found.push((id, command));
         }
@@ -69,7 +82,7 @@ async fn carry_out(
         store(leading, &found).await?;
     }
     let state = leading.cluster.local();
-    let elements = found.iter().map(|(id, command)| {
+    let elements = found.iter().zip(effects).map(|((id, command), effect)| {
         let note = if is_pending(&state, id) { "; the command waits for the worker, see `query-status`" } else { "" };
         wait::element(&state, id, true, format!("{} {effect}{note}", command.table))
     });
@@ -83,22 +96,29 @@ async fn find(
     id: &SubtaskId,
     text: &str,
     action: TableAction,
-) -> Result<Option<TableName>, Error> {
+) -> Result<Option<NamedTable>, Error> {
     let config = config_of(context, state, id)?;
     if !config.mode.has_sync() {
         return Err(refusal(text, format!("a task with `task-mode: {}` does not replicate", config.mode)));
     }
-    let mut names = match action {
-        // The source may have dropped or renamed it since.
-        TableAction::Resume => tables::away(&config).await?,
-        TableAction::Suspend | TableAction::Copy | TableAction::Add => tables::replicated(&config).await?,
-    };
-    names.extend(state.subtask(id).into_iter().flat_map(|it| it.table_commands.values()).map(|it| it.table.clone()));
-    names.retain(|name| format!("{}.{}", name.schema, name.table) == text || name.to_string() == text);
+    let (mut names, mut is_gone) = (BTreeSet::new(), false);
+    let is_named = |name: &TableName| format!("{}.{}", name.schema, name.table) == text || name.to_string() == text;
+    match action {
+        TableAction::Resume => names.extend(tables::away(&config).await?.into_iter().filter(is_named)),
+        TableAction::Suspend | TableAction::Copy | TableAction::Add => {
+            names.extend(tables::replicated(&config).await?.into_iter().filter(is_named));
+            is_gone = names.is_empty();
+            if is_gone {
+                names.extend(tables::followed(&config).await?.into_iter().filter(is_named));
+            }
+        }
+    }
+    let pending = state.subtask(id).into_iter().flat_map(|it| it.table_commands.values());
+    names.extend(pending.map(|it| it.table.clone()).filter(is_named));
     if names.len() > 1 {
         return Err(refusal(text, "several tables have this name; write it as `schema`.`table`".to_owned()));
     }
-    Ok(names.pop_first())
+    Ok(names.pop_first().map(|name| NamedTable { name, is_gone }))
 }
 
 /// Refuses what would have no effect, as far as the newest heartbeat tells.
