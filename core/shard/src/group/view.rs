@@ -73,6 +73,12 @@ impl Group {
                     view.kind = DdlKind::Switch;
                     view.way_out = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
+                // The DDL may be a mistake. Dropping the shard does not end its wait, because the DROP comes after it.
+                if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
+                    view.reason +=
+                        " If it is a mistake, set aside the shards that have come; `exec` sets aside all others.";
+                    view.way_out = Unlock::TableGone(cohort.first().ticket.shard.clone());
+                }
                 view
             }
         };

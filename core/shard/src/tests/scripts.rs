@@ -20,6 +20,8 @@ macro_rules! scripts {
 
 scripts!(pessimistic, optimistic, traps, members, unlock);
 
+const DROP_TABLE: &str = "DROP TABLE";
+
 struct Stage {
     world: World,
     locks: Locks,
@@ -67,7 +69,14 @@ impl Stage {
     fn command(&mut self, words: &[&str], rest: &str) {
         match *words {
             ["create", name] => self.world.add(name, table(rest), Phase::Joining),
+            // A worker reads the DROP only after the DDL at which the shard has stopped.
+            ["drop", name] if self.world.shard(name).phase != Phase::Active => {
+                self.world.shard(name).todo.push_back(DROP_TABLE.to_owned());
+            }
             ["drop", name] => drop(self.world.shards.remove(name)),
+            ["copy", name] if self.world.shard(name).todo.contains(&DROP_TABLE.to_owned()) => {
+                self.world.shards.remove(name);
+            }
             ["copy", name] => {
                 let todo = std::mem::take(&mut self.world.shard(name).todo);
                 todo.iter().for_each(|clauses| self.world.alter_shard(name, clauses));
