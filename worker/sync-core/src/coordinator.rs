@@ -8,6 +8,8 @@ mod copy;
 mod lock;
 mod meeting;
 mod refusal;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,10 +23,10 @@ use dm_shard::MergedTable;
 
 use self::{copy::Attempts, refusal::Retries};
 pub use self::{
-    copy::CopyWait,
+    copy::{CopyStep, CopyWait},
     lock::{LockChanges, execution_number},
     meeting::Meeting,
-    refusal::{Reaction, RefusalKind},
+    refusal::{Reaction, RefusalKind, StreamFailure},
 };
 use crate::{
     batch::Metadata,

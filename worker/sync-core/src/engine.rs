@@ -281,6 +281,6 @@ mod large_tests;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
-mod testbed;
+pub(crate) mod testbed;
 #[cfg(test)]
 mod tests;

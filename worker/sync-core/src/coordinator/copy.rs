@@ -5,6 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_ddl::table::Table;
+use dm_fence::{ReadPoint, SequenceNumber, TableProgress};
 use dm_model::{
     Pauses, TableName, UnixMillis,
     error::{Report, Retry},
@@ -13,6 +14,7 @@ use dm_shard::{Announcement, Member, MemberState, Verdict};
 
 use super::Coordinator;
 use crate::{
+    engine::Reached,
     family::Families,
     table_copy::{CopyOrder, DueTable, Error, TargetKind, give_up_binlog, parents},
     table_stream::{TableState, TableStream, TargetRows},
@@ -21,6 +23,17 @@ use crate::{
 /// After so many failures other shards no longer wait for the table. After so many refusals of rows it needs an operator.
 const MAX_TRIES: u32 = 4;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
+
+/// What the shell has to do next for copies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CopyStep {
+    /// End the table's copy, and write [`Coordinator::without_copy`].
+    GiveUp(TableName),
+    /// Suspend these tables and mark them for a copy. They belong to the family that is due.
+    Mark(Vec<TableName>),
+    /// Copy this family.
+    Start(Vec<TableName>),
+}
 
 /// Why a table is not being copied.
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +103,7 @@ impl TableStream {
     }
 
     /// Rows without their values must not stay in a merged table unnoticed.
-    pub fn can_give_up_copy(&self) -> bool {
+    fn can_give_up_copy(&self) -> bool {
         self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying)
     }
 }
@@ -120,8 +133,41 @@ impl Coordinator {
         self.revision += u64::from(self.copies.remove(table).is_some());
     }
 
+    /// `awaited`: the table for which the main stream waits at a DROP DATABASE. `running`: the family that is being copied.
+    pub fn copy_step(
+        &self,
+        awaited: Option<&TableName>,
+        running: Option<&[TableName]>,
+        now: UnixMillis,
+    ) -> Option<CopyStep> {
+        if let Some(table) = awaited.filter(|it| self.rows.get(it).is_some_and(TableStream::can_give_up_copy)) {
+            return Some(CopyStep::GiveUp(table.clone()));
+        }
+        let family = running.is_none().then(|| self.due_family(now))??;
+        if let Some(table) = family.iter().find(|table| self.target_of(table).is_none()) {
+            return Some(CopyStep::GiveUp(table.clone()));
+        }
+        let others: Vec<TableName> =
+            family.iter().filter(|it| !self.rows.get(it).is_some_and(TableStream::is_to_copy)).cloned().collect();
+        if others.is_empty() {
+            return Some(CopyStep::Start(family));
+        }
+        // One of them may be on its way back for the DROP DATABASE.
+        awaited.is_none().then_some(CopyStep::Mark(others))
+    }
+
+    /// The row with which the table goes on where the main stream is: that drops its schema next, or the task has left
+    /// the table out. `None` if its copy has come too far meanwhile.
+    pub fn without_copy(&self, table: &TableName, main: &Reached, last_read: SequenceNumber) -> Option<TableStream> {
+        let row = self.rows.get(table).filter(|row| row.can_give_up_copy() || self.target_of(table).is_none())?;
+        let start =
+            ReadPoint { number: main.low_watermark, location: main.location.clone(), source_uuid: String::new() };
+        let progress = TableProgress { since: last_read.next(), gtids: None, ..TableProgress::at(start) };
+        Some(TableStream::new(table.clone(), progress, TableState::Ready, row.reason.since))
+    }
+
     /// The family of the table that has waited longest for its copy.
-    pub fn due_family(&self, now: UnixMillis) -> Option<Vec<TableName>> {
+    fn due_family(&self, now: UnixMillis) -> Option<Vec<TableName>> {
         let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
         let rows = self.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
         let due = rows.filter(|row| self.copies.get(&row.table).is_none_or(is_due));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dm_fence::StreamId;
 use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
@@ -23,9 +24,23 @@ pub enum RefusalKind {
 pub enum Reaction {
     /// The stream begins again from what it has committed.
     Restart,
-    Suspend(TableState),
-    /// The task's `on-refused-row` or `on-refused-ddl` decides.
-    AsConfigured,
+    /// These tables leave the stream, and the others go on.
+    Suspend { tables: Vec<TableName>, state: TableState },
+    /// The subtask stops with the stream's error.
+    Fail,
+}
+
+/// An error that has ended a stream, and that a new try would meet again.
+#[derive(Debug)]
+pub struct StreamFailure<'a> {
+    pub stream: StreamId,
+    pub report: &'a Report,
+    /// The tables that have caused it.
+    pub refused: Option<(Vec<TableName>, RefusalKind)>,
+    /// The task has `on-refused-row: suspend`.
+    pub suspends_at_row: bool,
+    /// The task has `on-refused-ddl: suspend`.
+    pub suspends_at_ddl: bool,
 }
 
 /// The tries for one table since it was last in the main stream, or since its target has changed.
@@ -45,24 +60,35 @@ impl Retries {
 }
 
 impl Coordinator {
-    pub fn on_refusal(&mut self, table: &TableName, kind: RefusalKind, report: &Report, now: UnixMillis) -> Reaction {
-        let is_merged = self.target_of(table).is_some_and(|target| self.merged_targets().contains(&target));
-        if !self.config.merges.is_sharded || !is_merged {
-            return Reaction::AsConfigured;
-        }
-        let retries =
-            self.retries.entry(table.clone()).or_insert(Retries { n_restarts: 0, pauses: PAUSES, wait: (now, now) });
-        match kind {
-            RefusalKind::DuplicateKey => {
+    pub fn on_failure(&mut self, failure: StreamFailure<'_>, now: UnixMillis) -> Reaction {
+        let StreamFailure { stream, report, refused, suspends_at_row, suspends_at_ddl } = failure;
+        let suspend = |tables| Reaction::Suspend { tables, state: TableState::Refused(Box::new(report.clone())) };
+        let Some((tables, kind)) = refused else {
+            if stream == StreamId::MAIN {
+                return Reaction::Fail;
+            }
+            // For example, its binlog is purged. The main stream does not need that.
+            return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
+        };
+        match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
+            (RefusalKind::DuplicateKey, Some(retries)) => {
                 let pause_ms = i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
                 retries.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
-                Reaction::Suspend(TableState::DuplicateKey(Box::new(report.clone())))
+                Reaction::Suspend { tables, state: TableState::DuplicateKey(Box::new(report.clone())) }
             }
-            RefusalKind::Row if retries.n_restarts < MAX_RESTARTS => {
+            (RefusalKind::Row, Some(retries)) if retries.n_restarts < MAX_RESTARTS => {
                 retries.n_restarts += 1;
                 Reaction::Restart
             }
-            RefusalKind::Row | RefusalKind::Ddl => Reaction::AsConfigured,
+            (RefusalKind::Row | RefusalKind::DuplicateKey, _) if suspends_at_row => suspend(tables),
+            (RefusalKind::Ddl, _) if suspends_at_ddl => suspend(tables),
+            (RefusalKind::Row | RefusalKind::DuplicateKey | RefusalKind::Ddl, _) => Reaction::Fail,
         }
+    }
+
+    /// `None` unless a shard-DDL lock guards the table's target.
+    fn retries_of_shard(&mut self, table: &TableName, now: UnixMillis) -> Option<&mut Retries> {
+        self.target_of(table).filter(|it| self.config.merges.is_sharded && self.merged_targets().contains(it))?;
+        Some(self.retries.entry(table.clone()).or_insert(Retries { n_restarts: 0, pauses: PAUSES, wait: (now, now) }))
     }
 }

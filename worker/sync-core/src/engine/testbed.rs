@@ -36,7 +36,7 @@ pub(super) type RowPair = (Vec<Cell>, Vec<Cell>);
 
 /// What opens a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     /// A GTID event and nothing else.
     MariaDb,
     /// A GTID event and BEGIN.
@@ -310,7 +310,7 @@ fn raw(seconds: u32, event_type: EventType, body: &[u8], log_pos: u32, flags: u1
     raw
 }
 
-pub(super) fn structure(create: &str) -> Table {
+pub(crate) fn structure(create: &str) -> Table {
     parse_create(create, SqlMode::default()).unwrap().2
 }
 
@@ -323,7 +323,7 @@ fn translator(shape: Shape) -> dm_ddl::translate::Translator {
     Translator { servers: Servers { source, target }, policy: CollationPolicy::Loose }
 }
 
-pub(super) fn config(shape: Shape) -> Config {
+pub(crate) fn config(shape: Shape) -> Config {
     Config {
         source: SourceId::parse("source-1").unwrap(),
         flavor: shape.flavor(),

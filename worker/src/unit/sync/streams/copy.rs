@@ -13,7 +13,7 @@ use dm_mysql::fence::{SqlWrite, stream};
 use dm_runtime::clock;
 use dm_sync_core::{
     batch::Metadata,
-    coordinator::CopyWait,
+    coordinator::{CopyStep, CopyWait},
     engine::{Blocked, Config},
     table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
@@ -103,33 +103,18 @@ impl Streams {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
-        let dropped = match self.running.get(&StreamId::MAIN).and_then(|main| main.status.blocked_on.clone()) {
+        let awaited = match self.running.get(&StreamId::MAIN).and_then(|main| main.status.blocked_on.as_ref()) {
             Some(Blocked::TableAway(table)) => Some(table),
             Some(_) | None => None,
         };
-        if let Some(table) = dropped.as_ref().filter(|it| self.core.row(it).is_some_and(TableStream::can_give_up_copy))
-        {
-            return self.give_up_copy(table).await;
-        }
-        let Some(family) = self.copy.is_none().then(|| self.core.due_family(clock::wall())).flatten() else {
-            return Ok(());
-        };
-        if let Some(table) = family.iter().find(|table| self.core.target_of(table).is_none()) {
-            return self.give_up_copy(table).await;
-        }
-        let others: Vec<TableName> =
-            family.iter().filter(|it| !self.core.row(it).is_some_and(TableStream::is_to_copy)).cloned().collect();
-        if !others.is_empty() {
-            // One of them may be on its way back for a DROP DATABASE.
-            return if dropped.is_some() {
-                Ok(())
-            } else {
-                self.suspend(&others, Vec::new(), TableStream::mark_for_copy).await
-            };
-        }
-        match self.core.copy_order(&family) {
-            Ok(order) => self.start_copy(family, order).await?,
-            Err(error) => self.core.copy_failed(&family, &error, clock::wall()),
+        match self.core.copy_step(awaited, self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
+            Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
+            Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
+            Some(CopyStep::Start(family)) => match self.core.copy_order(&family) {
+                Ok(order) => self.start_copy(family, order).await?,
+                Err(error) => self.core.copy_failed(&family, &error, clock::wall()),
+            },
+            None => {}
         }
         Ok(())
     }
@@ -225,19 +210,11 @@ impl Streams {
         self.commit(replayed, Vec::new()).await
     }
 
-    /// The table goes on where the main stream is: that drops its schema next, or the task has left the table out.
     async fn give_up_copy(&mut self, table: &TableName) -> Result<(), Leave> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
-        let is_needless = |row: &&TableStream| row.can_give_up_copy() || self.core.target_of(table).is_none();
-        let Some((row, main)) = self.core.row(table).filter(is_needless).zip(self.running.get(&StreamId::MAIN)) else {
-            return Ok(());
-        };
+        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let Some(row) = self.core.without_copy(table, &main.status.reached, main.last_read()) else { return Ok(()) };
         warn!(%table, "the table is not copied: its schema is dropped, or it has left the task");
-        let reached = &main.status.reached;
-        let start =
-            ReadPoint { number: reached.low_watermark, location: reached.location.clone(), source_uuid: String::new() };
-        let progress = TableProgress { since: main.last_read().next(), gtids: None, ..TableProgress::at(start) };
-        let row = TableStream::new(table.clone(), progress, TableState::Ready, row.reason.since);
         self.commit(vec![row], Vec::new()).await
     }
 

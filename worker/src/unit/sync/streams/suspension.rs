@@ -15,9 +15,9 @@ use dm_mysql::fence::{
 use dm_runtime::clock;
 use dm_sync_core::{
     batch::Metadata,
-    coordinator::{Reaction, RefusalKind},
+    coordinator::{Reaction, StreamFailure},
     name_case::Spelling,
-    table_stream::{TableState, TableStream},
+    table_stream::TableStream,
 };
 use tracing::{info, warn};
 
@@ -38,25 +38,21 @@ impl Streams {
             Err(Leave::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
             Err(leave) => return Err(leave),
         };
-        let refused = TableState::Refused(Box::new(failure.report.clone()));
-        let (tables, state) = match end.refused {
-            Some((tables, kind)) => {
-                let reaction = tables.first().map(|it| self.core.on_refusal(it, kind, &failure.report, clock::wall()));
-                let config = &self.ownership.config;
-                let configured = if kind == RefusalKind::Ddl { config.on_refused_ddl } else { config.on_refused_row };
-                match reaction.unwrap_or(Reaction::AsConfigured) {
-                    Reaction::Restart => {
-                        info!(%stream, error = %failure.report, "the merged target may have changed: the stream begins again");
-                        return self.close_stream(stream).await.map(drop);
-                    }
-                    Reaction::Suspend(state) => (tables, state),
-                    Reaction::AsConfigured if configured == OnRefused::Suspend => (tables, refused),
-                    Reaction::AsConfigured => return Err(failure.into()),
-                }
+        let config = &self.ownership.config;
+        let failed = StreamFailure {
+            stream,
+            report: &failure.report,
+            refused: end.refused,
+            suspends_at_row: config.on_refused_row == OnRefused::Suspend,
+            suspends_at_ddl: config.on_refused_ddl == OnRefused::Suspend,
+        };
+        let (tables, state) = match self.core.on_failure(failed, clock::wall()) {
+            Reaction::Restart => {
+                info!(%stream, error = %failure.report, "the merged target may have changed: the stream begins again");
+                return self.close_stream(stream).await.map(drop);
             }
-            None if stream == StreamId::MAIN => return Err(failure.into()),
-            // For example, its binlog is purged. The main stream does not need that.
-            None => (self.core.tables_of(stream).map(|row| row.table.clone()).collect(), refused),
+            Reaction::Suspend { tables, state } => (tables, state),
+            Reaction::Fail => return Err(failure.into()),
         };
         warn!(?tables, error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;

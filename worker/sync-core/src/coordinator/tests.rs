@@ -1,0 +1,138 @@
+//! Single decisions of the coordinator. The simulation of streams tries how they work together.
+
+use dm_model::{
+    Location,
+    error::{Report, Retry},
+};
+use dm_rules::{CaseSensitivity, route};
+
+use super::*;
+use crate::{
+    batch::StoredStructure,
+    engine::{
+        Error, Reached,
+        testbed::{Shape, config, structure},
+    },
+    table_stream::TargetRows,
+};
+
+const NOW: UnixMillis = UnixMillis(1_000);
+const TO_COPY: TableState = TableState::Copy { can_resume: true, is_added: false };
+
+fn name(table: &str) -> TableName {
+    TableName::new("s", table)
+}
+
+fn report() -> Report {
+    Report::of(&Error::TargetMissing { table: name("a") }, Retry::Never)
+}
+
+fn refused() -> TableState {
+    TableState::Refused(Box::new(report()))
+}
+
+fn row(table: &str, state: TableState, partners: &[&str]) -> TableStream {
+    let mut row = TableStream::new(name(table), TableProgress::at(ReadPoint::default()), state, NOW);
+    row.reason.partners = partners.iter().copied().map(name).collect();
+    row
+}
+
+/// `m1` and `m2` are shards, and `child` has a foreign key to `parent`.
+fn coordinator(rows: Vec<TableStream>) -> Coordinator {
+    let shards = route::Rule {
+        schema_pattern: "s".into(),
+        table_pattern: "m?".into(),
+        target_schema: "s".into(),
+        target_table: "m".into(),
+        ..route::Rule::default()
+    };
+    let mut config = Config { cascades: true, ..config(Shape::MariaDb) };
+    config.router = route::Router::compile(&[shards], CaseSensitivity::Sensitive).unwrap();
+    config.merges.is_sharded = true;
+    let stored = |(table, key)| StoredStructure {
+        table: name(table),
+        from_sequence_number: SequenceNumber(0),
+        structure: Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY{key})")).into()),
+        tool_table: None,
+    };
+    let key = ", FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE";
+    let structures = [("m1", ""), ("m2", ""), ("parent", ""), ("child", key)].map(stored).into();
+    Coordinator::new(Arc::new(config), Metadata { structures, suspended: rows }, Vec::new())
+}
+
+fn failure<'a>(report: &'a Report, table: &str, kind: RefusalKind) -> StreamFailure<'a> {
+    let refused = Some((vec![name(table)], kind));
+    StreamFailure { stream: StreamId::MAIN, report, refused, suspends_at_row: false, suspends_at_ddl: false }
+}
+
+#[test]
+fn the_task_says_whether_a_refusal_suspends_its_table() {
+    let (mut core, report) = (coordinator(Vec::new()), report());
+    let suspended = Reaction::Suspend { tables: vec![name("a")], state: refused() };
+    for kind in [RefusalKind::Row, RefusalKind::DuplicateKey, RefusalKind::Ddl] {
+        for (suspends_at_row, suspends_at_ddl) in [(true, false), (false, true)] {
+            let failure = StreamFailure { suspends_at_row, suspends_at_ddl, ..failure(&report, "a", kind) };
+            let wanted = if suspends_at_ddl == (kind == RefusalKind::Ddl) { &suspended } else { &Reaction::Fail };
+            assert_eq!(core.on_failure(failure, NOW), *wanted, "{kind:?}");
+        }
+    }
+}
+
+#[test]
+fn an_error_of_no_table_stops_the_subtask_only_in_the_main_stream() {
+    let [one, other] = StreamId::CATCH_UP;
+    let rows = vec![row("a", TableState::Applied(one), &[]), row("b", TableState::Applied(other), &[])];
+    let (mut core, report) = (coordinator(rows), report());
+    let of = |stream| StreamFailure { stream, refused: None, ..failure(&report, "a", RefusalKind::Row) };
+    assert_eq!(core.on_failure(of(StreamId::MAIN), NOW), Reaction::Fail);
+    assert_eq!(core.on_failure(of(one), NOW), Reaction::Suspend { tables: vec![name("a")], state: refused() });
+}
+
+#[test]
+fn a_row_of_a_shard_is_tried_again() {
+    let (mut core, report) = (coordinator(Vec::new()), report());
+    assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Ddl), NOW), Reaction::Fail);
+    for wanted in [Reaction::Restart, Reaction::Restart, Reaction::Restart, Reaction::Fail] {
+        assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Row), NOW), wanted);
+    }
+    let state = TableState::DuplicateKey(Box::new(report.clone()));
+    let reaction = core.on_failure(failure(&report, "m1", RefusalKind::DuplicateKey), NOW);
+    assert_eq!(reaction, Reaction::Suspend { tables: vec![name("m1")], state: state.clone() });
+    core.committed(Metadata { structures: Vec::new(), suspended: vec![row("m1", state, &[])] });
+    let goes_on = [NOW, UnixMillis(60_000)].map(|now| core.catch_up(StreamId::CATCH_UP[0], now).is_some());
+    assert_eq!(goes_on, [false, true]);
+}
+
+#[test]
+fn a_family_is_copied_when_all_its_tables_are_marked() {
+    let (mut core, family) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
+    assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
+    assert_eq!(core.copy_step(Some(&name("parent")), None, NOW), None);
+    core.committed(Metadata { structures: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
+    assert_eq!(core.copy_step(None, Some(&[name("a")]), NOW), None);
+    assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::Start(family)));
+}
+
+#[test]
+fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
+    let (table, main) =
+        (name("m1"), Reached { low_watermark: SequenceNumber(5), location: Location::default(), src_ts: None });
+    for (rows, is_given_up) in [(TargetRows::Partial, true), (TargetRows::Keys, false), (TargetRows::Replaying, false)]
+    {
+        let mut copied = row("m1", TO_COPY, &[]);
+        copied.reason.rows = rows;
+        let core = coordinator(vec![copied]);
+        let step = core.copy_step(Some(&table), Some(std::slice::from_ref(&table)), NOW);
+        assert_eq!(step, is_given_up.then(|| CopyStep::GiveUp(table.clone())));
+        let next = core.without_copy(&table, &main, SequenceNumber(7));
+        let place = next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
+        assert_eq!(place, is_given_up.then_some((TableState::Ready, 5, 8)));
+    }
+}
+
+#[test]
+fn a_copy_is_given_up_for_a_table_that_the_task_leaves_out() {
+    let table = TableName::new("mysql", "t");
+    let core = coordinator(vec![TableStream { table: table.clone(), ..row("t", TO_COPY, &[]) }]);
+    assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::GiveUp(table)));
+}
