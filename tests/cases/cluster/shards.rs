@@ -1,6 +1,7 @@
 //! What an operator sees and types while shards are merged: the locks, each way to unlock, and single tables.
 //!
 //! Source `s1` has the schema `s1`, and `s2` has `s2`. Their tables of one name are merged in the schema `m`.
+//! So are the tables `part1`, `part2` and so on, as `m.part`. The schema `own` of `s1` is not merged.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
@@ -27,6 +28,9 @@ async fn shards() {
     cases.run("unlock after a change by hand", Box::pin(by_hand(&merge))).await;
     cases.run("unlock repeats a refused DDL", Box::pin(retried(&merge))).await;
     cases.run("one table is suspended and resumed", Box::pin(single(&merge))).await;
+    cases.run("a shard with a mistaken DDL is dropped", Box::pin(mistaken(&merge))).await;
+    cases.run("one statement drops a waiting and a missing shard", Box::pin(dropped_together(&merge))).await;
+    cases.run("tables that the source has lost are given up", Box::pin(given_up(&merge))).await;
     cases.run("an update adds tables", Box::pin(added(&merge))).await;
     cases.run("restored masters learn the lock again", Box::pin(restored(&mut merge))).await;
     cases.run("a source is declared gone", Box::pin(source_gone(&merge))).await;
@@ -110,7 +114,7 @@ async fn retried(merge: &Merge) -> Result<()> {
     merge.0.at_source(&["ALTER TABLE s1.retried ADD UNIQUE (v)", "ALTER TABLE s2.retried ADD UNIQUE (v)"]).await?;
     let lock = merge.lock("retried", "1062").await?;
     merge.0.at_target(&["DELETE FROM m.retried WHERE id = 99"]).await?;
-    merge.ok(&lock["command"].as_str().context("a command")?.replace("dmctl ", "").replace('\'', "")).await?;
+    merge.obey(&lock).await?;
     merge.settled("retried", "v").await?;
     ensure!(merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await.is_err(), "the key is missing");
     Ok(())
@@ -138,6 +142,57 @@ async fn single(merge: &Merge) -> Result<()> {
     says(&merge.ok("table resume merge `s1`.`single`").await?, &["waits for the worker"])?;
     merge.ok("resume-task merge").await?;
     merge.settled("single", "v").await
+}
+
+async fn mistaken(merge: &Merge) -> Result<()> {
+    merge.rename("s1", "part1").await?;
+    merge.0.at_source(&["DROP TABLE s1.part1", "UPDATE s2.part4 SET v = 40"]).await?;
+    let lock = merge.lock("part", "1 of 4").await?;
+    says(&lock["command"], &["--gone -s s1 -d s1 -t part1"])?;
+    merge.obey(&lock).await?;
+    let away = merge.away_table("s1", "part1", "SetAside").await?;
+    says(&merge.obey(&away).await?, &["is gone from the source"])?;
+    merge.target_has("SELECT v FROM m.part ORDER BY id", &["1", "2", "3", "40"].map(str::to_owned)).await?;
+    merge.back("`part").await
+}
+
+/// The row that `part2` gets between its ALTER and the DROP arrives.
+async fn dropped_together(merge: &Merge) -> Result<()> {
+    merge.rename("s1", "part2").await?;
+    merge.rename("s2", "part4").await?;
+    merge.0.at_source(&["DROP TABLE s1.part2, s1.part3"]).await?;
+    says(&merge.away_table("s1", "part3", "WaitingForLock").await?, &["`part2`", "only an unlock", "shard-ddl-lock"])?;
+    merge.obey(&merge.lock("part", "2 of 3").await?).await?;
+    let away = merge.away_table("s1", "part2", "SetAside").await?;
+    says(&away["command"], &["table copy merge s1.part3"])?;
+    merge.obey(&away).await?;
+    merge.target_has("SELECT w FROM m.part ORDER BY id", &["1", "2", "3", "40", "2", "40"].map(str::to_owned)).await?;
+    merge.back("`part").await
+}
+
+async fn given_up(merge: &Merge) -> Result<()> {
+    let tables = "SELECT table_name FROM information_schema.tables WHERE table_schema = 'own'";
+    // Replication has not read the RENAME when the table is suspended.
+    merge.ok("pause-task merge -s s1").await?;
+    merge.0.at_source(&["RENAME TABLE own.old TO own.new"]).await?;
+    merge.ok("table suspend merge own.old").await?;
+    merge.ok("resume-task merge -s s1").await?;
+    merge.away("s1", "own.new", "Suspended").await?;
+    merge.ok("table copy merge own.old").await?;
+    merge.back("`own`").await?;
+    merge.target_has(tables, &["new".to_owned()]).await?;
+    merge.target_has("SELECT id FROM own.new", &["7".to_owned()]).await?;
+
+    merge.ok("table suspend merge own.new").await?;
+    merge.0.at_source(&["INSERT INTO own.new VALUES (8)", "DROP DATABASE own", "UPDATE s1.alone SET v = 60"]).await?;
+    wait::until("the source to wait", SOON, || async {
+        says(&merge.ok("query-status merge -s s1").await?, &["schema is dropped next", "`table copy`"]).map(Some)
+    })
+    .await?;
+    merge.ok("table copy merge own.new").await?;
+    merge.settled("alone", "v").await?;
+    merge.back("`own`").await?;
+    merge.target_has(tables, &[]).await
 }
 
 async fn added(merge: &Merge) -> Result<()> {
@@ -206,21 +261,28 @@ impl Merge {
                 merge.0.at_source(&[&create, &format!("INSERT INTO {source}.{table} VALUES ({id}, {id})")]).await?;
             }
         }
+        for (id, source) in (1..).zip(["s1", "s1", "s1", "s2"]) {
+            let create = format!("CREATE TABLE {source}.part{id} (id INT PRIMARY KEY, v INT) SELECT {id} id, {id} v");
+            merge.0.at_source(&[&create]).await?;
+        }
+        merge.0.at_source(&["CREATE DATABASE own", "CREATE TABLE own.old (id INT PRIMARY KEY) SELECT 7 id"]).await?;
         merge.0.dmctl().ok(&["start-task", &merge.task_file(&[])?]).await?;
         merge.settled("listed", "v").await?;
         Ok(merge)
     }
 
-    /// The task takes in [`TABLES`] and `more`.
+    /// The task takes in [`TABLES`], `more`, the parts and the schema `own`.
     fn task_file(&self, more: &[&str]) -> Result<String> {
-        let (port, tables) = (self.0.target.port(), [&TABLES[..], more].concat().join("|"));
+        let (port, tables) = (self.0.target.port(), [&TABLES[..], more, &["part."]].concat().join("|"));
         let instances = SOURCES
-            .map(|id| format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m], syncer-thread: 2}}"));
-        let lists = SOURCES.map(|id| format!("{id}: {{do-tables: [{{db-name: {id}, tbl-name: '~^({tables})$'}}]}}"));
+            .map(|id| format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m, part], syncer-thread: 2}}"));
+        let lists = [("s1", ", {db-name: own, tbl-name: '*'}"), ("s2", "")]
+            .map(|(id, own)| format!("{id}: {{do-tables: [{{db-name: {id}, tbl-name: '~^({tables})$'}}{own}]}}"));
         let text = format!(
             "name: merge\ntask-mode: all\nshard-mode: pessimistic\n\
              target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
-             routes: {{m: {{schema-pattern: 's*', target-schema: m}}}}\n\
+             routes: {{m: {{schema-pattern: 's*', target-schema: m}}, \
+                       part: {{schema-pattern: 's*', table-pattern: 'part?', target-schema: m, target-table: part}}}}\n\
              mysql-instances: [{}]\nblock-allow-list: {{{}}}\n",
             instances.join(", "),
             lists.join(", ")
@@ -234,6 +296,11 @@ impl Merge {
 
     async fn ok(&self, line: &str) -> Result<Value> {
         self.0.dmctl().ok(&line.split(' ').collect::<Vec<_>>()).await
+    }
+
+    /// Types the command that a lock or a table shows.
+    async fn obey(&self, shown: &Value) -> Result<Value> {
+        self.ok(&shown["command"].as_str().context("a command")?.replace("dmctl ", "").replace('\'', "")).await
     }
 
     /// Renames the column `v` of one shard, and writes a row after that.
@@ -256,11 +323,22 @@ impl Merge {
 
     /// Waits until the table is away in this state, and returns its subtask's status.
     async fn away(&self, source: &str, table: &str, state: &str) -> Result<Value> {
-        wait::until(&format!("{source}.{table} to be {state}"), SOON, || async {
+        Ok(self.until_away(source, table, state).await?.0)
+    }
+
+    /// The same, but returns what the status says of the table.
+    async fn away_table(&self, source: &str, table: &str, state: &str) -> Result<Value> {
+        Ok(self.until_away(source, table, state).await?.1)
+    }
+
+    /// A table without a schema is in that of its source.
+    async fn until_away(&self, source: &str, table: &str, state: &str) -> Result<(Value, Value)> {
+        let (schema, table) = table.split_once('.').unwrap_or((source, table));
+        wait::until(&format!("{schema}.{table} to be {state}"), SOON, || async {
             let status = &self.ok(&format!("query-status merge -s {source}")).await?["sources"][0]["subTaskStatus"][0];
             let mut away = status["sync"]["awayTables"].as_array().into_iter().flatten();
-            ensure!(away.any(|it| it["table"] == format!("`{source}`.`{table}`") && it["state"] == state), "{status}");
-            Ok(Some(status.clone()))
+            let found = away.find(|it| it["table"] == format!("`{schema}`.`{table}`") && it["state"] == state);
+            Ok(Some((status.clone(), found.context(status.clone())?.clone())))
         })
         .await
     }
@@ -281,10 +359,15 @@ impl Merge {
         let select = |schema| format!("SELECT id, {column} FROM {schema}.{table}");
         let wanted = rows(&self.0.source, &format!("{} UNION ALL {} ORDER BY id", select("s1"), select("s2"))).await?;
         self.target_has(&format!("{} ORDER BY id", select("m")), &wanted).await?;
-        wait::until(&format!("{table} to be back"), SOON, || async {
+        self.back(&format!("`{table}`")).await
+    }
+
+    /// Waits until no command is pending, and neither the status nor a lock has this name in it.
+    async fn back(&self, name: &str) -> Result<()> {
+        wait::until(&format!("{name} to be back"), SOON, || async {
             let text = format!("{} {}", self.ok("query-status merge").await?, self.ok("shard-ddl-lock").await?);
             let n_idle = text.matches(r#""pendingTableCommands":"0""#).count();
-            ensure!(n_idle == SOURCES.len() && !text.contains(&format!("`{table}`")), "{text}");
+            ensure!(n_idle == SOURCES.len() && !text.contains(name), "{text}");
             Ok(Some(()))
         })
         .await

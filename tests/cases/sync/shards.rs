@@ -106,7 +106,7 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
         group.write().await?;
         if at == 0 {
             group.on(shard, "CREATE TABLE orders_7 LIKE orders_#; INSERT INTO orders_7 (id, g) VALUES (-7, 7)").await?;
-            group.until_away(0, "orders_7", AwayState::CatchingUp).await?;
+            group.until_away(0, "orders_7", AwayState::WaitingForLock).await?;
             group.fail_over(0).await?;
         }
     }

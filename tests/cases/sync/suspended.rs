@@ -89,6 +89,13 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     until_rows(&bench, "other", 2).await?;
     // This MySQL logs what a cascade changes, so there the parent need not wait for its child.
     until_rows(&bench, "parent", if bench.source.kind() == ServerKind::MariaDb { 2 } else { 1 }).await?;
+    // `b` is ready, but the RENAME needs `a`. The parent is ready, too.
+    let held = [("b", "a"), ("x", "a"), ("parent", "child")];
+    for (table, partner) in &held[..if bench.source.kind() == ServerKind::MariaDb { 3 } else { 2 }] {
+        until_suspended(&run, table, &format!("`{partner}` is away: an operator")).await?;
+        let wanted = format!("dmctl table resume t app.{partner} -s one");
+        run.until(&wanted, |view| view.away.iter().any(|it| it.table.table == *table && it.command == wanted)).await?;
+    }
     for table in ["child", "a"] {
         command(&run, table, TableAction::Resume).await?;
     }

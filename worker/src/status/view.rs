@@ -99,6 +99,8 @@ pub struct AwayTable {
     pub ddls: Vec<String>,
     /// What an operator can type.
     pub command: String,
+    /// It only waits for another table. State and command are those of that table.
+    pub is_held_back: bool,
 }
 
 /// In the order in which they are shown: the first two do not end without an operator.
@@ -231,7 +233,7 @@ impl StatusView {
     /// The tables that wait for a shard-DDL lock, by their target.
     pub fn waiting_by_target(&self) -> BTreeMap<&TableName, Vec<&AwayTable>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for table in self.away(AwayState::WaitingForLock) {
+        for table in self.away(AwayState::WaitingForLock).filter(|table| !table.is_held_back) {
             groups.entry(&table.target).or_default().push(table);
         }
         groups

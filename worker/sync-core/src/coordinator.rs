@@ -12,6 +12,7 @@ mod refusal;
 mod tests;
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -176,17 +177,9 @@ impl Coordinator {
 
     /// Gives all tables that are ready, with their partners, to a stream that has no table.
     pub fn catch_up(&self, stream: StreamId, now: UnixMillis) -> Option<CatchUp> {
-        let is_ready = |table: &TableName| self.rows.get(table).is_some_and(|row| self.is_ready(row, now));
-        let pairs = || self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)));
-        // A partner in the main stream is only missed by a DDL that names it.
-        let binds = |(row, partner): &(&TableStream, &TableName)| {
-            row.reason.state == TableState::AtJointDdl || self.stream_of(partner) != Some(StreamId::MAIN)
-        };
-        let bound = || pairs().filter(binds).map(|(row, partner)| (&row.table, partner));
-        let families = Families::new(bound().map(|(table, partner)| (table.clone(), partner.clone())));
-        let held = families.of(bound().flat_map(<[_; 2]>::from).filter(|table| !is_ready(table)));
+        let held = self.held_back(now);
         let mut ready: Vec<&TableStream> =
-            self.rows().filter(|row| self.is_ready(row, now) && !held.contains(&row.table)).collect();
+            self.rows().filter(|row| self.is_ready(row, now) && !held.contains_key(&row.table)).collect();
         let oldest = *ready.iter().min_by_key(|row| row.progress.start.number)?;
         let start = oldest.progress.start.clone();
         let has_several_orders = ready.iter().any(|row| row.progress.may_disagree_with(&start.source_uuid));
@@ -194,7 +187,7 @@ impl Coordinator {
         let is_passed = |row: &&TableStream| {
             has_several_orders && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
         };
-        let postponed = families.of(ready.iter().copied().filter(is_passed).map(|row| &row.table));
+        let postponed = self.bonds().of(ready.iter().copied().filter(is_passed).map(|row| &row.table));
         if postponed.contains(&oldest.table) {
             let why = "the source has failed over, and it has no common start with the tables that it needs".to_owned();
             return Some(CatchUp {
@@ -213,6 +206,37 @@ impl Coordinator {
             rows: ready.iter().map(applied).collect(),
             combines: ready.iter().any(|row| matches!(row.reason.state, TableState::DuplicateKey(_))),
         })
+    }
+
+    /// The tables that are ready and get no stream, each with the partner that it waits for. That may be a partner of a
+    /// partner. One that does not go on by itself comes first.
+    pub fn held_back(&self, now: UnixMillis) -> BTreeMap<TableName, TableName> {
+        let is_ready = |table: &TableName| self.rows.get(table).is_some_and(|row| self.is_ready(row, now));
+        let bonds = self.bonds();
+        let mut unready: Vec<&TableName> = bonds.tables().filter(|table| !is_ready(table)).collect();
+        unready.sort_by_key(|table| self.rows.get(table).is_none_or(TableStream::goes_on_by_itself));
+        let mut held = BTreeMap::new();
+        for partner in unready {
+            if !held.contains_key(partner) {
+                held.extend(bonds.of([partner]).into_iter().map(|table| (table, partner.clone())));
+            }
+        }
+        held.retain(|table, _| is_ready(table));
+        held
+    }
+
+    /// The tables that have to begin in one stream.
+    fn bonds(&self) -> Families {
+        let by_keys = LazyCell::new(|| self.families());
+        let binds = |(row, partner): &(&TableStream, &TableName)| match row.reason.state {
+            TableState::AtJointDdl => true,
+            // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
+            TableState::SetAside(_) if by_keys.neighbours(&row.table).is_empty() => false,
+            // A partner in the main stream is only missed by a DDL that names it.
+            _ => self.stream_of(partner) != Some(StreamId::MAIN),
+        };
+        let pairs = self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)));
+        Families::new(pairs.filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())))
     }
 
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {

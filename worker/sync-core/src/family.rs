@@ -33,6 +33,11 @@ impl Families {
         Self::new(pairs.filter(|(child, parent)| is_replicated(config, child) && is_replicated(config, parent)))
     }
 
+    /// All that have a connection.
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.0.keys()
+    }
+
     pub(crate) fn neighbours(&self, table: &TableName) -> &[TableName] {
         self.0.get(table).map_or(&[], Vec::as_slice)
     }

@@ -116,6 +116,19 @@ impl TableStream {
         matches!(self.reason.state, TableState::Copy { .. })
     }
 
+    /// False if it waits for an operator, or for a lock that may need one.
+    pub(crate) fn goes_on_by_itself(&self) -> bool {
+        !self.reason.is_paused
+            && match self.reason.state {
+                TableState::AtShardDdl(_) | TableState::Refused(_) | TableState::SetAside(_) => false,
+                TableState::Applied(_)
+                | TableState::Ready
+                | TableState::AtJointDdl
+                | TableState::DuplicateKey(_)
+                | TableState::Copy { .. } => true,
+            }
+    }
+
     #[must_use]
     pub fn with_state(mut self, state: TableState) -> Self {
         self.reason.state = state;

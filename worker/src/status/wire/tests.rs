@@ -217,6 +217,7 @@ fn of_many_tables_that_are_away_those_come_first_that_need_an_operator() {
         position: BinlogPosition::new("bin.000001", 4),
         ddls: vec!["é".repeat(5_000)],
         command: String::new(),
+        is_held_back: n < 4,
     };
     let view = view(UnitView::Sync(SyncView {
         away: (0..2_000).map(table).collect(),
@@ -230,5 +231,5 @@ fn of_many_tables_that_are_away_those_come_first_that_need_an_operator() {
         ("`s`.`t1999`", "1970-01-01T00:00:01Z")
     );
     assert_eq!((sync.blocking_dd_ls[0].chars().count(), sync.synced), (1_001, false));
-    assert_eq!(status(&id(), &view, UnixMillis(0)).unresolved_ddl_lock_id, "shop-`all`.`t0`");
+    assert_eq!(status(&id(), &view, UnixMillis(0)).unresolved_ddl_lock_id, "shop-`all`.`t1`");
 }

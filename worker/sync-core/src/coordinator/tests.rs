@@ -136,3 +136,37 @@ fn a_copy_is_given_up_for_a_table_that_the_task_leaves_out() {
     let core = coordinator(vec![TableStream { table: table.clone(), ..row("t", TO_COPY, &[]) }]);
     assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::GiveUp(table)));
 }
+
+/// Who waits for whom, as `table<partner`.
+fn held_back(rows: Vec<TableStream>) -> String {
+    let held = coordinator(rows).held_back(NOW);
+    Vec::from_iter(held.iter().map(|(table, partner)| format!("{}<{}", table.table, partner.table))).join(" ")
+}
+
+#[test]
+fn a_table_that_is_ready_names_the_partner_that_needs_an_operator() {
+    let chain = |last| {
+        vec![
+            row("a", TableState::Applied(StreamId::CATCH_UP[0]), &[]),
+            row("b", TableState::AtJointDdl, &["a", "b", "c"]),
+            row("c", TableState::Ready, &["d"]),
+            row("free", TableState::Ready, &["in_main"]),
+            last,
+        ]
+    };
+    let mut paused = row("d", TableState::Ready, &[]);
+    assert_eq!(held_back(chain(paused.clone())), "b<a c<a d<a");
+    paused.reason.is_paused = true;
+    for last in [paused, row("d", refused(), &[]), row("d", TableState::SetAside(String::new()), &[])] {
+        assert_eq!(held_back(chain(last)), "b<d c<d");
+    }
+}
+
+#[test]
+fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl() {
+    let set_aside = |table, partners| row(table, TableState::SetAside(String::new()), partners);
+    let (shard, child) = (set_aside("m2", &["m1", "m2"]), set_aside("child", &["parent"]));
+    assert_eq!(held_back(vec![shard.clone(), row("m1", TableState::Ready, &[])]), "");
+    assert_eq!(held_back(vec![shard, row("m1", TableState::AtJointDdl, &["m1", "m2"])]), "m1<m2");
+    assert_eq!(held_back(vec![child, row("parent", TableState::Ready, &[])]), "parent<child");
+}

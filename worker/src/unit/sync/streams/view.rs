@@ -55,8 +55,9 @@ impl Streams {
     fn show(&mut self) {
         let Some(main) = self.running.get(&StreamId::MAIN) else { return };
         let source = self.source_end.borrow().clone();
-        let away: Vec<AwayTable> =
-            self.core.rows().filter(|it| it.is_away()).map(|it| self.describe(it, &source)).collect();
+        let held = self.core.held_back(clock::wall());
+        let away = self.core.rows().filter(|it| it.is_away());
+        let away: Vec<AwayTable> = away.map(|it| self.describe(it, held.get(&it.table), &source)).collect();
         let mut status = main.status.clone();
         if let Some((number, location)) =
             self.oldest_away().filter(|(number, _)| *number <= status.reached.low_watermark)
@@ -86,8 +87,8 @@ impl Streams {
         });
     }
 
-    fn describe(&self, row: &TableStream, source: &SourceEnd) -> AwayTable {
-        let (state, mut reason, command) = self.explain(row);
+    fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
+        let (state, mut reason, command) = held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
         let position = self.place(row).1.position.clone();
         let needs_log = !row.is_to_copy() && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
         match source.files.iter().position(|file| file.name == position.file) {
@@ -108,13 +109,33 @@ impl Streams {
             position,
             ddls: if let TableState::AtShardDdl(ddl) = &row.reason.state { ddl.statements.clone() } else { Vec::new() },
             command,
+            is_held_back: held_by.is_some(),
         }
+    }
+
+    /// What ends the partner's wait also ends that of the table which it holds back.
+    fn explain_partner(&self, partner: &TableName) -> (AwayState, String, String) {
+        let together = format!("it goes on together with {partner}, because of a foreign key or a DDL");
+        let Some(row) = self.core.row(partner).filter(|row| row.is_away()) else {
+            return (AwayState::CatchingUp, together, String::new());
+        };
+        let (state, reason, command) = self.explain(row);
+        let circle = if state == AwayState::WaitingForLock {
+            "If the lock waits for this table, only an unlock ends the wait. "
+        } else {
+            ""
+        };
+        (state, format!("{together}. {circle}{partner} is away: {reason}"), command)
+    }
+
+    fn command(&self, verb: &str, TableName { schema, table }: &TableName) -> String {
+        let id = &self.ownership.context.id;
+        format!("dmctl table {verb} {} {schema}.{table} -s {}", id.task, id.source)
     }
 
     /// The state, the reason, and what an operator can type.
     fn explain(&self, row: &TableStream) -> (AwayState, String, String) {
-        let (id, TableName { schema, table }) = (&self.ownership.context.id, &row.table);
-        let command = |verb: &str| format!("dmctl table {verb} {} {schema}.{table} -s {}", id.task, id.source);
+        let (id, command) = (&self.ownership.context.id, |verb| self.command(verb, &row.table));
         match &row.reason.state {
             TableState::SetAside(why) => (AwayState::SetAside, why.clone(), command("copy")),
             _ if row.reason.is_paused => {
@@ -124,13 +145,7 @@ impl Streams {
                 (AwayState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
             }
             TableState::Ready | TableState::AtJointDdl => {
-                let partners: Vec<String> =
-                    row.reason.partners.iter().filter(|it| **it != row.table).map(ToString::to_string).collect();
-                let reason = match partners.as_slice() {
-                    [] => "it waits for a catch-up stream".to_owned(),
-                    _ => format!("it goes on together with {}, because of a foreign key or a DDL", partners.join(", ")),
-                };
-                (AwayState::CatchingUp, reason, String::new())
+                (AwayState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new())
             }
             TableState::AtShardDdl(_) => {
                 let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
