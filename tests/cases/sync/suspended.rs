@@ -1,13 +1,15 @@
 //! Tables that an operator or a refusal suspends while the others go on.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dm_model::TableName;
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use dm_worker::{assignment::TableAction, status::AwayState};
+use mysql_async::prelude::Queryable;
 
 use crate::{
     fixture::{Bench, Run},
     on_pairs,
+    waiting::reader,
 };
 
 async fn script(bench: &Bench, script: &str) -> Result<()> {
@@ -27,6 +29,10 @@ async fn until_suspended(run: &Run, table: &str, reason: &str) -> Result<()> {
             .any(|it| it.table.table == table && it.state == AwayState::Suspended && it.reason.contains(reason))
     })
     .await
+}
+
+async fn until_blocked(run: &Run, text: &str) -> Result<()> {
+    run.until(text, |view| view.blocked_on.as_ref().is_some_and(|it| it.contains(text))).await
 }
 
 async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
@@ -111,10 +117,7 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
         script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
         run.abort().await;
         run = bench.begin().await?;
-        run.until("the schema waits", |view| {
-            view.blocked_on.as_ref().is_some_and(|it| it.contains("schema is dropped"))
-        })
-        .await?;
+        until_blocked(&run, "schema is dropped").await?;
         command(&run, "a", way_out).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
@@ -122,6 +125,38 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
 }
 
 on_pairs!(what_depends_on_a_suspended_table_waits_with_it:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+async fn a_table_waits_alone_for_its_running_ddl(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(&bench, "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT)").await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "app.a").await?;
+    script(&bench, "ALTER TABLE a ADD UNIQUE (v)").await?;
+    let megabyte = |id| format!("INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20))");
+    script(&bench, &(1..=50).map(megabyte).collect::<Vec<_>>().join("; ")).await?;
+    script(&bench, "UPDATE a SET big = '' WHERE id = 1; INSERT INTO other VALUES (1)").await?;
+    until_blocked(&run, "(ALTER TABLE a ADD UNIQUE (v))").await?;
+    until_blocked(&run, "`dmctl table suspend t app.a -s one` and then `dmctl table resume t app.a -s one`").await?;
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.other").await? == 0, "the source did not wait");
+    for action in [TableAction::Suspend, TableAction::Resume] {
+        command(&run, "a", action).await?;
+    }
+    run.until("a catch-up stream has the DDL", |view| !view.away.is_empty() && !view.running_ddls.is_empty()).await?;
+    script(&bench, "INSERT INTO other VALUES (2)").await?;
+    until_rows(&bench, "other", 2).await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle(&run).await?;
+    let n_keys = "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND column_name = 'v'";
+    ensure!(bench.number_on_target(n_keys).await? == 1, "the DDL has not run exactly once");
+    ensure!(bench.number_on_target("SELECT SUM(LENGTH(big)) FROM app.a").await? == 49 << 20);
+    until_rows(&bench, "a", 50).await?;
+    run.drain().await
+}
+
+on_pairs!(a_table_waits_alone_for_its_running_ddl:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

@@ -13,7 +13,7 @@ use crate::{fixture::Bench, on_pairs};
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Holds the metadata lock of a target table until it is dropped or rolled back.
-async fn reader(bench: &Bench, table: &str) -> Result<Conn> {
+pub(crate) async fn reader(bench: &Bench, table: &str) -> Result<Conn> {
     let mut reader = bench.target.connect().await?;
     reader.query_drop("BEGIN").await?;
     reader.query_drop(format!("SELECT * FROM {table}")).await?;

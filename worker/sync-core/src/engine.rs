@@ -27,7 +27,7 @@ pub use self::{
     ddl::{MergedStep, merged_steps},
     input::{DdlOutcome, Input},
     look_ahead::LookAhead,
-    status::{Blocked, Counters, Lag, Status},
+    status::{AwaitedDdl, Blocked, Counters, Lag, Status},
     streams::{DdlId, Held},
 };
 use self::{

@@ -17,12 +17,13 @@ use dm_model::UnixMillis;
 
 pub(super) use self::dispatch::IdleProgress;
 use super::{
-    Blocked, Command, Config, Counters, Reached, Start,
+    AwaitedDdl, Blocked, Command, Config, Counters, Reached, Start,
     reader::{Ddl, Numbered, Read, Work},
 };
 use crate::{
     appliers::{Appliers, n_used},
     batch::{Metadata, ObsoleteVersions, StoredStructure},
+    catalog::is_replicated,
     ddl_scope::DdlScope,
     graph::{Graph, Relaxed, TransactionLoad},
     keys::ddl_key,
@@ -164,6 +165,30 @@ impl Committer {
         // If nothing is in flight, waiting would free no space, so the transaction is read to its end.
         let is_full = self.n_bytes > 0 && self.n_bytes + n_bytes >= self.config.limits.memory_bytes;
         is_full.then_some(Blocked::Memory)
+    }
+
+    /// The running DDL that causes this wait. While rows are being written, their commit may end the wait as well.
+    pub(super) fn awaited_ddl(&self, blocked: &Blocked) -> Option<AwaitedDdl> {
+        const MAX_CHARS: usize = 200;
+        let changed = if let Blocked::Ddl(target) = blocked { Some(target) } else { None };
+        let is_full = matches!(blocked, Blocked::Memory | Blocked::TooFarAhead);
+        if !(is_full || changed.is_some()) || self.appliers.n_with_batches() > 0 {
+            return None;
+        }
+        let running = self.ddls.iter().filter(|(number, _)| self.appliers.applier_of_ddl(**number).is_some());
+        // An index holds back rows only through a later DDL of its table.
+        let (_, ddl) = running.min_by_key(|(_, ddl)| {
+            let changes_it = ddl.pieces.iter().flat_map(|part| &part.targets).any(|target| Some(target) == changed);
+            (!changes_it, ddl.scope == DdlScope::Index)
+        })?;
+        let sql = &ddl.origin_sql;
+        Some(AwaitedDdl {
+            statement: sql
+                .char_indices()
+                .nth(MAX_CHARS)
+                .map_or_else(|| sql.clone(), |(end, _)| format!("{}…", &sql[..end])),
+            table: ddl.tables.iter().find(|table| is_replicated(&self.config, table)).cloned(),
+        })
     }
 
     /// The next command, in order.

@@ -36,6 +36,7 @@ fn status(location: Location) -> Status {
         safe_mode: false,
         prepared: Vec::new(),
         blocked_on: None,
+        awaited_ddl: None,
         stopping: None,
     }
 }

@@ -9,7 +9,7 @@ use dm_model::{
 };
 use dm_runtime::clock;
 use dm_sync_core::{
-    engine::Status,
+    engine::{AwaitedDdl, Status},
     table_stream::{TableState, TableStream},
 };
 use tokio::time::timeout;
@@ -73,6 +73,7 @@ impl Streams {
         );
         let mut running_ddls = self.lock.running_ddls.texts();
         running_ddls.extend(self.running.values().flat_map(|handle| handle.running_ddls.clone()));
+        let awaited_ddl = status.awaited_ddl.as_ref().map(|ddl| self.explain_ddl(ddl));
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
@@ -81,10 +82,21 @@ impl Streams {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
                     (sync.remaining_bytes, sync.remaining_seconds) = (None, None);
                 }
+                sync.blocked_on = awaited_ddl.or(sync.blocked_on.take());
                 (sync.running_ddls, sync.away) = (running_ddls, away);
             }
             view.consumed_operators = used;
         });
+    }
+
+    /// What the main stream waits for. After the two commands, a catch-up stream waits instead.
+    fn explain_ddl(&self, AwaitedDdl { statement, table }: &AwaitedDdl) -> String {
+        let Some(table) = table else { return format!("a DDL in the target ({statement}); all tables stand still") };
+        let (suspend, resume) = (self.command("suspend", table), self.command("resume", table));
+        format!(
+            "a DDL of {table} in the target ({statement}); all tables stand still. `{suspend}` and then `{resume}` let the \
+             others go on"
+        )
     }
 
     fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
