@@ -160,3 +160,30 @@ on_pairs!(a_table_waits_alone_for_its_running_ddl:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
+
+/// The tables cannot return before the DROP DATABASE, because the main stream has committed a transaction after it.
+async fn a_drop_database_gets_more_tables_than_there_are_catch_up_streams(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(&bench, "CREATE TABLE a (id INT); CREATE TABLE b (id INT); CREATE TABLE c (id INT)").await?;
+    script(&bench, "CREATE DATABASE kept; CREATE TABLE kept.t (id INT)").await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "app.a").await?;
+    bench.on_source(&["DROP DATABASE app", "INSERT INTO kept.t VALUES (1)"]).await?;
+    let sql = "SELECT COUNT(*) FROM kept.t";
+    wait::until(sql, LIMIT, || async { Ok((bench.number_on_target(sql).await? == 1).then_some(())) }).await?;
+    for table in ["a", "b", "c"] {
+        command(&run, table, TableAction::Suspend).await?;
+    }
+    for table in ["a", "b", "c"] {
+        until_blocked(&run, &format!("`{table}`, because its schema is dropped")).await?;
+        command(&run, table, TableAction::Resume).await?;
+    }
+    reader.query_drop("ROLLBACK").await?;
+    script(&bench, "CREATE TABLE c (n INT); INSERT INTO c VALUES (2)").await?;
+    bench.settle_same(&run, &["app", "kept"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_drop_database_gets_more_tables_than_there_are_catch_up_streams:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
