@@ -9,8 +9,8 @@ use dm_model::TableName;
 
 use crate::route::Router;
 
-/// The extracted columns of a route, with their values.
-type ShardMark = Vec<(String, String)>;
+/// The extracted columns of a route, with their values as a target may compare them.
+type ShardMark = BTreeMap<String, String>;
 
 /// The tables of one source, by target table and mark.
 #[derive(Debug, Default)]
@@ -26,8 +26,7 @@ pub struct OtherWriters {
 impl ShardMarks {
     /// Repeating it has no effect.
     pub fn add(&mut self, table: &TableName, target: &TableName, mark: &[(String, String)]) {
-        // The target's collation may ignore case.
-        let mark = mark.iter().map(|(column, value)| (column.clone(), value.to_lowercase())).collect();
+        let mark = mark.iter().map(|(column, value)| (column.to_lowercase(), comparable(value))).collect();
         self.0.entry(target.clone()).or_default().entry(mark).or_default().insert(table.clone());
     }
 
@@ -38,6 +37,55 @@ impl ShardMarks {
         let is_alone_here = marks.len() == 1 && !others.in_this_source;
         alike.len() == 1
             && (is_alone_here || !mark.is_empty())
+            && marks.keys().all(|other| other == mark || !selects(mark, other))
             && (!others.in_other_sources || router.extracts_source(table))
+    }
+}
+
+/// A collation may ignore case. In a column of numbers `01` is 1, and an empty text is 0.
+fn comparable(value: &str) -> String {
+    let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number { value.trim_start_matches('0').to_owned() } else { value.to_lowercase() }
+}
+
+/// Whether a condition on `mark` may find rows that were written with `other`. A column that `other` does not fill has its
+/// default, which is taken to be NULL, empty or 0.
+fn selects(mark: &ShardMark, other: &ShardMark) -> bool {
+    mark.iter().all(|(column, value)| other.get(column).map_or("", String::as_str) == value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Which of two shards can be told from the other. A mark is written as `column=value …`.
+    fn apart(shards: [&str; 2]) -> [bool; 2] {
+        let (target, mut marks) = (TableName::new("s", "all"), ShardMarks::default());
+        let tables = ["a", "b"].map(|name| TableName::new("s", name));
+        for (table, text) in tables.iter().zip(shards) {
+            let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+            marks.add(table, &target, &pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>());
+        }
+        let others = OtherWriters { in_this_source: true, in_other_sources: false };
+        tables.map(|table| marks.tell_apart(&Router::default(), &table, &target, others))
+    }
+
+    #[test]
+    fn a_mark_must_not_find_the_rows_of_another_shard() {
+        for (shards, expected) in [
+            (["t=1", "t=2"], [true, true]),
+            (["t=1", "t=1"], [false, false]),
+            (["t=1", "t=1 s=x"], [false, true]),
+            (["t=1", "t=2 s=x"], [true, true]),
+            (["t=1 s=x", "s=x t=1"], [false, false]),
+            (["t=a", "T=A"], [false, false]),
+            (["t=1", "t=01"], [false, false]),
+            (["t=1", "t=10"], [true, true]),
+            (["t=1", ""], [true, false]),
+            (["t=0", ""], [false, false]),
+            (["t=", "s=x"], [false, true]),
+        ] {
+            assert_eq!(apart(shards), expected, "{shards:?}");
+        }
     }
 }

@@ -102,9 +102,7 @@ impl DueTable {
         let (mut marks, mut in_this_source) = (ShardMarks::default(), self.is_merged);
         for shard in known.iter().chain([table]) {
             let routed = config.router.route_table(shard, config.source.as_str());
-            let Some(mut routed) = routed.ok().filter(|routed| routed.table == *target) else { continue };
-            // The target may compare them without case.
-            routed.extracted.iter_mut().for_each(|(_, value)| *value = value.to_lowercase());
+            let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else { continue };
             marks.add(shard, target, &routed.extracted);
             in_this_source |= shard != table;
         }

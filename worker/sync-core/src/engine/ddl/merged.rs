@@ -129,7 +129,7 @@ impl Judge<'_> {
         let Config { router, source, merges, .. } = self.config;
         let mark = |table: &TableName| {
             let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
-            Some(routed.extracted).filter(|columns| !columns.is_empty())
+            Some(routed.extracted)
         };
         let mut marks = ShardMarks::default();
         for (shard, mark) in self.structures.names().chain([table]).filter_map(|it| Some((it, mark(it)?))) {
