@@ -206,7 +206,7 @@ impl TaskConfig {
         let others = self.instances.iter().filter(|instance| instance.source_id != *source);
         // without `case-sensitive` in the task, the other source's own configuration decides
         let case = self.case_sensitive.then_some(CaseSensitivity::Sensitive);
-        let rules = others.map(|instance| (&instance.block_allow_list, instance.routes.as_slice()));
+        let rules = others.map(|it| (&it.source_id, &it.block_allow_list, it.routes.as_slice()));
         Ok(OtherSources::compile(rules, case)?)
     }
 }

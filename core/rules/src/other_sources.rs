@@ -2,7 +2,7 @@
 //!
 //! Says what rules allow, not what a source has: that is somebody else's question.
 
-use dm_model::TableName;
+use dm_model::{SourceId, TableName};
 
 use crate::{
     CaseSensitivity, Error,
@@ -12,7 +12,15 @@ use crate::{
 
 /// Compiled rules of sources that are not ours. The default has none.
 #[derive(Debug, Clone, Default)]
-pub struct OtherSources(Vec<(BlockAllowList, Router)>);
+pub struct OtherSources(Vec<SourceRules>);
+
+/// The rules of one source, read with or without case.
+#[derive(Debug, Clone)]
+pub struct SourceRules {
+    pub source: SourceId,
+    pub allowed: BlockAllowList,
+    pub router: Router,
+}
 
 impl OtherSources {
     /// `case`: `None` where each source decides by itself whether case counts. Then both ways of reading its rules do.
@@ -20,7 +28,7 @@ impl OtherSources {
     /// # Errors
     /// A rule that does not compile.
     pub fn compile<'a>(
-        sources: impl IntoIterator<Item = (&'a block_allow::Rule, &'a [route::Rule])>,
+        sources: impl IntoIterator<Item = (&'a SourceId, &'a block_allow::Rule, &'a [route::Rule])>,
         case: Option<CaseSensitivity>,
     ) -> Result<Self, Error> {
         let cases = match &case {
@@ -28,22 +36,28 @@ impl OtherSources {
             None => &[CaseSensitivity::Sensitive, CaseSensitivity::Insensitive],
         };
         let mut compiled = Vec::new();
-        for (allowed, routes) in sources {
+        for (source, allowed, routes) in sources {
             for case in cases {
-                compiled.push((BlockAllowList::compile(allowed, *case)?, Router::compile(routes, *case)?));
+                let (allowed, router) = (BlockAllowList::compile(allowed, *case)?, Router::compile(routes, *case)?);
+                compiled.push(SourceRules { source: source.clone(), allowed, router });
             }
         }
         Ok(Self(compiled))
     }
 
+    /// Empty in a task with one source.
+    pub fn rules(&self) -> &[SourceRules] {
+        &self.0
+    }
+
     /// How one of them can come to a table of the target.
     pub fn way_to(&self, target: &TableName) -> Reachability {
-        self.0.iter().map(|(allowed, router)| router.way_to(target, allowed)).max().unwrap_or(Reachability::None)
+        self.0.iter().map(|it| it.router.way_to(target, &it.allowed)).max().unwrap_or(Reachability::None)
     }
 
     /// The same for a schema of the target.
     pub fn way_to_schema(&self, target: &str) -> Reachability {
-        self.0.iter().map(|(allowed, router)| router.way_to_schema(target, allowed)).max().unwrap_or(Reachability::None)
+        self.0.iter().map(|it| it.router.way_to_schema(target, &it.allowed)).max().unwrap_or(Reachability::None)
     }
 }
 
@@ -60,7 +74,8 @@ mod tests {
             target_schema: "crm".to_owned(),
             ..route::Rule::default()
         };
-        let sources = [(&shop, &[][..]), (&other, std::slice::from_ref(&route))];
+        let [one, two] = ["one", "two"].map(|id| SourceId::parse(id).unwrap());
+        let sources = [(&one, &shop, &[][..]), (&two, &other, std::slice::from_ref(&route))];
         let others = OtherSources::compile(sources, None).unwrap();
         assert_eq!(others.way_to(&TableName::new("shop", "t")), Reachability::SameName);
         assert_eq!(others.way_to(&TableName::new("crm", "t")), Reachability::Route);

@@ -18,6 +18,10 @@ fn subtask(source: &Server, id: &str, target: &Server) -> Subtask {
          routes: {{r: {{schema-pattern: app, table-pattern: \"orders_*\", target-schema: app, target-table: orders}}}}\n",
         target.port()
     );
+    of_task(task, source, id)
+}
+
+fn of_task(task: String, source: &Server, id: &str) -> Subtask {
     let from = format!("source-id: {id}\nfrom: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n", source.port());
     Subtask::new(task, from)
 }
@@ -87,5 +91,72 @@ async fn only_what_another_source_shares_is_kept_from_ddl() -> Result<()> {
     one.execute(&["ALTER TABLE app.orders_1 ADD COLUMN v INT"]).await?;
     let failure = first.failure().await?;
     ensure!(failure.report.code == 60021, "{failure:?}");
+    second.drain().await?;
+    schemas_with_one_target(&one, &two, &target).await
+}
+
+/// An incremental task: the schemas `a` of one source and `b` of the other go to `ab`. Only the table `quiet` is in both.
+async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) -> Result<()> {
+    let fill = |table: &str, id: u32| format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT {id} AS id");
+    for (server, schema, tables) in [
+        (one, "a", &["a.emptied", "a.changed", "a.unseen", "a.quiet", "a.moved"][..]),
+        (two, "b", &["b.own", "b.quiet"]),
+        (target, "ab", &["ab.emptied", "ab.changed", "ab.unseen", "ab.own", "ab.quiet", "app.moved"]),
+    ] {
+        server.execute(&[&format!("CREATE DATABASE {schema}")]).await?;
+        for table in tables {
+            server.execute(&[&fill(table, 1)]).await?;
+        }
+    }
+    let mut instances = String::new();
+    for (server, id) in [(one, "one"), (two, "two")] {
+        let end = end_of_log(server).await?.position;
+        let meta = format!("{{binlog-name: {}, binlog-pos: {}}}", end.file, end.offset);
+        instances += &format!("  - {{source-id: {id}, block-allow-list: b, route-rules: [a, b, m], meta: {meta}}}\n");
+    }
+    let task = format!(
+        "name: i\ntask-mode: incremental\nmeta-schema: dm_meta\n\
+         target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
+         mysql-instances:\n{instances}block-allow-list: {{b: {{do-dbs: [a, b]}}}}\n\
+         routes:\n  a: {{schema-pattern: a, target-schema: ab}}\n  b: {{schema-pattern: b, target-schema: ab}}\n  \
+         m: {{schema-pattern: a, table-pattern: moved, target-schema: app}}\n",
+        target.port()
+    );
+    let check = async |expected: &[(&str, u64)]| {
+        for (what, expected) in expected {
+            let found = target.number(&format!("SELECT {what}")).await?;
+            ensure!(found == *expected, "{what}: {found} instead of {expected}");
+        }
+        Ok(())
+    };
+
+    // The other source has not begun, so nobody knows its tables. It never writes.
+    one.execute(&[
+        "TRUNCATE a.quiet",
+        "TRUNCATE a.emptied",
+        "ALTER TABLE a.changed ADD COLUMN v INT",
+        "INSERT INTO a.changed VALUES (2, 2)",
+    ])
+    .await?;
+    let failure = of_task(task.clone(), one, "one").run(1)?.failure().await?;
+    ensure!(failure.report.code == 60037 && failure.report.message.contains("source two"), "{failure:?}");
+    let (first, second) = (of_task(task.clone(), one, "one").run(2)?, of_task(task.clone(), two, "two").run(1)?);
+    settle(one, &first).await?;
+    check(&[("COUNT(*) FROM ab.quiet", 1), ("COUNT(*) FROM ab.emptied", 0), ("SUM(v) FROM ab.changed", 2)]).await?;
+
+    // The next owner has seen no row of these tables.
+    first.drain().await?;
+    one.execute(&["DROP DATABASE a", "CREATE DATABASE a", &fill("a.unseen", 7), &fill("a.moved", 7)]).await?;
+    let first = of_task(task, one, "one").run(3)?;
+    settle(one, &first).await?;
+    check(&[
+        ("SUM(id) FROM ab.unseen", 7),
+        ("SUM(id) FROM app.moved", 7),
+        ("COUNT(*) FROM information_schema.tables WHERE table_schema = 'ab' AND table_name = 'changed'", 0),
+        ("COUNT(*) FROM ab.quiet", 1),
+        ("COUNT(*) FROM ab.own", 1),
+    ])
+    .await?;
+    first.drain().await?;
     second.drain().await
 }

@@ -176,6 +176,21 @@ impl Catalog {
         self.routes.remove(table);
     }
 
+    /// As [`source_gone`](Self::source_gone), for all tables of a schema.
+    pub fn source_schema_gone(&mut self, schema: &str) {
+        self.routes.retain(|table, _| table.schema != schema);
+    }
+
+    /// The replicated tables of a source schema, as far as they are known.
+    pub fn tables_of<'a>(&'a self, schema: &'a str) -> impl Iterator<Item = &'a Routed> {
+        self.replicated().filter(move |routed| routed.source.schema == schema)
+    }
+
+    /// The known source tables that go to a target table.
+    pub fn shards_of<'a>(&'a self, target: &'a TableName) -> impl Iterator<Item = &'a Routed> {
+        self.replicated().filter(move |routed| routed.target == *target)
+    }
+
     /// The structure that was kept for rows with this table map.
     pub fn structure(&self, source: &TableName, map: &Arc<dm_binlog::MappedTable>) -> Option<&Arc<Table>> {
         self.structures.get(source).filter(|(_, kept)| Arc::ptr_eq(kept, map)).map(|(structure, _)| structure)
@@ -216,20 +231,20 @@ impl Catalog {
 
     /// True when another known source table has the same target.
     pub fn is_shared(&self, source: &TableName, target: &TableName) -> bool {
-        self.merged.contains(target)
-            || self.routes.iter().any(|(other, route)| match route {
-                Route::Ignored => false,
-                Route::To(routed) => other != source && routed.target == *target,
-            })
+        self.merged.contains(target) || self.shards_of(target).any(|routed| routed.source != *source)
     }
 
     /// True when a table of another known source schema has the same target schema.
     pub fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
         self.merged.iter().any(|table| table.schema == target)
-            || self.routes.values().any(|route| match route {
-                Route::Ignored => false,
-                Route::To(routed) => routed.source.schema != schema && routed.target.schema == target,
-            })
+            || self.replicated().any(|routed| routed.source.schema != schema && routed.target.schema == target)
+    }
+
+    fn replicated(&self) -> impl Iterator<Item = &Routed> {
+        self.routes.values().filter_map(|route| match route {
+            Route::Ignored => None,
+            Route::To(routed) => Some(&**routed),
+        })
     }
 
     fn resource(&mut self, name: (String, Option<String>)) -> Resource {

@@ -123,6 +123,8 @@ impl Default for Limits {
 pub struct Merges {
     /// Targets of several tables of this source.
     pub targets: BTreeSet<TableName>,
+    /// Replicated tables that the source had when the subtask started, and that had no stored structure. Spelled as in the binlog.
+    pub unseen: Vec<TableName>,
     /// Where tables of the task's other sources can go.
     pub others: OtherSources,
     /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.

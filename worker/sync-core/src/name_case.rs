@@ -18,7 +18,12 @@ pub struct Spelling {
 
 impl Spelling {
     pub fn new(config: &Config) -> Self {
-        Self { case_sensitive: config.case_sensitive }
+        Self::with_case(config.case_sensitive)
+    }
+
+    /// See [`Config::case_sensitive`].
+    pub fn with_case(case_sensitive: bool) -> Self {
+        Self { case_sensitive }
     }
 
     /// The name under which the source logs rows.

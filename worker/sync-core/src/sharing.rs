@@ -1,12 +1,14 @@
 //! Whether other sources of the task have tables that go to the same place in the target.
 //!
-//! Rules tell where their tables can go. Where a table of the same name would simply keep its name, they do not tell whether there is
-//! one: the target's progress tables do. They are asked for each DDL anew, since other sources get and lose tables at any time.
+//! Rules tell where their tables can go, but not whether there are any: the target's meta tables do. They are read for each DDL
+//! anew, since other sources get and lose tables at any time. Only with `shard-mode` a route is enough, because shards may come later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::TableName;
-use dm_rules::{OtherSources, route::Reachability};
+use dm_model::{SourceId, TableName};
+use dm_rules::{OtherSources, other_sources::SourceRules, route::Reachability};
+
+use crate::config::Merges;
 
 /// What a DDL changes in the target.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,14 +29,23 @@ impl Sharing {
     pub fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
         match way(others, object) {
             Reachability::None => false,
-            Reachability::SameName => self.answers.get(object).copied().unwrap_or(true),
-            Reachability::Route => true,
+            Reachability::SameName | Reachability::Route => self.answers.get(object).copied().unwrap_or(true),
         }
     }
 
-    /// Whether only an answer tells, and none has come.
+    /// Whether a cascade needs an answer, and none has come. As in the precheck, a route is enough for it.
     pub fn is_unknown(&self, others: &OtherSources, object: &TargetObject) -> bool {
         way(others, object) == Reachability::SameName && !self.answers.contains_key(object)
+    }
+
+    /// Whether a DDL needs an answer, and none has come.
+    pub fn is_unknown_to_ddl(&self, merges: &Merges, object: &TargetObject) -> bool {
+        let needs_answer = match way(&merges.others, object) {
+            Reachability::None => false,
+            Reachability::SameName => true,
+            Reachability::Route => !merges.is_sharded,
+        };
+        needs_answer && !self.answers.contains_key(object)
     }
 
     /// Notes that somebody is asked. False when that was so already.
@@ -59,9 +70,112 @@ impl Sharing {
     }
 }
 
+/// The tables that a source has stored in the target's meta tables. False: the table is gone.
+pub type SourceTables = BTreeMap<TableName, bool>;
+
+/// Where the tables of the other sources go.
+#[derive(Debug)]
+pub struct OtherTargets<'a> {
+    /// In lower case: the target may ignore case.
+    used: BTreeSet<TargetObject>,
+    not_begun: Vec<&'a SourceRules>,
+    is_copied: bool,
+}
+
+impl<'a> OtherTargets<'a> {
+    /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a full copy.
+    pub fn new(others: &'a OtherSources, tables: &BTreeMap<String, SourceTables>, is_copied: bool) -> Self {
+        let (mut used, mut not_begun) = (BTreeSet::new(), Vec::new());
+        for rules in others.rules() {
+            let Some(tables) = tables.get(rules.source.as_str()) else {
+                not_begun.push(rules);
+                continue;
+            };
+            for (table, exists) in tables {
+                let Ok(routed) = rules.router.route_table(table, rules.source.as_str()) else { continue };
+                // A shard that was dropped has left its rows in the merged table.
+                if *exists || routed.table != *table {
+                    used.insert(lower(&TargetObject::Schema(routed.table.schema.clone())));
+                    used.insert(lower(&TargetObject::Table(routed.table)));
+                }
+            }
+        }
+        Self { used, not_begun, is_copied }
+    }
+
+    /// Whether another source has a table that goes there.
+    ///
+    /// # Errors
+    /// This source has to begin before anybody can tell.
+    pub fn share(&self, object: &TargetObject) -> Result<bool, &'a SourceId> {
+        if self.used.contains(&lower(object)) {
+            return Ok(true);
+        }
+        let may_share = |SourceRules { allowed, router, .. }: &SourceRules| {
+            let way = match object {
+                TargetObject::Schema(schema) => router.way_to_schema(schema, allowed),
+                TargetObject::Table(table) => router.way_to(table, allowed),
+            };
+            match way {
+                Reachability::None => false,
+                // Before its copy a source has no rows in the target.
+                Reachability::SameName => !self.is_copied,
+                Reachability::Route => true,
+            }
+        };
+        self.not_begun.iter().find(|rules| may_share(rules)).map_or(Ok(false), |rules| Err(&rules.source))
+    }
+}
+
+fn lower(object: &TargetObject) -> TargetObject {
+    match object {
+        TargetObject::Schema(schema) => TargetObject::Schema(schema.to_lowercase()),
+        TargetObject::Table(name) => {
+            TargetObject::Table(TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()))
+        }
+    }
+}
+
 fn way(others: &OtherSources, object: &TargetObject) -> Reachability {
     match object {
         TargetObject::Schema(schema) => others.way_to_schema(schema),
         TargetObject::Table(table) => others.way_to(table),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_rules::{block_allow, route};
+
+    use super::*;
+
+    #[test]
+    fn only_tables_share_a_target_and_a_source_that_has_not_begun_may_have_any() {
+        let (two, allowed) = (SourceId::parse("two").unwrap(), block_allow::Rule::default());
+        let routes =
+            [route::Rule { schema_pattern: "b".into(), target_schema: "app".into(), ..route::Rule::default() }];
+        let others = OtherSources::compile([(&two, &allowed, &routes[..])], None).unwrap();
+        let table = |schema, table| TargetObject::Table(TableName::new(schema, table));
+        let stored = [("b", "Has", true), ("b", "had", false), ("c", "has", true), ("d", "had", false)];
+        let stored = stored.map(|(schema, table, exists)| (TableName::new(schema, table), exists));
+        let begun = OtherTargets::new(&others, &[("two".to_owned(), stored.into())].into(), false);
+        for (object, is_shared) in [
+            (table("app", "has"), true),
+            (table("app", "had"), true),
+            (table("app", "other"), false),
+            (table("b", "has"), false),
+            (table("c", "has"), true),
+            (table("d", "had"), false),
+            (TargetObject::Schema("app".into()), true),
+            (TargetObject::Schema("d".into()), false),
+        ] {
+            assert_eq!(begun.share(&object), Ok(is_shared), "{object:?}");
+        }
+        for is_copied in [false, true] {
+            let not_begun = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
+            assert_eq!(not_begun.share(&table("app", "t")), Err(&two));
+            assert_eq!(not_begun.share(&table("b", "t")), Ok(false));
+            assert_eq!(not_begun.share(&table("c", "t")), if is_copied { Ok(false) } else { Err(&two) });
+        }
     }
 }

@@ -73,27 +73,34 @@ pub fn clear(target: &FenceTarget) -> SqlWrite {
     SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::STRUCTURE), target.condition()))
 }
 
-/// Whether other sources of the task have a table of this name, or any in this schema.
-///
-/// A source's tables are known from the plan of its full copy, or from the first row or DDL that was replicated.
-pub async fn others_have(conn: &mut Conn, target: &FenceTarget, schema: &str, table: Option<&str>) -> Result<bool> {
-    let structures = target.table(tables::STRUCTURE);
-    let same = |column: &str, name: &str| format!("LOWER({column}) = LOWER({})", literal(name));
-    let is_named = match table {
-        Some(table) => format!("{} AND {}", same("s.src_schema", schema), same("s.src_table", table)),
-        None => format!("{} AND s.src_table <> ''", same("s.src_schema", schema)),
-    };
-    // the newest structure of a table that is gone is empty
+/// The tables of one source that have stored structures.
+#[derive(Debug, Default)]
+pub struct StoredTables {
+    /// False for a table that is gone.
+    pub exists: BTreeMap<TableName, bool>,
+    /// A full copy was planned.
+    pub is_copied: bool,
+}
+
+/// The tables of all sources of the task. They come from the plan of a full copy, or from a table's first row or DDL.
+pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, StoredTables>> {
+    const TABLE: &str = tables::STRUCTURE;
     let sql = format!(
-        "SELECT 1 FROM {structures} s WHERE s.task = {} AND s.source <> {} AND {is_named} AND s.create_sql <> '' \
-         AND NOT EXISTS (SELECT 1 FROM {structures} l WHERE l.task = s.task AND l.source = s.source \
-         AND l.src_schema = s.src_schema AND l.src_table = s.src_table AND l.from_sequence_number > s.from_sequence_number) \
-         LIMIT 1",
+        "SELECT source, src_schema, src_table, create_sql <> '', target_was_empty IS NOT NULL FROM {} \
+         WHERE task = {} AND src_table <> '' ORDER BY from_sequence_number",
+        target.table(TABLE),
         literal(target.subtask.task.as_str()),
-        literal(target.subtask.source.as_str()),
     );
-    let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query("read the tables of other sources"))?;
-    Ok(row.is_some())
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the tables of other sources"))?;
+    let mut all: BTreeMap<String, StoredTables> = BTreeMap::new();
+    for row in &rows {
+        let text = |at, name| column::<String>(row, TABLE, at, name);
+        let stored = all.entry(text(0, "source")?).or_default();
+        let exists = column::<Option<bool>>(row, TABLE, 3, "create_sql")?.unwrap_or_default();
+        stored.exists.insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), exists);
+        stored.is_copied |= column::<bool>(row, TABLE, 4, "target_was_empty")?;
+    }
+    Ok(all)
 }
 
 /// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of [`load`].

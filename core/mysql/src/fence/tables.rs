@@ -81,6 +81,7 @@ const COLUMNS: [(&str, &str); 10] = [
   replay MEDIUMTEXT,
   binlog_file VARCHAR(255), binlog_file_created BIGINT, binlog_file_server VARCHAR(255),
   table_command VARCHAR(64),
+  unseen_tables LONGTEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -111,11 +112,12 @@ const COLUMNS: [(&str, &str); 10] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 4] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 5] = [
     (SESSION, "alias", "VARCHAR(64)"),
     (INTENT, "job_floor", "BIGINT UNSIGNED"),
     (INTENT, "sender", "VARCHAR(300)"),
     (FACT, "table_command", "VARCHAR(64)"),
+    (FACT, "unseen_tables", "LONGTEXT"),
 ];
 
 /// Creates the schema and missing tables.

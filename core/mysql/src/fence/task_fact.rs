@@ -2,9 +2,16 @@
 //!
 //! Statements of an applier write them, in the transaction from which on they are true.
 
+use std::collections::BTreeMap;
+
+use dm_model::TableName;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, SqlWrite, row::column, tables};
+use super::{
+    FenceTarget, SqlWrite,
+    row::{column, json_column, json_literal},
+    tables,
+};
 use crate::{
     Result, schema,
     text::{literal, literal_or_null},
@@ -43,6 +50,8 @@ pub enum Fact {
     StartTime(Option<String>),
     CopyLeft,
     BinlogFile(BinlogFileIdentity),
+    /// The source's replicated tables that had no stored structure at the last start. Other sources of the task read them.
+    UnseenTables(Vec<TableName>),
     /// The last command for a table that was executed, and the revision in which its subtask was created.
     TableCommand {
         created: u64,
@@ -56,6 +65,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::Appliers(number) => vec![("n_appliers", number.to_string())],
         Fact::StartTime(text) => vec![("start_time", literal_or_null(text.as_deref()))],
         Fact::TableCommand { created, id } => vec![("table_command", literal(&format!("{created} {id}")))],
+        Fact::UnseenTables(tables) => vec![("unseen_tables", json_literal(tables))],
         Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
@@ -102,6 +112,16 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
             server,
         }),
     })
+}
+
+/// [`Fact::UnseenTables`] of all sources of the task that have stored it.
+pub async fn unseen_tables(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, Vec<TableName>>> {
+    const TABLE: &str = tables::FACT;
+    let (facts, task) = (target.table(TABLE), literal(target.subtask.task.as_str()));
+    let sql = format!("SELECT source, unseen_tables FROM {facts} WHERE task = {task} AND unseen_tables IS NOT NULL");
+    let rows: Vec<Row> = conn.query(sql).await.map_err(crate::Error::query("read the tables of other sources"))?;
+    let read = |row: &Row| Ok((column(row, TABLE, 0, "source")?, json_column(row, TABLE, 1, "unseen_tables")?));
+    rows.iter().map(read).collect()
 }
 
 /// The id of the last [`Fact::TableCommand`], unless it was for an earlier subtask of the same name.

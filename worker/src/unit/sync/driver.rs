@@ -161,7 +161,7 @@ impl Driver {
         tasks.spawn("structures", structures::serve(ownership.source.connector.clone(), target, ahead, asked, answers));
         let (sharing_questions, asked) = mpsc::unbounded_channel();
         let (answers, sharing_answers) = mpsc::channel(ANSWER_QUEUE);
-        tasks.spawn("sharing", sharing::serve(Arc::clone(&ownership.target), asked, answers));
+        tasks.spawn("sharing", sharing::serve(Arc::clone(&ownership.target), ownership.others.clone(), asked, answers));
         let (archive_questions, asked) = mpsc::unbounded_channel();
         let (answers, archive_answers) = mpsc::channel(ANSWER_QUEUE);
         tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers));
@@ -437,6 +437,7 @@ impl Driver {
                 Command::ReadTarget { table } => drop(self.questions.send(StructureQuestion::Target { table })),
                 Command::ReadSharing { object } => drop(self.sharing_questions.send(object)),
                 Command::ReadArchived { number, xid } => drop(self.archive_questions.send((number, xid))),
+                Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
                 Command::Report(_) => self.show(),
                 Command::Drained => self.drained = true,
             }

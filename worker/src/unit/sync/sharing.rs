@@ -1,21 +1,34 @@
-//! Whether other sources of the task have tables of a name: asked by the engine before a DDL, answered from the target's progress tables.
+//! Whether other sources of the task have tables that go to a place in the target: asked by the engine before a DDL, answered from the
+//! target's meta tables. If that depends on a source that has not begun, the answer waits for it. It is never guessed.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::{
     Pauses,
-    error::{Report, Retry},
+    error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{
     Purpose,
-    fence::{FenceTarget, structure},
+    fence::{FenceTarget, structure, task_fact},
 };
-use dm_sync_core::sharing::TargetObject;
+use dm_rules::OtherSources;
+use dm_sync_core::sharing::{OtherTargets, SourceTables, TargetObject};
+use mysql_async::Conn;
 use tokio::sync::mpsc;
 
 /// How often a question is repeated after a lost connection.
 const TRIES: u32 = 5;
+/// How often it is repeated for a source that has not begun: about ten seconds, in which sources that were started together begin.
+const TRIES_FOR_SOURCE: u32 = 13;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
+
+const NOT_BEGUN: Code = Code::new(
+    60037,
+    Class::SyncUnit,
+    Scope::Internal,
+    Level::Medium,
+    "Start the task on that source, too. This subtask then goes on by itself.",
+);
 
 #[derive(Debug)]
 pub(super) struct SharingAnswer {
@@ -23,45 +36,73 @@ pub(super) struct SharingAnswer {
     pub(super) is_shared: Result<bool, Report>,
 }
 
-/// Answers until a channel closes. DDL is rare: each question has a connection of its own.
+/// Answers until a channel closes. DDL is rare: the questions of each have a connection of their own.
 pub(super) async fn serve(
     target: Arc<FenceTarget>,
+    others: OtherSources,
     mut questions: mpsc::UnboundedReceiver<TargetObject>,
     answers: mpsc::Sender<SharingAnswer>,
 ) {
-    while let Some(object) = questions.recv().await {
-        let is_shared = tokio::select! {
+    let mut objects = Vec::new();
+    while questions.recv_many(&mut objects, usize::MAX).await > 0 {
+        let found = tokio::select! {
             biased;
             () = answers.closed() => return,
-            is_shared = read(&target, &object) => is_shared,
+            found = read(&target, &others, &objects) => found,
         };
-        if answers.send(SharingAnswer { object, is_shared }).await.is_err() {
-            return;
+        for (idx, object) in objects.drain(..).enumerate() {
+            let is_shared = found.as_ref().map(|all| all[idx]).map_err(Report::clone);
+            if answers.send(SharingAnswer { object, is_shared }).await.is_err() {
+                return;
+            }
         }
     }
 }
 
-async fn read(target: &FenceTarget, object: &TargetObject) -> Result<bool, Report> {
+/// Where the tables of the other sources go, as of now.
+pub(super) async fn other_targets<'a>(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    others: &'a OtherSources,
+) -> dm_mysql::Result<OtherTargets<'a>> {
+    // In this order: a table leaves the first list only when it is in the second.
+    let unseen = task_fact::unseen_tables(conn, target).await?;
+    let stored = structure::tables_of_task(conn, target).await?;
+    let is_copied = stored.values().any(|it| it.is_copied);
+    let mut tables: BTreeMap<String, SourceTables> =
+        unseen.into_iter().map(|(source, names)| (source, names.into_iter().map(|it| (it, true)).collect())).collect();
+    for (source, stored) in stored {
+        // Only a copy stores all tables.
+        if stored.is_copied || tables.contains_key(&source) {
+            tables.entry(source).or_default().extend(stored.exists);
+        }
+    }
+    Ok(OtherTargets::new(others, &tables, is_copied))
+}
+
+/// One answer for each object.
+async fn read(target: &FenceTarget, others: &OtherSources, objects: &[TargetObject]) -> Result<Vec<bool>, Report> {
     let (mut tries, mut pauses) = (0, PAUSES);
     loop {
         tries += 1;
-        match ask(target, object).await {
-            Ok(is_shared) => return Ok(is_shared),
-            Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {
-                tokio::time::sleep(pauses.after_failure()).await;
+        match ask(target, others).await.map(|found| objects.iter().map(|object| found.share(object)).collect()) {
+            Ok(Ok(all)) => return Ok(all),
+            Ok(Err(source)) if tries >= TRIES_FOR_SOURCE => {
+                let message =
+                    format!("source {source} has not begun, and its tables may have the same targets as those here");
+                return Err(Report::new(NOT_BEGUN, Retry::Backoff, message));
             }
+            Ok(Err(_)) => {}
+            Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {}
             Err(error) => return Err(Report::of(&error, error.retry())),
         }
+        tokio::time::sleep(pauses.after_failure()).await;
     }
 }
 
-async fn ask(target: &FenceTarget, object: &TargetObject) -> dm_mysql::Result<bool> {
-    let (schema, table) = match object {
-        TargetObject::Schema(schema) => (schema, None),
-        TargetObject::Table(name) => (&name.schema, Some(name.table.as_str())),
-    };
+async fn ask<'a>(target: &FenceTarget, others: &'a OtherSources) -> dm_mysql::Result<OtherTargets<'a>> {
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-    let answer = structure::others_have(&mut conn, target, schema, table).await;
+    let answer = other_targets(&mut conn, target, others).await;
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
     answer

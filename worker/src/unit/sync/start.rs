@@ -2,7 +2,7 @@
 //! yet, the progress rows, the position of the full copy, the task's `meta`, the source's oldest binlog. A new start
 //! location is written to the progress rows before anything is read, so that the next owner begins at the same place.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_checkpoint::replay::Replay;
 use dm_config::task::OnRefused;
@@ -27,6 +27,7 @@ use dm_mysql::{
 use dm_sync_core::{
     batch::StoredStructure,
     engine::{Merges, Views},
+    name_case::Spelling,
     overlap_filter::Copied,
     table_stream::TableStream,
     xa::Xid,
@@ -93,7 +94,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Leave
     let copy = ownership.copy.take();
     let ownership = &*ownership;
     let target = &ownership.target;
-    let StartTables { merges, targets, children, source_zone, views, replicated } =
+    let StartTables { mut merges, targets, children, source_zone, views, replicated } =
         StartTables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let mut structures = structures::load(&mut conn, target).await?;
@@ -153,6 +154,11 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Leave
         let progress = unchanged(row);
         write(ownership, row, progress, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
+    merges.unseen = unseen_tables(ownership, &replicated, &structures);
+    if let Some(row) = rows.first_mut().filter(|_| !ownership.others.rules().is_empty()) {
+        let (progress, fact) = (unchanged(row), Fact::UnseenTables(merges.unseen.clone()));
+        write(ownership, row, progress, &[task_fact::put(target, &fact)]).await?;
+    }
     let control_rows = control_rows(ownership, &mut rows).await?;
     if crate::fail_point::is_mutant(crate::fail_point::FenceMutant::ResumeWithoutCommittedAbove) {
         forget_committed_above(&mut rows, &mut resume);
@@ -174,6 +180,19 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Leave
         away,
         control_rows,
     })
+}
+
+/// The replicated tables without a stored structure, spelled as in the binlog.
+fn unseen_tables(ownership: &Ownership, replicated: &[TableName], structures: &[StoredStructure]) -> Vec<TableName> {
+    let spelling = Spelling::with_case(ownership.source.facts.lower_case_table_names == 0);
+    // In the order of their transactions, so the newest counts.
+    let is_stored: BTreeMap<TableName, bool> =
+        structures.iter().map(|it| (spelling.of_table(&it.table), it.structure.is_some())).collect();
+    replicated
+        .iter()
+        .map(|table| spelling.of_table(table))
+        .filter(|table| is_stored.get(table) != Some(&true))
+        .collect()
 }
 
 /// The rows of the control stream. They are created when a table may first leave the main stream.

@@ -224,7 +224,7 @@ fn blocked_text(blocked: &Blocked) -> String {
     match blocked {
         Blocked::SourceStructure(table) => format!("the source's answer about the structure of {table}"),
         Blocked::TargetStructure(table) => format!("the target's answer about the structure of {table}"),
-        Blocked::OtherSources(_) => "the target's answer about tables of other sources".to_owned(),
+        Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
         Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),
         Blocked::TableAway(table) => {

@@ -35,11 +35,13 @@ pub enum Command {
     ReadSource { table: TableName, from: Location, server_uuid: String },
     /// Read a target table's structure; answer `TargetTable`. Asked once until answered.
     ReadTarget { table: TableName },
-    /// Look whether other sources of the task have something that goes there by its own name; answer `Sharing`. Asked once until
+    /// Look whether other sources of the task have something that goes there; answer `Sharing`. Asked once until
     /// answered.
     ReadSharing { object: TargetObject },
     /// Read the events that the main stream keeps of a committed XA transaction, once it has; answer `Archived`.
     ReadArchived { number: SequenceNumber, xid: Xid },
+    /// Warn that a DDL, or a part of it, is not executed.
+    LeftOut { why: String },
     /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.
     Report(Reached),
     /// Everything that was begun before `Drain` is finished; the engine has ended.

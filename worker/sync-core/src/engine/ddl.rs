@@ -7,6 +7,7 @@
 
 mod before_copy;
 mod decision;
+mod dropped_schema;
 mod merged;
 mod renames;
 mod rules;
@@ -16,7 +17,7 @@ mod translation;
 
 use std::collections::BTreeMap;
 
-use dm_ddl::SqlMode;
+use dm_ddl::{Piece, SqlMode, StatementKind};
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
 
@@ -26,7 +27,7 @@ use self::{
     streams::DdlObjects,
 };
 use super::{
-    Blocked, Error, RunError,
+    Blocked, Command, Error, RunError,
     reader::{Ddl, DdlEvent, Flow, Need, Part, Reader, Work},
 };
 use crate::{
@@ -94,6 +95,11 @@ impl Reader {
             // Its result is stored under another number.
             return Err(self.error(&Error::OtherOrder { transaction }));
         }
+        if !self.numbering.was_committed(transaction) {
+            for why in std::mem::take(&mut decision.left_out) {
+                self.ask(Command::LeftOut { why });
+            }
+        }
         let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
         let runs_nothing = decision.parts.is_empty() && decision.warnings.is_empty();
         if has_streams && !(runs_nothing && structures.is_empty()) {
@@ -119,6 +125,10 @@ impl Reader {
             structures,
         };
         let mut uses = self.resources(&ddl);
+        if has_streams && named.drops_schema() {
+            // Shards whose target stays leave the lock only after their last rows.
+            uses.extend(ddl.structures.iter().map(|entry| (self.resource_of(&entry.table), Access::Exclusive)));
+        }
         uses.extend(self.away.uses());
         self.end_ddl(Work::Ddl { ddl: Box::new(ddl), uses }, src_ts);
         Ok(Flow::Done)
@@ -165,6 +175,7 @@ impl Reader {
                     self.catalog.source_gone(&entry.table);
                 }
             }
+            self.forget_dropped(piece);
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
@@ -172,6 +183,19 @@ impl Reader {
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
         }
         newest.into_values().collect()
+    }
+
+    /// Names that are gone share no target, also if their structures were never known.
+    fn forget_dropped(&mut self, piece: &Piece) {
+        if let (StatementKind::DropDatabase, Some(schema)) = (piece.kind(), piece.database()) {
+            self.catalog.source_schema_gone(schema);
+        }
+        let is_gone = |table: &TableName| {
+            piece.kind() == StatementKind::DropTable || piece.renamed_to().is_some_and(|to| to != *table)
+        };
+        if let Some(table) = piece.target().filter(is_gone) {
+            self.catalog.source_gone(&table);
+        }
     }
 
     fn scope(&self, parts: &[Part], session: &DdlSession) -> DdlScope {

@@ -100,6 +100,7 @@ impl Slow {
                         inputs.push_back(Input::TargetTable { table, structure: Some(structure(CREATE)) });
                     }
                     Command::ReadSharing { .. }
+                    | Command::LeftOut { .. }
                     | Command::ReadArchived { .. }
                     | Command::Report(_)
                     | Command::Drained => {}

@@ -209,7 +209,7 @@ impl Reader {
         });
         let structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
         let slice = Slice { n_rows: config.slicing.slice_rows, n_bytes: config.limits.slice_bytes };
-        Self {
+        let mut reader = Self {
             views: config.views.clone(),
             operators: Operators::new(config.operators.clone()),
             backlog: Backlog::new(config.flavor),
@@ -243,7 +243,13 @@ impl Reader {
             reads: VecDeque::new(),
             questions: VecDeque::new(),
             config,
+        };
+        reader.route_known_tables();
+        for table in &reader.config.merges.unseen {
+            // A table without a route stops the run at its first change.
+            let _route = reader.catalog.route(&reader.config, table);
         }
+        reader
     }
 
     /// The source sends its log again from some position, or for the first time. Everything up to `low_watermark` is

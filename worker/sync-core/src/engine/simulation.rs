@@ -421,7 +421,11 @@ fn note(command: Command) -> Option<Todo> {
         Command::ReadSource { table, from, .. } => Todo::Source(table, from.position),
         Command::ReadTarget { table } => Todo::Target(table),
         // no run has other sources here
-        Command::ReadSharing { .. } | Command::ReadArchived { .. } | Command::Report(_) | Command::Drained => {
+        Command::ReadSharing { .. }
+        | Command::LeftOut { .. }
+        | Command::ReadArchived { .. }
+        | Command::Report(_)
+        | Command::Drained => {
             return None;
         }
     })

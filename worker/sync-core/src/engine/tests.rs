@@ -100,7 +100,7 @@ impl Script {
             Command::ReadTarget { table } => Input::TargetTable { table, structure: self.structure.clone() },
             Command::ReadArchived { number, .. } => Input::Archived { number, events: None },
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: self.others_have_all },
-            Command::Report(_) | Command::Drained => return None,
+            Command::LeftOut { .. } | Command::Report(_) | Command::Drained => return None,
         })
     }
 
@@ -147,6 +147,7 @@ impl Script {
             Command::ReadTarget { table } => format!("read target {table}"),
             Command::ReadArchived { number, .. } => format!("read the archive of {number}"),
             Command::ReadSharing { object } => format!("read sharing of {object:?}"),
+            Command::LeftOut { why } => format!("left out: {why}"),
             Command::Report(reached) => format!("report {}", reached.low_watermark),
             Command::Drained => "drained".to_owned(),
         };

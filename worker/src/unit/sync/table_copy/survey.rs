@@ -7,19 +7,20 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::{
-    fence::{structure, table_copy, table_stream},
+    fence::{table_copy, table_stream},
     schema::{self, TableEntry},
 };
 use dm_sync_core::{
     catalog::is_replicated,
     name_case::Spelling,
+    sharing::TargetObject,
     table_copy::{DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
     table_stream::{TableStream, TargetRows},
 };
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{CopyJob, TableCopyPlan, failed, not_now, structures::StructureReader};
-use crate::unit::{end::Leave, target::triggers};
+use crate::unit::{end::Leave, sync::sharing, target::triggers};
 
 impl CopyJob {
     pub(super) async fn survey(&self) -> Result<Vec<TableCopyPlan>, Leave> {
@@ -42,6 +43,7 @@ impl CopyJob {
             StructureReader::new(self.ownership.source.connector.clone()),
             StructureReader::new(fence.connector().clone()),
         );
+        let others = sharing::other_targets(&mut conn, fence, &config.merges.others).await?;
         let mut plans = Vec::new();
         for mut due in self.order.tables.clone() {
             let target = due.target.table.clone();
@@ -49,8 +51,7 @@ impl CopyJob {
             let source = entries.remove(&due.row.table).zip(now);
             let is_away_elsewhere =
                 away.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
-            let others_have = is_away_elsewhere
-                || structure::others_have(&mut conn, fence, &target.schema, Some(&target.table)).await?;
+            let others_have = is_away_elsewhere || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
             let kind = due.target_kind(config, &known, others_have);
             let is_target_empty = there.is_none() || is_empty(&mut conn, &target).await?;
             let void_batch = match kind {

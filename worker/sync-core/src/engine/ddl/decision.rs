@@ -28,6 +28,8 @@ pub(super) struct Decision {
     pub(super) parts: Vec<Part>,
     /// How the translation makes the target differ from the source.
     pub(super) warnings: Vec<String>,
+    /// What is not executed because other tables share its target, in words for the log.
+    pub(super) left_out: Vec<String>,
     /// The pieces that change the source's structures, executed or not.
     pub(super) followed: Vec<Piece>,
     /// What the shard-DDL lock has to decide, by source table.
@@ -157,7 +159,7 @@ impl Judge<'_> {
         self.given_part(&piece).map_err(refusal)
     }
 
-    fn was_executed_by_dm(&self, piece: &Piece) -> bool {
+    pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
         let Some(replay) = &self.config.replay else { return false };
         changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.place.end, self.place.gtid))
     }
@@ -172,7 +174,7 @@ impl Judge<'_> {
 
     /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers
     /// to say nothing.
-    fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
+    pub(super) fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
         if self.overlap.is_empty() {
             return Ok(false);
         }

@@ -65,11 +65,14 @@ impl Judge<'_> {
         named: &[TableName],
         decision: &mut Decision,
     ) -> Result<Vec<Part>, Error> {
-        if let Some(schema) = piece.database()
-            && piece.kind() != StatementKind::CreateDatabase
-            && self.is_schema_shared(schema)?
-        {
-            return Ok(Vec::new());
+        match (piece.kind(), piece.database()) {
+            (StatementKind::CreateDatabase, _) | (_, None) => {}
+            (StatementKind::DropDatabase, Some(schema)) => return self.drop_schema(piece, schema, decision),
+            (_, Some(schema)) if self.is_schema_shared(schema)? => {
+                decision.left_out.push(format!("ALTER DATABASE `{schema}`: other schemas have the same target"));
+                return Ok(Vec::new());
+            }
+            (_, Some(_)) => {}
         }
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
@@ -81,7 +84,8 @@ impl Judge<'_> {
             match piece.kind() {
                 StatementKind::CreateTable if !is_sharded || !has_target => break,
                 StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, decision)),
-                StatementKind::DropTable | StatementKind::TruncateTable => {}
+                StatementKind::DropTable => decision.left_out.push(stays("DROP", &table, &target)),
+                StatementKind::TruncateTable => decision.left_out.push(stays("TRUNCATE", &table, &target)),
                 _ if is_sharded => self.for_lock(piece, table, decision)?,
                 _ => return Err(Error::Merged { table, target }),
             }
@@ -132,7 +136,9 @@ impl Judge<'_> {
             Some(routed.extracted)
         };
         let mut marks = ShardMarks::default();
-        for (shard, mark) in self.structures.names().chain([table]).filter_map(|it| Some((it, mark(it)?))) {
+        let known = self.catalog.shards_of(&target).map(|routed| &routed.source);
+        for (shard, mark) in self.structures.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
+        {
             marks.add(shard, &target, &mark);
         }
         let in_other_sources = self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
@@ -154,7 +160,7 @@ impl Judge<'_> {
         }]
     }
 
-    fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
+    pub(super) fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
         let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let merges = &self.config.merges;
         Ok(self.sharing.with_others(&merges.others, &TargetObject::Schema(target.clone()))
@@ -162,7 +168,7 @@ impl Judge<'_> {
             || self.catalog.is_schema_shared(schema, &target))
     }
 
-    fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
+    pub(super) fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
         let merges = &self.config.merges;
         if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
             || merges.targets.contains(target)
@@ -179,4 +185,9 @@ impl Judge<'_> {
         }
         Ok(false)
     }
+}
+
+/// The warning for a statement that is left out.
+pub(super) fn stays(verb: &str, table: &TableName, target: &TableName) -> String {
+    format!("{verb} of {table}: its rows stay in {target}, which other tables share")
 }

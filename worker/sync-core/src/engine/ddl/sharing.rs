@@ -10,30 +10,46 @@ use crate::{
 };
 
 impl Reader {
-    /// The first thing that the DDL changes in the target of which it is not known whether other sources share it. It is asked for. What
-    /// cannot be read or routed is none of this question's business: the DDL stops the run by itself.
+    /// Asks about all that the DDL changes in the target and other sources may share. Returns the last question. What cannot be read
+    /// or routed is left out here: the DDL stops the run by itself.
     pub(super) fn unknown_sharing(&mut self, event: &DdlEvent<'_>) -> Option<TargetObject> {
         let statement = event.parsed.as_ref().ok()?;
         if event.instead.is_some() || statement.treatment() != Treatment::Ddl {
             return None;
         }
         let pieces = event.pieces(statement).ok()?;
-        let mut objects = pieces
+        if pieces.iter().any(|piece| piece.kind() == StatementKind::DropDatabase) {
+            self.route_known_tables();
+        }
+        let unknown: Vec<TargetObject> = pieces
             .iter()
             .filter(|piece| self.config.merges.is_sharded || !is_creation(piece))
-            .flat_map(|piece| self.changes(piece));
-        let unknown = objects.find(|object| self.sharing.is_unknown(&self.config.merges.others, object))?;
-        if self.sharing.ask(&unknown) {
-            self.ask(Command::ReadSharing { object: unknown.clone() });
+            .flat_map(|piece| self.changes(piece))
+            .filter(|object| self.sharing.is_unknown_to_ddl(&self.config.merges, object))
+            .collect();
+        for object in &unknown {
+            if self.sharing.ask(object) {
+                self.ask(Command::ReadSharing { object: object.clone() });
+            }
         }
-        Some(unknown)
+        unknown.into_iter().next_back()
+    }
+
+    /// A table that has no rows in this run still shares its target, and is dropped with its schema.
+    pub(in crate::engine) fn route_known_tables(&mut self) {
+        for table in self.structures.tables().map(|(name, _)| name).chain(self.away.tables()) {
+            // A table without a route stops the run at its first change.
+            let _route = self.catalog.route(&self.config, table);
+        }
     }
 
     fn changes(&self, piece: &Piece) -> Vec<TargetObject> {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).ok();
             let target = target.filter(|_| self.config.block_allow.allows_schema(schema));
-            return target.map(TargetObject::Schema).into_iter().collect();
+            let dropped = self.catalog.tables_of(schema).filter(|_| piece.kind() == StatementKind::DropDatabase);
+            let dropped = dropped.map(|routed| TargetObject::Table(routed.target.clone()));
+            return dropped.chain(target.map(TargetObject::Schema)).collect();
         }
         let target = |table| self.catalog.target_of(&self.config, &table).ok().flatten().map(TargetObject::Table);
         changed_tables(piece).into_iter().filter_map(target).collect()

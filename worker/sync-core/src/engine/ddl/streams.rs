@@ -41,6 +41,10 @@ pub(super) struct DdlObjects {
 }
 
 impl DdlObjects {
+    pub(super) fn drops_schema(&self) -> bool {
+        matches!(self.schema, Some((StatementKind::DropDatabase, _)))
+    }
+
     fn includes(&self, table: &TableName) -> bool {
         self.tables.contains(table) || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
     }
@@ -164,6 +168,7 @@ impl Reader {
             }
             if self.away.stream() != StreamId::MAIN {
                 decision.parts.clear();
+                decision.left_out.clear();
             }
         }
         let mut tables: Vec<TableName> = decision.shards.keys().cloned().collect();
@@ -184,11 +189,13 @@ impl Reader {
             let own = tables.find(|table| self.away.applies(table, self.intake.current()))?;
             return (!self.has_main_executed_ddl()).then(|| Blocked::SchemaDdl(own.clone()));
         }
-        // A route may put a table into another schema, which stays.
+        // A target that other tables share stays.
         let is_dropped = |table: &TableName| {
-            let target = self.catalog.target_of(&self.config, table).ok().flatten();
+            let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return false };
             kind == StatementKind::DropDatabase
-                && target.is_some_and(|target| parts.iter().any(|part| part.target_schemas.contains(&target.schema)))
+                && parts
+                    .iter()
+                    .any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
         };
         tables.find(|table| self.is_behind_ddl(table) && is_dropped(table)).cloned().map(Blocked::TableAway)
     }

@@ -246,9 +246,13 @@ impl Reader {
             self.away.arrived.remove(&entry.table);
             self.catalog.source_changed(&entry.table);
             targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
+            if entry.structure.is_none() {
+                self.catalog.source_gone(&entry.table);
+            }
             self.structures.forget(&entry.table);
             self.structures.set(entry);
         }
+        self.route_known_tables();
         targets.iter().for_each(|target| self.catalog.target_changed(target));
         self.may_complete = true;
     }

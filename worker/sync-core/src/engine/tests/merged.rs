@@ -1,9 +1,20 @@
 //! DDL on tables that may share their target with tables of other sources, or of the same one.
 
+use dm_fence::{SequenceNumber, TableProgress};
+use dm_model::SourceId;
 use dm_rules::{CaseSensitivity, OtherSources, block_allow, route};
 
 use super::*;
-use crate::engine::testbed::{Binlog, Shape, config, start};
+use crate::{
+    batch::StoredStructure,
+    engine::testbed::{Binlog, Shape, config, start},
+    table_stream::{TableState, TableStream},
+};
+
+fn other_source(routes: &[route::Rule]) -> OtherSources {
+    let (id, allowed) = (SourceId::parse("two").unwrap(), block_allow::Rule::default());
+    OtherSources::compile([(&id, &allowed, routes)], Some(CaseSensitivity::Sensitive)).unwrap()
+}
 
 fn route(schema: &str, table: &str, to: (&str, &str)) -> route::Rule {
     route::Rule {
@@ -21,8 +32,7 @@ fn fate(sql: &str, own: &[route::Rule], others: &[route::Rule], others_have_all:
     binlog.statement("s", sql);
     let mut config = config(Shape::MariaDb);
     config.router = route::Router::compile(own, CaseSensitivity::Sensitive).unwrap();
-    let allowed = block_allow::Rule::default();
-    config.merges.others = OtherSources::compile([(&allowed, others)], Some(CaseSensitivity::Sensitive)).unwrap();
+    config.merges.others = other_source(others);
     let start = start(Shape::MariaDb, &config);
     let mut script = Script::new(config, start, CREATE);
     script.others_have_all = others_have_all;
@@ -33,6 +43,8 @@ fn fate(sql: &str, own: &[route::Rule], others: &[route::Rule], others_have_all:
         }
         Ok(()) => {
             let ran = script.log.lines().find_map(|line| line.split_once(" ddl 1.0 `"));
+            let is_silent = ran.is_none() && !script.log.contains("left out: ");
+            assert!(!is_silent || sql.contains("orders_"), "{sql} is left out without a warning");
             ran.map_or_else(|| "nothing".to_owned(), |(_, text)| text.split_once("` done").unwrap().0.to_owned())
         }
     }
@@ -53,7 +65,8 @@ fn what_others_share_is_emptied_and_changed_by_none_alone() {
     ];
     for (sql, alone, shared) in statements {
         for others_have_all in [false, true] {
-            assert_eq!(fate(sql, &[], &to_s, others_have_all), shared, "{sql}: a route of others leads there");
+            let expected = if others_have_all { shared } else { alone };
+            assert_eq!(fate(sql, &[], &to_s, others_have_all), expected, "{sql}: a route of others leads there");
             assert_eq!(fate(sql, &[], &elsewhere, others_have_all), alone, "{sql}: theirs go elsewhere");
         }
         assert_eq!(fate(sql, &[], &[], false), alone, "{sql}: others have no table of that name");
@@ -67,8 +80,7 @@ fn others_are_asked_for_each_statement_anew() {
     binlog.statement("s", "TRUNCATE TABLE t");
     binlog.statement("s", "TRUNCATE TABLE t");
     let mut config = config(Shape::MariaDb);
-    let allowed = block_allow::Rule::default();
-    config.merges.others = OtherSources::compile([(&allowed, &[][..])], None).unwrap();
+    config.merges.others = other_source(&[]);
     let start = start(Shape::MariaDb, &config);
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
@@ -96,7 +108,7 @@ fn names_that_change_within_one_target_change_nothing_there() {
         "CREATE TABLE IF NOT EXISTS `s`.`a` LIKE `s`.`orders`"
     );
     assert_eq!(fate("RENAME TABLE orders_1 TO a", &own, &[], false), "RENAME TABLE `s`.`orders` TO `s`.`a`");
-    assert_eq!(fate("RENAME TABLE orders_1 TO a", &own, &to_orders, false), "stop");
+    assert_eq!(fate("RENAME TABLE orders_1 TO a", &own, &to_orders, true), "stop");
 }
 
 #[test]
@@ -112,4 +124,78 @@ fn a_table_that_is_gone_shares_nothing() {
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
     assert!(script.log.contains("`TRUNCATE TABLE `s`.`orders``"), "{}", script.log);
+}
+
+/// A run that has just begun. It knows `stored` from their structures, and `unseen` from the source's list.
+fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Config, Start) {
+    let name = |text: &&str| text.split_once('.').map(|(schema, table)| TableName::new(schema, table)).unwrap();
+    let mut config = config(Shape::MariaDb);
+    config.router = route::Router::compile(routes, CaseSensitivity::Sensitive).unwrap();
+    config.merges.unseen = unseen.iter().map(name).collect();
+    let mut start = start(Shape::MariaDb, &config);
+    start.structures.extend(stored.iter().map(|text| StoredStructure {
+        table: name(text),
+        from_sequence_number: SequenceNumber(0),
+        structure: Some(structure(CREATE).into()),
+        tool_table: None,
+    }));
+    (config, start)
+}
+
+fn read((config, start): (Config, Start), statements: &[&str]) -> Script {
+    let mut binlog = Binlog::new(Shape::MariaDb);
+    statements.iter().for_each(|sql| binlog.statement("s", sql));
+    let mut script = Script::new(config, start, CREATE);
+    let location = script.engine.stream_location().clone();
+    let events = binlog.stream(&location.position);
+    script.input(Input::StreamStarted { location, server_uuid: "uuid-a".into() }).unwrap();
+    events.into_iter().for_each(|raw| script.input(Input::RawEvent(raw)).unwrap());
+    script
+}
+
+/// What the target has executed, without quotes.
+fn executed(script: &Script) -> Vec<String> {
+    let text =
+        |line: &str| Some(line.split_once(" ddl ")?.1.split_once(" `")?.1.split_once("` done")?.0.replace('`', ""));
+    script.log.lines().filter_map(text).collect()
+}
+
+#[test]
+fn a_dropped_schema_takes_its_own_tables_and_no_others() {
+    let routes = [route("a", "t", ("s", "t")), route("s", "out", ("o", "out"))];
+    let check = |tables: &[&str], statements: &[&str], expected: &[&str]| {
+        for (stored, unseen) in [(tables, &[][..]), (&[][..], tables)] {
+            let script = read(restarted(&routes, stored, unseen), statements);
+            assert_eq!(executed(&script), expected, "{}", script.log);
+        }
+    };
+    let (drop_s, schema) = ("DROP DATABASE s", "DROP DATABASE IF EXISTS s");
+    check(&["s.u"], &[drop_s], &[schema]);
+    check(&["s.u", "s.out"], &[drop_s], &["DROP TABLE IF EXISTS o.out", schema]);
+    check(&["a.t", "s.u", "s.v"], &[drop_s], &["DROP TABLE IF EXISTS s.u", "DROP TABLE IF EXISTS s.v"]);
+    check(&["a.t", "s.t"], &["TRUNCATE s.t", drop_s], &[]);
+    check(&["a.t", "s.u"], &["DROP TABLE a.t", drop_s], &["DROP TABLE IF EXISTS s.t", schema]);
+    check(&["a.t"], &["DROP DATABASE a", drop_s], &["DROP TABLE IF EXISTS s.t", "DROP DATABASE IF EXISTS a", schema]);
+}
+
+#[test]
+fn a_table_that_is_away_is_dropped_only_after_its_last_changes() {
+    let (config, mut start) = restarted(&[route("s", "t", ("o", "t"))], &[], &[]);
+    start.role.tables =
+        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    let mut script = read((config, start), &["DROP DATABASE s"]);
+    assert_eq!(script.engine.status().blocked_on, Some(Blocked::TableAway(t())));
+    assert!(executed(&script).is_empty());
+    let (ddl, _) = script.engine.reader.waits_at_schema_ddl().unwrap();
+    script.input(Input::Arrived { ddl, tables: vec![t()] }).unwrap();
+    assert_eq!(executed(&script), ["DROP TABLE IF EXISTS o.t", "DROP DATABASE IF EXISTS s"]);
+}
+
+#[test]
+fn with_shard_mode_a_route_keeps_the_target_for_later_shards() {
+    let (mut config, start) = restarted(&[], &["s.t"], &[]);
+    config.merges.others = other_source(&[route("shard_*", "", ("s", ""))]);
+    config.merges.is_sharded = true;
+    let script = read((config, start), &["DROP TABLE t"]);
+    assert!(executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`t`"), "{}", script.log);
 }

@@ -1,0 +1,48 @@
+//! What DROP DATABASE does in the target, where routes move tables into and out of schemas.
+//!
+//! The target's schema is dropped only if all that it holds goes with the source's. Every other target table that belongs to one
+//! dropped table alone gets a DROP TABLE. Otherwise a new table of the same name would find the old rows.
+
+use dm_ddl::{ParseContext, Piece};
+use dm_fence::DdlEffect;
+
+use super::{
+    Part,
+    decision::{Decision, Judge},
+    merged::stays,
+};
+use crate::engine::Error;
+
+impl Judge<'_> {
+    pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, decision: &mut Decision) -> Result<Vec<Part>, Error> {
+        let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
+        let (mut drops, mut schema_stays) = (Vec::new(), self.is_schema_shared(schema)?);
+        for routed in self.catalog.tables_of(schema) {
+            for drop in dm_ddl::pieces(&format!("DROP TABLE {}", routed.source), &ParseContext::default(), schema)? {
+                if self.is_in_snapshot(&drop)? || self.was_executed_by_dm(&drop) {
+                    // The target has the table that was created afterwards.
+                    schema_stays |= routed.target.schema == target_schema;
+                } else {
+                    drops.push((routed, drop));
+                }
+            }
+        }
+        let mut parts = Vec::new();
+        for (routed, drop) in drops.iter().filter(|(routed, _)| schema_stays || routed.target.schema != target_schema) {
+            if self.is_shared(&routed.source, &routed.target, &[])? {
+                decision.left_out.push(stays("DROP", &routed.source, &routed.target));
+            } else if let Some(drop) = self.kept(drop, drop.text())? {
+                // A successor may know other tables, so it must not take one piece's effect for that of another.
+                parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });
+            }
+        }
+        if schema_stays {
+            decision.left_out.push(format!(
+                "DROP DATABASE `{schema}`: `{target_schema}` holds other tables, too; only the tables that the task knows are dropped"
+            ));
+        } else {
+            parts.extend(self.translated(piece, &mut decision.warnings)?);
+        }
+        Ok(parts)
+    }
+}
