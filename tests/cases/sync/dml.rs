@@ -74,6 +74,41 @@ async fn rows_with_and_without_keys_arrive(bench: Bench) -> Result<()> {
     bench.same(&["app"]).await
 }
 
+/// Changes that cannot be undone make a server log rows that it rolls back. Each INSERT of many rows has more than one slice.
+async fn large_rollbacks_leave_nothing(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    let many =
+        format!("INSERT INTO t VALUES {}", (100..20_200).map(|id| format!("({id})")).collect::<Vec<_>>().join(","));
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "USE app",
+            "CREATE TABLE t (id INT PRIMARY KEY)",
+            "BEGIN",
+            &many,
+            "CREATE TEMPORARY TABLE x (id INT)",
+            "ROLLBACK",
+            "BEGIN",
+            "INSERT INTO t VALUES (1)",
+            "SAVEPOINT s",
+            &many,
+            "CREATE TEMPORARY TABLE y (id INT)",
+            "ROLLBACK TO s",
+            "INSERT INTO t VALUES (2)",
+            "SAVEPOINT kept",
+            &many,
+            "COMMIT",
+        ])
+        .await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(large_rollbacks_leave_nothing:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mariadb = (MySql, MariaDb, true),
+);
+
 on_pairs!(rows_with_and_without_keys_arrive:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mariadb_to_mysql_by_position = (MariaDb, MySql, false),

@@ -26,7 +26,7 @@ pub use self::{
     command::Command,
     ddl::{MergedStep, merged_steps},
     input::{DdlOutcome, Input},
-    look_ahead::LookAhead,
+    look_ahead::{LookAhead, RollbackSearch},
     status::{AwaitedDdl, Blocked, Counters, Lag, Status},
     streams::{DdlId, Held},
 };
@@ -135,6 +135,7 @@ impl Engine {
             Input::SourceTable { table, structure, later } => self.reader.source_table(table, structure, later),
             Input::TargetTable { table, structure } => self.reader.target_table(table, structure),
             Input::Sharing { object, is_shared } => self.reader.sharing_told(object, is_shared),
+            Input::Rollbacks { start, server_uuid, found } => self.reader.rollbacks_told(&start, &server_uuid, found),
             Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
             Input::Operators(operators) => self.reader.set_operators(operators),
             Input::Archived { number, events } => self.reader.archived(number, events),

@@ -34,6 +34,7 @@ pub mod postponed;
 pub mod postponed_row;
 pub mod reconnect;
 pub mod safe_mode;
+pub mod savepoints;
 pub mod schema_versions;
 pub mod sharing;
 pub mod sqlgen;

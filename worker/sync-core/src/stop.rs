@@ -170,7 +170,7 @@ impl Coded for Error {
                 Upstream,
                 Level::High,
                 "copy the tables of this transaction again (`start-task --remove-meta`), or filter them; use InnoDB for all replicated \
-                 tables, and do not roll back large transactions that use temporary tables",
+                 tables",
             ),
             Self::XaUnknown { .. } => Code::new(
                 60025,

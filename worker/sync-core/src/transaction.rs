@@ -190,6 +190,12 @@ impl Intake {
         is_full(self.slice, self.raw)
     }
 
+    /// True when rows of so many bytes certainly fit into this slice. A row has at least one byte.
+    pub fn has_room_for(&self, n_bytes: u64) -> bool {
+        u64::from(self.raw.n_rows).saturating_add(n_bytes) < u64::from(self.slice.n_rows)
+            && self.raw.n_bytes.saturating_add(n_bytes) < self.slice.n_bytes
+    }
+
     /// True when it is full because of its bytes, not its rows.
     pub fn is_full_of_bytes(&self) -> bool {
         self.is_full() && self.raw.n_rows < self.slice.n_rows

@@ -18,7 +18,7 @@ use std::{
 
 use dm_fence::{Intent, ProgressRow, SequenceNumber, StreamId};
 use dm_model::{
-    GtidSet, TableName,
+    BinlogPosition, GtidSet, TableName,
     error::{Report, Retry},
 };
 use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_checks};
@@ -76,6 +76,7 @@ enum DriverEvent {
     Structure(structures::StructureAnswer),
     Sharing(sharing::SharingAnswer),
     Archive(Result<Input, Report>),
+    Rollbacks(Result<Input, Report>),
     Request(Request),
     Tick,
     Reopen,
@@ -108,6 +109,8 @@ pub(super) struct Driver {
     above: Vec<GtidSet>,
     archive_questions: mpsc::UnboundedSender<(SequenceNumber, Xid)>,
     archive_answers: mpsc::Receiver<Result<Input, Report>>,
+    rollback_questions: mpsc::UnboundedSender<(BinlogPosition, String)>,
+    rollback_answers: mpsc::Receiver<Result<Input, Report>>,
     requests: mpsc::UnboundedReceiver<Request>,
     told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     last_read: Arc<AtomicU64>,
@@ -144,7 +147,8 @@ impl Driver {
         let above = start.resume.committed_above_gtid.clone();
         let rows = start.rows.iter().map(|row| (row.applier, row.clone())).collect();
         let source = ownership.source.for_stream(stream, &ownership.context.id);
-        let ahead = LogAhead::new(source.clone(), Arc::new(config.clone()));
+        let config_ahead = Arc::new(config.clone());
+        let ahead = LogAhead::new(source.clone(), Arc::clone(&config_ahead));
         let engine = Engine::new(config, start);
         let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
         let shared = Arc::new(Shared {
@@ -165,6 +169,9 @@ impl Driver {
         let (archive_questions, asked) = mpsc::unbounded_channel();
         let (answers, archive_answers) = mpsc::channel(ANSWER_QUEUE);
         tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers));
+        let (rollback_questions, asked) = mpsc::unbounded_channel();
+        let (answers, rollback_answers) = mpsc::channel(ANSWER_QUEUE);
+        tasks.spawn("rollbacks", LogAhead::new(source.clone(), config_ahead).serve_rollbacks(asked, answers));
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let (status, last_read) = (engine.status(), Arc::new(AtomicU64::new(engine.last_read().0)));
         let driver = Self {
@@ -186,6 +193,8 @@ impl Driver {
             above,
             archive_questions,
             archive_answers,
+            rollback_questions,
+            rollback_answers,
             requests,
             told,
             last_read: Arc::clone(&last_read),
@@ -232,7 +241,7 @@ impl Driver {
                 DriverEvent::Sharing(sharing::SharingAnswer { object, is_shared }) => {
                     self.feed(Input::Sharing { object, is_shared: is_shared.map_err(Failure::new)? })?;
                 }
-                DriverEvent::Archive(answer) => self.feed(answer?)?,
+                DriverEvent::Archive(answer) | DriverEvent::Rollbacks(answer) => self.feed(answer?)?,
                 DriverEvent::Request(Request::Input(input)) => self.feed(*input)?,
                 DriverEvent::Request(Request::ReadUntil { limit, held }) => {
                     self.wants_held = Some(held);
@@ -284,6 +293,7 @@ impl Driver {
             Some(answer) = self.structure_answers.recv() => DriverEvent::Structure(answer),
             Some(answer) = self.sharing_answers.recv() => DriverEvent::Sharing(answer),
             Some(answer) = self.archive_answers.recv() => DriverEvent::Archive(answer),
+            Some(answer) = self.rollback_answers.recv() => DriverEvent::Rollbacks(answer),
             request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
             _ = ticks.tick() => DriverEvent::Tick,
             () = reopen, if !self.ending => DriverEvent::Reopen,
@@ -437,6 +447,9 @@ impl Driver {
                 Command::ReadTarget { table } => drop(self.questions.send(StructureQuestion::Target { table })),
                 Command::ReadSharing { object } => drop(self.sharing_questions.send(object)),
                 Command::ReadArchived { number, xid } => drop(self.archive_questions.send((number, xid))),
+                Command::ReadRollbacks { start, server_uuid } => {
+                    drop(self.rollback_questions.send((start, server_uuid)))
+                }
                 Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
                 Command::Report(_) => self.show(),
                 Command::Drained => self.drained = true,

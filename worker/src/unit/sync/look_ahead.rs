@@ -2,6 +2,7 @@
 //!
 //! A second stream beside the one that is replicated. What it found is kept: the next table that is asked about only needs what was
 //! logged since. Which statement matters to a table is decided by `dm_sync_core::engine::LookAhead`.
+//! The same stream finds the rollbacks of a transaction that has several slices.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use dm_model::{
 use dm_mysql::{facts, schema};
 use dm_sync_core::{
     as_of::LaterStatement,
-    engine::{Config, LookAhead},
+    engine::{Config, Input, LookAhead, RollbackSearch},
 };
 use tokio::sync::mpsc;
 use tracing::info;
@@ -50,10 +51,7 @@ impl LogAhead {
 
     /// The statements from `from` to the log's end. `asked`: the server in whose log `from` is.
     pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
-        let (server_uuid, until) = self.end().await?;
-        if server_uuid != asked {
-            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Backoff));
-        }
+        let (server_uuid, until) = (asked.to_owned(), self.end(asked).await?);
         let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
         let known = match self.known.take().filter(|known| is_start(known) && known.until >= from.position) {
             Some(mut known) => {
@@ -74,8 +72,33 @@ impl LogAhead {
         Ok(later)
     }
 
-    /// Who the server is, and where its log ends.
-    async fn end(&self) -> Result<(String, BinlogPosition), Report> {
+    /// Answers `ReadRollbacks` until a channel closes.
+    pub(super) async fn serve_rollbacks(
+        self,
+        mut questions: mpsc::UnboundedReceiver<(BinlogPosition, String)>,
+        answers: mpsc::Sender<Result<Input, Report>>,
+    ) {
+        while let Some((start, server_uuid)) = questions.recv().await {
+            let answer = tokio::select! {
+                biased;
+                () = answers.closed() => return,
+                answer = self.rollbacks(start, server_uuid) => answer,
+            };
+            if answers.send(answer).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn rollbacks(&self, start: BinlogPosition, server_uuid: String) -> Result<Input, Report> {
+        let mut search = RollbackSearch::new(Arc::clone(&self.config));
+        self.end(&server_uuid).await?;
+        let found = self.scan(Location::new(start.clone(), None), |raw| search.read(raw)).await?;
+        Ok(Input::Rollbacks { start, server_uuid, found })
+    }
+
+    /// Where the log of this server ends.
+    async fn end(&self, expected_uuid: &str) -> Result<BinlogPosition, Report> {
         let asked = async {
             let mut conn = self.source.check_connection().await?;
             let facts = facts(&mut conn).await?;
@@ -84,8 +107,11 @@ impl LogAhead {
             Ok((facts.server_uuid, status))
         };
         let (server_uuid, status) = asked.await.map_err(|error: dm_mysql::Error| Report::of(&error, error.retry()))?;
+        if server_uuid != expected_uuid {
+            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Backoff));
+        }
         let end = status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))?;
-        Ok((server_uuid, end.position))
+        Ok(end.position)
     }
 
     async fn read(&self, from: Location, until: BinlogPosition) -> Result<Vec<LaterStatement>, Report> {
@@ -94,13 +120,25 @@ impl LogAhead {
             return Ok(Vec::new());
         }
         info!(location = %from, "looking for changes of structure in the source's log ahead");
+        self.scan(from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
+        Ok(ahead.into_found())
+    }
+
+    /// Gives events to `read` until it has a result.
+    async fn scan<T>(
+        &self,
+        from: Location,
+        mut read: impl FnMut(&[u8]) -> Result<Option<T>, dm_binlog::Error>,
+    ) -> Result<T, Report> {
         let (events_tx, mut events) = mpsc::channel(EVENT_QUEUE);
         let collecting = async move {
-            while !ahead.is_over() {
+            loop {
                 match events.recv().await {
                     Some(FromSource::Started { .. }) => {}
                     Some(FromSource::Event(raw, _room)) => {
-                        ahead.read(&raw).map_err(|error| Report::of(&error, Retry::Never))?;
+                        if let Some(found) = read(&raw).map_err(|error| Report::of(&error, Retry::Never))? {
+                            return Ok(found);
+                        }
                     }
                     Some(FromSource::Ended(report)) => return Err(report),
                     None => {
@@ -112,7 +150,6 @@ impl LogAhead {
                     }
                 }
             }
-            Ok(ahead.into_found())
         };
         // The stream ends when nobody takes its events any more.
         let (found, ()) = tokio::join!(collecting, log::read(self.source.look_ahead_from(from), events_tx));

@@ -227,6 +227,9 @@ fn blocked_text(blocked: &Blocked) -> String {
         Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
         Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),
+        Blocked::Rollbacks => {
+            "the end of a large transaction in the binlog, which shows whether it is rolled back".to_owned()
+        }
         Blocked::TableAway(table) => {
             format!(
                 "the last changes of {table}, because its schema is dropped next; `table copy` for it leaves them out"

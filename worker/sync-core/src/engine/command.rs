@@ -2,7 +2,7 @@
 //! different appliers run in parallel.
 
 use dm_fence::{Progress, SequenceNumber};
-use dm_model::{Location, TableName};
+use dm_model::{BinlogPosition, Location, TableName};
 
 use crate::{
     batch::{Batch, BatchId, DdlCommand, ObsoleteVersions, SkipDdl, StoredStructure},
@@ -40,6 +40,9 @@ pub enum Command {
     ReadSharing { object: TargetObject },
     /// Read the events that the main stream keeps of a committed XA transaction, once it has; answer `Archived`.
     ReadArchived { number: SequenceNumber, xid: Xid },
+    /// Give the transaction that begins here in the log of this server to a [`RollbackSearch`](super::RollbackSearch); answer
+    /// `Rollbacks`. Asked once until answered.
+    ReadRollbacks { start: BinlogPosition, server_uuid: String },
     /// Warn that a DDL, or a part of it, is not executed.
     LeftOut { why: String },
     /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.

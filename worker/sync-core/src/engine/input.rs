@@ -2,13 +2,14 @@
 
 use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
-use dm_model::{Location, TableName, error::Report};
+use dm_model::{BinlogPosition, Location, TableName, error::Report};
 
 use super::{DdlId, Reached};
 use crate::{
     as_of::LaterStatement,
     batch::{BatchId, StoredStructure},
     binlog_operator::Operator,
+    savepoints::Rollback,
     sharing::TargetObject,
 };
 
@@ -34,6 +35,8 @@ pub enum Input {
     TargetTable { table: TableName, structure: Option<Table> },
     /// Answer to `ReadSharing`. Late and repeated ones are ignored.
     Sharing { object: TargetObject, is_shared: bool },
+    /// Answer to `ReadRollbacks`. Late ones are ignored.
+    Rollbacks { start: BinlogPosition, server_uuid: String, found: Vec<Rollback> },
     /// Answer to `Ddl` and `SkipDdl`. Late and repeated ones are ignored, by transaction and piece.
     DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome },
     /// The rules of `binlog skip|replace|inject` from now on; they replace all earlier ones. Events that were already

@@ -99,6 +99,9 @@ impl Slow {
                     Command::ReadTarget { table } => {
                         inputs.push_back(Input::TargetTable { table, structure: Some(structure(CREATE)) });
                     }
+                    Command::ReadRollbacks { start, server_uuid } => {
+                        inputs.push_back(Input::Rollbacks { start, server_uuid, found: Vec::new() });
+                    }
                     Command::ReadSharing { .. }
                     | Command::LeftOut { .. }
                     | Command::ReadArchived { .. }

@@ -1,4 +1,4 @@
-//! Collects the DDL between the rows that are read now and the end of the source's binlog.
+//! Collects the DDL between the rows that are read now and the end of the source's binlog, or the rollbacks of one transaction.
 //!
 //! A driver reads the binlog from the rows' place on and gives every event to a [`LookAhead`]. Only statements are decoded; of all other
 //! events the header is enough. [`as_of`](crate::as_of) decides what the statements mean for a table.
@@ -6,11 +6,14 @@
 use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, EventType, Header};
-use dm_ddl::{Treatment, split};
+use dm_ddl::{StatementKind, Treatment, split};
 use dm_model::BinlogPosition;
 
 use super::{Config, reader::Text};
-use crate::as_of::LaterStatement;
+use crate::{
+    as_of::LaterStatement,
+    savepoints::{Rollback, Savepoints},
+};
 
 /// `None` for statements that change no table.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
@@ -70,6 +73,54 @@ impl LookAhead {
 
     pub fn into_found(self) -> Vec<LaterStatement> {
         self.found
+    }
+}
+
+/// Reads one transaction from its first event on. A compressed one has no rollbacks: MySQL only logs them beside changes that it
+/// cannot undo, and does not compress such a transaction.
+#[derive(Debug)]
+pub struct RollbackSearch {
+    config: Arc<Config>,
+    decoder: Decoder,
+    savepoints: Savepoints<()>,
+    is_begun: bool,
+    found: Vec<Rollback>,
+}
+
+impl RollbackSearch {
+    pub fn new(config: Arc<Config>) -> Self {
+        let decoder = Decoder::new(config.flavor);
+        Self { config, decoder, savepoints: Savepoints::new(()), is_begun: false, found: Vec::new() }
+    }
+
+    /// Takes the next event, header included. Returns the rollbacks when the transaction ends.
+    pub fn read(&mut self, raw: &[u8]) -> Result<Option<Vec<Rollback>>, dm_binlog::Error> {
+        let header = Header::read(raw)?;
+        let is_over = match header.event_type {
+            EventType::XID | EventType::XA_PREPARE | EventType::TRANSACTION_PAYLOAD => true,
+            event_type if matters(event_type) => match &self.decoder.decode(raw)?.body {
+                // The transaction before it had no end.
+                Body::FormatDescription(_) => self.is_begun,
+                Body::Query(query) => query.is_commit() || self.statement(&Text::of(query, &header, &self.config)),
+                _ => false,
+            },
+            event_type => {
+                self.is_begun |= event_type == EventType::TABLE_MAP;
+                false
+            }
+        };
+        Ok(is_over.then(|| std::mem::take(&mut self.found)))
+    }
+
+    /// True when it ends the transaction.
+    fn statement(&mut self, text: &Text) -> bool {
+        let kind = text.parse(&text.sql, &self.config).ok().map(|statement| statement.kind);
+        match kind {
+            Some(StatementKind::Savepoint) => self.found.extend(self.savepoints.read(&text.sql, ())),
+            Some(StatementKind::Rollback) => self.found.push(self.savepoints.whole()),
+            _ => {}
+        }
+        matches!(kind, Some(StatementKind::Rollback | StatementKind::Commit | StatementKind::XaPrepare))
     }
 }
 

@@ -33,6 +33,7 @@ use self::{
     backlog::{Backlog, Raw},
     foreign_keys::ForeignKeys,
     numbering::Numbering,
+    rollback::RollbacksAhead,
     running_ddls::RunningDdls,
 };
 pub(super) use self::{
@@ -53,6 +54,7 @@ use crate::{
     overlap_filter::OverlapFilter,
     postponed::PostponedTransactions,
     safe_mode::SafeMode,
+    savepoints::Savepoints,
     sharing::{Sharing, TargetObject},
     stream::Stream,
     structures::Structures,
@@ -166,8 +168,11 @@ pub(super) struct Reader {
     has_unreadable_map: bool,
     pub(super) stream: Stream,
     pub(super) intake: Intake,
-    /// The savepoints of the transaction that is being read, by name.
-    savepoints: Vec<(String, Savepoint)>,
+    /// The savepoints of the transaction that is being read.
+    savepoints: Savepoints<Savepoint>,
+    /// False once an operator's rule has taken one of their statements: the numbers in `rollbacks` no longer fit.
+    are_savepoints_counted: bool,
+    rollbacks: Option<RollbacksAhead>,
     pub(super) numbering: Numbering,
     foreign_keys: ForeignKeys,
     row_filters: RowFilters,
@@ -209,6 +214,7 @@ impl Reader {
         });
         let structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
         let slice = Slice { n_rows: config.slicing.slice_rows, n_bytes: config.limits.slice_bytes };
+        let intake = Intake::new(resume.low_watermark, slice);
         let mut reader = Self {
             views: config.views.clone(),
             operators: Operators::new(config.operators.clone()),
@@ -216,8 +222,10 @@ impl Reader {
             tables: Tables::new(),
             has_unreadable_map: false,
             stream: Stream::new(resume.location.clone(), resume.source_uuid.clone()),
-            intake: Intake::new(resume.low_watermark, slice),
-            savepoints: Vec::new(),
+            savepoints: Savepoints::new(intake.beginning()),
+            intake,
+            are_savepoints_counted: true,
+            rollbacks: None,
             foreign_keys: ForeignKeys::new(children),
             row_filters: RowFilters::new(),
             prepared: PreparedTransactions::new(prepared),
@@ -433,6 +441,7 @@ impl Reader {
                 !is_changing && !self.postponed.holds(table)
             }
             Blocked::Archived => self.from_archive.is_some(),
+            Blocked::Rollbacks => !self.waits_for_rollbacks(),
             Blocked::TableAway(table) => !self.is_behind_ddl(table),
             Blocked::SchemaDdl(_) => self.has_main_executed_ddl(),
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,

@@ -76,6 +76,7 @@ struct Structures {
 
 /// Commands of one target ownership that are not answered yet.
 enum Todo {
+    Rollbacks(BinlogPosition, String),
     Open(u16),
     Run {
         applier: u16,
@@ -346,6 +347,9 @@ impl<'a> World<'a> {
                 structure: self.source_now.table(table).cloned(),
                 later: self.look_ahead(from),
             },
+            Todo::Rollbacks(start, server_uuid) => {
+                Input::Rollbacks { start: start.clone(), server_uuid: server_uuid.clone(), found: Vec::new() }
+            }
             Todo::Target(table) => {
                 let structure: Option<Table> = self.target.tracker.table(table).cloned();
                 Input::TargetTable { table: table.clone(), structure }
@@ -420,6 +424,7 @@ fn note(command: Command) -> Option<Todo> {
         },
         Command::ReadSource { table, from, .. } => Todo::Source(table, from.position),
         Command::ReadTarget { table } => Todo::Target(table),
+        Command::ReadRollbacks { start, server_uuid } => Todo::Rollbacks(start, server_uuid),
         // no run has other sources here
         Command::ReadSharing { .. }
         | Command::LeftOut { .. }

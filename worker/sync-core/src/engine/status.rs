@@ -153,6 +153,8 @@ pub enum Blocked {
     Ddl(TableName),
     /// The answer to `ReadArchived`.
     Archived,
+    /// The answer to `ReadRollbacks`.
+    Rollbacks,
     /// The next DDL drops the schema of this table, whose earlier changes another stream has to apply first.
     TableAway(TableName),
     /// The next DDL is about the schema of this table, and the main stream has to execute it first.

@@ -26,6 +26,7 @@ mod halves;
 mod merged;
 mod online_ddl;
 mod replayed_cascades;
+mod rollbacks;
 mod streams;
 mod tidb;
 mod xa;
@@ -40,6 +41,8 @@ struct Script {
     held: Option<Vec<Input>>,
     /// Whether other sources have tables of all names that are asked for.
     others_have_all: bool,
+    /// The answer to `ReadRollbacks`.
+    rollbacks: Vec<crate::savepoints::Rollback>,
 }
 
 impl Script {
@@ -52,6 +55,7 @@ impl Script {
             structure: Some(structure(create)),
             held: None,
             others_have_all: false,
+            rollbacks: Vec::new(),
         }
     }
 
@@ -100,6 +104,9 @@ impl Script {
             Command::ReadTarget { table } => Input::TargetTable { table, structure: self.structure.clone() },
             Command::ReadArchived { number, .. } => Input::Archived { number, events: None },
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: self.others_have_all },
+            Command::ReadRollbacks { start, server_uuid } => {
+                Input::Rollbacks { start, server_uuid, found: self.rollbacks.clone() }
+            }
             Command::LeftOut { .. } | Command::Report(_) | Command::Drained => return None,
         })
     }
@@ -147,6 +154,7 @@ impl Script {
             Command::ReadTarget { table } => format!("read target {table}"),
             Command::ReadArchived { number, .. } => format!("read the archive of {number}"),
             Command::ReadSharing { object } => format!("read sharing of {object:?}"),
+            Command::ReadRollbacks { .. } => return,
             Command::LeftOut { why } => format!("left out: {why}"),
             Command::Report(reached) => format!("report {}", reached.low_watermark),
             Command::Drained => "drained".to_owned(),

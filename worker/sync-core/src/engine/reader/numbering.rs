@@ -12,6 +12,7 @@ use dm_model::{BinlogPosition, Flavor, GtidSet, Location, UnixMillis, gtid::Gtid
 use super::{Error, Numbered, Read, Reader, RunError, Work};
 use crate::{
     postponed::PostponedTransaction,
+    savepoints::Savepoints,
     transaction::{Collected, Transaction},
     watermark::Boundary,
     xa::StoredEvents,
@@ -121,8 +122,12 @@ impl Reader {
         let start = self.stream.transaction_start().clone();
         let gtid = self.stream.transaction().and_then(|transaction| transaction.gtid.clone());
         self.check_slices()?;
+        let coming = self.roll_back_ahead()?;
         self.numbering.cut = Some(gtid.clone());
         let (number, collected) = self.intake.cut();
+        if let Some(rollback) = coming {
+            self.savepoints.move_to(rollback, self.intake.savepoint());
+        }
         self.hand_over_rows(number, collected, None, Ends { start, gtid, src_ts });
         Ok(())
     }
@@ -165,7 +170,8 @@ impl Reader {
             return Err(self.error(&Error::OtherOrder { transaction }));
         }
         self.intake.rewind();
-        self.savepoints.clear();
+        self.savepoints = Savepoints::new(self.intake.beginning());
+        self.are_savepoints_counted = true;
         self.xa = None;
         self.to_archive = None;
         self.check_fixed_orders(gtid)

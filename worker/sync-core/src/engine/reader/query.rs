@@ -87,6 +87,7 @@ impl Reader {
         let parsed = text.parse(&text.sql, &self.config);
         let is_ddl = parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
         if is_ddl || instead.is_some() || !before.is_empty() {
+            self.are_savepoints_counted &= !parsed.as_ref().is_ok_and(|it| it.kind == StatementKind::Savepoint);
             let event = DdlEvent { text: &text, parsed, before: &before, instead: instead.as_ref(), rewritten: None };
             return self.ddl_event(event, src_ts);
         }
@@ -105,7 +106,7 @@ impl Reader {
             }
             StatementKind::XaEnd => {}
             StatementKind::Rollback => {
-                self.roll_back(self.intake.beginning())?;
+                self.roll_back(self.savepoints.point_of(self.savepoints.whole()))?;
                 return self.end_if_begun(header);
             }
             StatementKind::XaPrepare => {

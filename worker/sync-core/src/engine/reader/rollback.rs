@@ -3,11 +3,64 @@
 //! Servers do so when the transaction contains something that cannot be rolled back, for example a temporary table: the
 //! log contains the rows, and then ROLLBACK or ROLLBACK TO SAVEPOINT. In tables with transactions, nothing of such rows
 //! remains.
+//!
+//! A slice cannot be undone once it is cut. So before a transaction's first cut, the driver looks ahead for its rollbacks, and each
+//! slice loses the rows that they undo. No event says this earlier: MariaDB flags such a transaction like any other.
 
-use super::{Error, Reader, RunError};
-use crate::transaction::Savepoint;
+use dm_binlog::Rows;
+use dm_model::BinlogPosition;
+
+use super::{Blocked, Command, Error, Reader, RunError};
+use crate::{savepoints::Rollback, transaction::Savepoint};
+
+/// The rollbacks of the last transaction that had several slices. They are kept if the source sends it again.
+#[derive(Debug)]
+pub(super) struct RollbacksAhead {
+    server_uuid: String,
+    start: BinlogPosition,
+    /// `None` until the answer comes.
+    found: Option<Vec<Rollback>>,
+}
 
 impl Reader {
+    /// What a rows event has to wait for if a slice ends before one of its rows.
+    pub(super) fn look_for_rollbacks(&mut self, rows: &Rows<'_>) -> Option<Blocked> {
+        if self.rollbacks_of_transaction().is_some() || !self.cuts_slice(rows) {
+            return self.waits_for_rollbacks().then_some(Blocked::Rollbacks);
+        }
+        let (server_uuid, start) = (self.stream.server_uuid().to_owned(), self.stream.transaction_start().clone());
+        self.ask(Command::ReadRollbacks { start: start.clone(), server_uuid: server_uuid.clone() });
+        self.rollbacks = Some(RollbacksAhead { server_uuid, start, found: None });
+        Some(Blocked::Rollbacks)
+    }
+
+    pub(super) fn waits_for_rollbacks(&self) -> bool {
+        self.rollbacks_of_transaction().is_some_and(|it| it.found.is_none())
+    }
+
+    pub(in crate::engine) fn rollbacks_told(
+        &mut self,
+        start: &BinlogPosition,
+        server_uuid: &str,
+        found: Vec<Rollback>,
+    ) {
+        if let Some(ahead) = self.rollbacks.as_mut().filter(|it| it.start == *start && it.server_uuid == server_uuid) {
+            ahead.found = Some(found);
+        }
+    }
+
+    /// A slice ends: removes the rows that a later statement undoes. Returns that rollback.
+    pub(super) fn roll_back_ahead(&mut self) -> Result<Option<Rollback>, RunError> {
+        let found = self.rollbacks_of_transaction().and_then(|it| it.found.as_deref());
+        let coming = found.filter(|_| self.are_savepoints_counted).and_then(|all| self.savepoints.coming(all));
+        coming.map(|rollback| self.roll_back(self.savepoints.point_of(rollback)).map(|()| rollback)).transpose()
+    }
+
+    fn rollbacks_of_transaction(&self) -> Option<&RollbacksAhead> {
+        let (server_uuid, start) = (self.stream.server_uuid(), self.stream.transaction_start());
+        self.rollbacks.as_ref().filter(|it| it.start == *start && it.server_uuid == server_uuid)
+    }
+
     /// Removes what was read after the savepoint.
     ///
     /// # Errors
@@ -34,51 +87,11 @@ impl Reader {
 
     /// `SAVEPOINT`, `RELEASE SAVEPOINT` or `ROLLBACK TO SAVEPOINT`.
     pub(super) fn savepoint(&mut self, sql: &str) -> Result<(), RunError> {
-        let Some((verb, name)) = words(sql) else { return Ok(()) };
-        match verb.as_str() {
-            "SAVEPOINT" => {
-                let savepoint = self.intake.savepoint();
-                self.savepoints.retain(|(known, _)| *known != name);
-                self.savepoints.push((name, savepoint));
-                Ok(())
-            }
-            "ROLLBACK" => {
-                let known = self.savepoints.iter().position(|(known, _)| *known == name);
-                // A savepoint that was set before the first change is not always logged.
-                let savepoint = known.and_then(|at| self.savepoints.get(at)).map(|(_, savepoint)| *savepoint);
-                self.savepoints.truncate(known.map_or(0, |at| at + 1));
-                self.roll_back(savepoint.unwrap_or_else(|| self.intake.beginning()))
-            }
-            _ => Ok(()),
-        }
+        let rollback = self.savepoints.read(sql, self.intake.savepoint());
+        rollback.map_or(Ok(()), |rollback| self.roll_back(self.savepoints.point_of(rollback)))
     }
-}
-
-/// The first word in upper case, and the savepoint's name: names are compared without case.
-fn words(sql: &str) -> Option<(String, String)> {
-    let sql = sql.trim().trim_end_matches(';').trim_end();
-    let verb = sql.split_whitespace().next()?.to_ascii_uppercase();
-    let quoted = ['`', '"'].into_iter().find(|quote| sql.ends_with(*quote));
-    let name = match quoted {
-        Some(quote) => sql.split_once(quote)?.1.strip_suffix(quote)?,
-        None => sql.split_whitespace().next_back()?,
-    };
-    Some((verb, name.to_lowercase()))
 }
 
 fn is_transactional(engine: &str) -> bool {
     ["InnoDB", "RocksDB", "TokuDB", "NDB", "NDBCLUSTER"].iter().any(|known| known.eq_ignore_ascii_case(engine))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_savepoint_is_named_with_and_without_quotes() {
-        let named = |sql| words(sql).map(|(verb, name)| format!("{verb} {name}")).unwrap_or_default();
-        assert_eq!(named("SAVEPOINT `My point`"), "SAVEPOINT my point");
-        assert_eq!(named("rollback to savepoint A;"), "ROLLBACK a");
-        assert_eq!(named("ROLLBACK TO `a`"), "ROLLBACK a");
-    }
 }

@@ -70,6 +70,9 @@ impl Reader {
             self.tables.statement_end();
             return Ok(Flow::Done);
         }
+        if let Some(blocked) = self.look_for_rollbacks(rows) {
+            return Ok(Flow::Wait(blocked));
+        }
         let table = self.tables.get(rows.table_id).map(Arc::clone);
         let flow = match table {
             Ok(table) => {
@@ -316,6 +319,15 @@ impl Reader {
             self.count_one(*n_bytes, src_ts)?;
         }
         Ok(sizes.len() as u64)
+    }
+
+    /// Whether a slice ends before one of the event's rows.
+    pub(super) fn cuts_slice(&self, rows: &Rows<'_>) -> bool {
+        // Most events are too small for that, and need not be decoded here.
+        if self.intake.has_room_for(rows.data_bytes() as u64) || self.stream.transaction().is_some_and(|it| it.whole) {
+            return false;
+        }
+        self.tables.get(rows.table_id).map_or(self.intake.is_full(), |table| self.slices_of(rows, table).count() > 1)
     }
 
     /// The numbers of the slices that the rows of the event belong to.

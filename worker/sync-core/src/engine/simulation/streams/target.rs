@@ -87,6 +87,7 @@ impl Target {
             Command::SkipDdl(ddl) => return Err(format!("{} is left out", ddl.origin_sql)),
             Command::ReadSource { table, .. } => return Err(format!("the structure of {table} is lost")),
             Command::ReadTarget { table } => Input::TargetTable { table, structure: Some(self.widest.clone()) },
+            Command::ReadRollbacks { start, server_uuid } => Input::Rollbacks { start, server_uuid, found: Vec::new() },
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: false },
             Command::ReadArchived { number, xid } => match self.archive.get(&(number, xid)).cloned() {
                 None if self.resume(StreamId::MAIN).low_watermark < number => return Ok(None),

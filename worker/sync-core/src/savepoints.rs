@@ -1,0 +1,95 @@
+//! The savepoints of one source transaction, and which of them a rollback returns to.
+//!
+//! The reader and the look ahead both number SAVEPOINT and ROLLBACK TO statements here, from 1. The number 0 is the transaction's
+//! beginning. Positions would not do: newer MariaDB servers give events inside a transaction none.
+
+/// The statement with the number `at` undoes all since the one with the number `to`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rollback {
+    pub(crate) to: usize,
+    pub(crate) at: usize,
+}
+
+/// `T` is what the owner keeps of a point in the transaction.
+#[derive(Debug)]
+pub(crate) struct Savepoints<T> {
+    n_statements: usize,
+    beginning: T,
+    /// Name, number and point, oldest first.
+    named: Vec<(String, usize, T)>,
+}
+
+impl<T: Copy> Savepoints<T> {
+    pub(crate) fn new(beginning: T) -> Self {
+        Self { n_statements: 0, beginning, named: Vec::new() }
+    }
+
+    /// Takes `SAVEPOINT`, `RELEASE SAVEPOINT` or `ROLLBACK TO SAVEPOINT`, which stands at the point `here`.
+    pub(crate) fn read(&mut self, sql: &str, here: T) -> Option<Rollback> {
+        let (verb, name) = words(sql)?;
+        self.n_statements += 1;
+        match verb.as_str() {
+            "SAVEPOINT" => {
+                self.named.retain(|(known, ..)| *known != name);
+                self.named.push((name, self.n_statements, here));
+                None
+            }
+            "ROLLBACK" => {
+                // A savepoint that was set before the first change is not always logged.
+                let known = self.named.iter().position(|(known, ..)| *known == name);
+                self.named.truncate(known.map_or(0, |at| at + 1));
+                Some(Rollback { to: self.named.last().map_or(0, |(_, number, _)| *number), at: self.n_statements })
+            }
+            _ => None,
+        }
+    }
+
+    /// A ROLLBACK that ends the transaction here.
+    pub(crate) fn whole(&self) -> Rollback {
+        Rollback { to: 0, at: self.n_statements + 1 }
+    }
+
+    /// The point to which a rollback returns.
+    pub(crate) fn point_of(&self, rollback: Rollback) -> T {
+        let named = self.named.iter().find(|(_, number, _)| *number == rollback.to);
+        named.map_or(self.beginning, |(.., point)| *point)
+    }
+
+    /// Of the transaction's rollbacks, the one that is still to come and undoes most of what was read.
+    pub(crate) fn coming(&self, all: &[Rollback]) -> Option<Rollback> {
+        all.iter().copied().filter(|it| (it.to..it.at).contains(&self.n_statements)).min_by_key(|it| it.to)
+    }
+
+    /// What a coming rollback undoes is removed already. So its savepoint and all later ones stand at `here`.
+    pub(crate) fn move_to(&mut self, rollback: Rollback, here: T) {
+        if rollback.to == 0 {
+            self.beginning = here;
+        }
+        self.named.iter_mut().filter(|(_, number, _)| *number >= rollback.to).for_each(|(.., point)| *point = here);
+    }
+}
+
+/// The first word in upper case, and the savepoint's name: names are compared without case.
+fn words(sql: &str) -> Option<(String, String)> {
+    let sql = sql.trim().trim_end_matches(';').trim_end();
+    let verb = sql.split_whitespace().next()?.to_ascii_uppercase();
+    let quoted = ['`', '"'].into_iter().find(|quote| sql.ends_with(*quote));
+    let name = match quoted {
+        Some(quote) => sql.split_once(quote)?.1.strip_suffix(quote)?,
+        None => sql.split_whitespace().next_back()?,
+    };
+    Some((verb, name.to_lowercase()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_savepoint_is_named_with_and_without_quotes() {
+        let named = |sql| words(sql).map(|(verb, name)| format!("{verb} {name}")).unwrap_or_default();
+        assert_eq!(named("SAVEPOINT `My point`"), "SAVEPOINT my point");
+        assert_eq!(named("rollback to savepoint A;"), "ROLLBACK a");
+        assert_eq!(named("ROLLBACK TO `a`"), "ROLLBACK a");
+    }
+}
