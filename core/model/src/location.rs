@@ -22,6 +22,20 @@ impl Location {
     pub fn is_empty(&self) -> bool {
         self.position.is_empty() && self.gtid.as_ref().is_none_or(GtidSet::is_empty)
     }
+
+    /// Whether a reader that is here has certainly read everything before `other`. GTIDs decide where both have some.
+    ///
+    /// MariaDB's sequence numbers can go back. So unless the last transactions are the same, the positions must agree.
+    pub fn has_reached(&self, other: &Self) -> bool {
+        let is_past = self.position >= other.position;
+        match (&self.gtid, other.gtid.as_ref().filter(|set| !set.is_empty())) {
+            (Some(GtidSet::MariaDb(ours)), Some(GtidSet::MariaDb(theirs))) => {
+                theirs.iter().all(|last| ours.iter().any(|own| own == last)) || (ours.contains_set(theirs) && is_past)
+            }
+            (Some(ours), Some(theirs)) => ours.contains_set(theirs),
+            (None, _) | (_, None) => is_past,
+        }
+    }
 }
 
 /// DM's text: `position: (file, offset), gtid-set: …`.
@@ -32,5 +46,23 @@ impl fmt::Display for Location {
             Some(set) => set.fmt(f),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Flavor;
+
+    #[test]
+    fn a_higher_sequence_number_alone_does_not_reach_a_location() {
+        let at = |offset, gtids: &str| {
+            Location::new(BinlogPosition::new("bin.000001", offset), GtidSet::parse(Flavor::MariaDb, gtids).ok())
+        };
+        let end = at(500, "0-78-502");
+        assert!(!at(400, "0-77-900000").has_reached(&end));
+        assert!(!at(900, "0-78-501").has_reached(&end), "this may be a position of another server");
+        assert!(at(4, "0-78-502,1-1-1").has_reached(&end), "a stream by GTID begins at the start of its file");
+        assert!(at(600, "0-77-900001").has_reached(&end));
     }
 }

@@ -3,7 +3,7 @@
 //! Statements whose names differ between versions are chosen by version, with a fallback after a syntax error. System
 //! schemas are never listed.
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, name::quote_identifier};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, gtid::mariadb, name::quote_identifier};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
@@ -222,6 +222,17 @@ pub async fn gtid_executed(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
         Flavor::MariaDb => "gtid_binlog_pos",
     };
     gtid_variable(conn, flavor, variable).await
+}
+
+/// Whether the server has executed these transactions. MariaDB's sequence numbers can go back, so the last one of each
+/// server that has written in a domain counts, too.
+pub async fn has_executed(conn: &mut Conn, set: &GtidSet) -> Result<bool> {
+    let GtidSet::MariaDb(wanted) = set else { return Ok(gtid_executed(conn, set.flavor()).await?.contains_set(set)) };
+    let state: Option<String> =
+        conn.query_first("SELECT @@GLOBAL.gtid_binlog_state").await.map_err(Error::query("read the executed GTIDs"))?;
+    let state: Vec<mariadb::Set> =
+        state.unwrap_or_default().split(',').filter_map(|last| mariadb::Set::parse(last).ok()).collect();
+    Ok(wanted.iter().all(|gtid| state.iter().any(|last| last.contains(gtid))))
 }
 
 /// GTIDs whose binlogs are gone. MariaDB does not tell: empty there; its dump request fails instead.

@@ -43,10 +43,13 @@ fn missing(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Op
     if let Some(ddl) = sync.blocking_dd_ls.first() {
         return Some(format!("a DDL is under way: {ddl}"));
     }
+    let position = BinlogPosition::parse(&sync.syncer_binlog).unwrap_or_default();
+    let has_reached_by_gtid = |set: &GtidSet| {
+        GtidSet::parse(set.flavor(), &sync.syncer_binlog_gtid)
+            .is_ok_and(|has| Location::new(position.clone(), Some(has)).has_reached(end))
+    };
     let mut text = match gtids.filter(|set| !set.is_empty()) {
-        Some(set) if GtidSet::parse(set.flavor(), &sync.syncer_binlog_gtid).is_ok_and(|has| has.contains_set(set)) => {
-            return None;
-        }
+        Some(set) if has_reached_by_gtid(set) => return None,
         Some(set) => format!("it has the GTIDs {} of {set}", sync.syncer_binlog_gtid),
         None if BinlogPosition::parse(&sync.syncer_binlog).is_some_and(|has| has >= end.position) => return None,
         None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
@@ -71,7 +74,9 @@ mod tests {
             syncer_binlog_gtid: "0-1-7".into(),
             ..pb::SyncStatus::default()
         };
-        for (offset, gtids, has_all) in [(500, "", true), (501, "", false), (900, "0-1-7", true), (4, "0-1-8", false)] {
+        for (offset, gtids, has_all) in
+            [(500, "", true), (501, "", false), (900, "0-1-7", true), (4, "0-1-8", false), (900, "0-2-3", false)]
+        {
             let end =
                 Location::new(BinlogPosition::new("bin.000002", offset), GtidSet::parse(Flavor::MariaDb, gtids).ok());
             assert_eq!(missing(&sync, &end, end.gtid.as_ref()).is_none(), has_all, "{end}");

@@ -5,6 +5,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use dm_model::{Flavor, GtidSet};
+use dm_mysql::schema;
 use dm_tests::wait;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -113,7 +115,7 @@ on_pairs!(lag_of_other_tables_while_a_ddl_runs:
 );
 
 /// If `gtid_strict_mode` is off, the sequence numbers of a domain can go back when somebody writes to a replica.
-async fn sequence_numbers_that_go_back(bench: Bench) -> Result<()> {
+async fn sequence_numbers_that_go_back(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -132,6 +134,31 @@ async fn sequence_numbers_that_go_back(bench: Bench) -> Result<()> {
     run.drain().await?;
     let run = bench.begin().await?;
     bench.on_source(&["SET SESSION server_id = 78, gtid_seq_no = 502", "INSERT INTO app.keyless VALUES (4)"]).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+    let passed = GtidSet::parse(Flavor::MariaDb, "0-77-900000")?;
+    ensure!(schema::has_executed(&mut bench.source.session().await?, &passed).await?, "a valid `meta` is refused");
+
+    // A start time takes the GTIDs before it from the head of a file, and then from the transactions in the file.
+    let insert = "INSERT INTO app.keyless VALUES (5)";
+    bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+    bench
+        .on_source(&[
+            "SET SESSION timestamp = 2000000000, server_id = 78, gtid_seq_no = 503",
+            insert,
+            "SET SESSION server_id = 77, gtid_seq_no = 900001",
+            insert,
+            "SET SESSION server_id = 78, gtid_seq_no = 504",
+            insert,
+        ])
+        .await?;
+    bench.start_time = Some("2033-05-18 03:33:20Z".to_owned());
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+    bench.on_source(&["SET SESSION timestamp = 2000000010, server_id = 78, gtid_seq_no = 505", insert]).await?;
+    (bench.start_time, bench.created) = (Some("2033-05-18 03:33:30Z".to_owned()), bench.created + 1);
+    let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }

@@ -117,8 +117,8 @@ fn mariadb_gtids_of_every_shape() {
     let xa = gtid.xa.unwrap();
     assert_eq!((xa.completed, xa.format_id, xa.gtrid, xa.bqual), (true, 1, &b"ab"[..], &b"c"[..]));
 
-    let mut list = (2_u32 | 1 << 28).to_le_bytes().to_vec();
-    for (domain, server, sequence) in [(0_u32, 1_u32, 9_u64), (3, 4, 5)] {
+    let mut list = (3_u32 | 1 << 28).to_le_bytes().to_vec();
+    for (domain, server, sequence) in [(0_u32, 7_u32, 900_u64), (0, 1, 9), (3, 4, 5)] {
         list.extend(domain.to_le_bytes());
         list.extend(server.to_le_bytes());
         list.extend(sequence.to_le_bytes());

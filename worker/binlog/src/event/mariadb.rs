@@ -100,7 +100,7 @@ impl GtidList {
     pub fn set(&self) -> Set {
         let mut set = Set::default();
         for id in &self.ids {
-            set.insert(id);
+            set.follow(id);
         }
         set
     }

@@ -3,7 +3,7 @@
 //! If it lacks some, it must not be read: its next transactions were made without them. Tasks that read by positions
 //! use [`file_identity`](super::file_identity) instead. This module decides; it does not read the binlog.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use dm_model::{
     Flavor, GtidSet,
@@ -27,11 +27,12 @@ pub const MISSING: Code = Code::new(
 /// # Errors
 /// 60032. Another try may help when the server is only behind.
 pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> Result<(), Report> {
-    let (mut of_mysql, mut of_mariadb) = (mysql::Set::default(), mariadb::Set::default());
+    let (mut of_mysql, mut of_mariadb) = (mysql::Set::default(), BTreeSet::new());
     for set in known {
         match set {
             GtidSet::MySql(set) => of_mysql.union(set),
-            GtidSet::MariaDb(set) => of_mariadb.union(set),
+            // The highest sequence number does not stand for the others: numbers can go back.
+            GtidSet::MariaDb(set) => of_mariadb.extend(set.iter().copied()),
         }
     }
     let verdict = match found.flavor {
@@ -43,7 +44,7 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
         Flavor::MariaDb if !of_mariadb.is_empty() => {
             let mut has = last_of_each(&variable(conn, "gtid_binlog_state").await?)?;
             has.extend(last_of_each(&variable(conn, "gtid_slave_pos").await?)?);
-            judge_mariadb(&of_mariadb, &has)
+            judge_mariadb(of_mariadb.iter(), &has)
         }
         Flavor::MySql | Flavor::MariaDb => GtidComparison::Has,
     };
@@ -75,9 +76,9 @@ fn judge_mysql(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> 
 }
 
 /// `has` holds the last transaction of each pair of domain and server.
-fn judge_mariadb(known: &mariadb::Set, has: &[mariadb::Gtid]) -> GtidComparison {
+fn judge_mariadb<'a>(known: impl Iterator<Item = &'a mariadb::Gtid>, has: &[mariadb::Gtid]) -> GtidComparison {
     let (mut behind, mut other) = (Vec::new(), Vec::new());
-    for wanted in known.iter() {
+    for wanted in known {
         let in_domain = || has.iter().filter(|gtid| gtid.domain == wanted.domain);
         if in_domain().any(|gtid| gtid.server == wanted.server && gtid.sequence >= wanted.sequence) {
             continue;
@@ -131,7 +132,7 @@ mod tests {
     const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
     fn judge(known: &str, has: &str) -> GtidComparison {
-        judge_mariadb(&mariadb::Set::parse(known).unwrap(), &last_of_each(has).unwrap())
+        judge_mariadb(mariadb::Set::parse(known).unwrap().iter(), &last_of_each(has).unwrap())
     }
 
     #[test]

@@ -224,7 +224,7 @@ impl TransactionBoundary {
     fn complete(&mut self) {
         if let (Some(gtid), Some(set)) = (self.current.take(), &mut self.end.gtid) {
             // both have the same flavor, because both come from this stream
-            let _ = set.insert(&gtid);
+            let _ = set.follow(&gtid);
         }
         self.end.position.offset = self.offset;
         self.standalone = false;

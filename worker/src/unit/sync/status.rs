@@ -151,26 +151,14 @@ fn progress(status: &Status) -> ProgressView {
 /// Of two locations up to which everything is committed, the later one. If the GTID sets are equal, the later position
 /// is right: a stream that is opened by GTID begins with the position of its file's start.
 fn furthest<'a>(ours: &'a Location, known: &'a Location) -> &'a Location {
-    match (&ours.gtid, &known.gtid) {
-        (Some(set), Some(known_set)) if known_set.contains_set(set) => {
-            if set.contains_set(known_set) && ours.position >= known.position { ours } else { known }
-        }
-        (Some(_), _) => ours,
-        (None, _) if known.position >= ours.position => known,
-        (None, _) => ours,
-    }
+    let is_as_far = ours.has_reached(known) && ours.position >= known.position;
+    if known.has_reached(ours) && !is_as_far { known } else { ours }
 }
 
 /// Nothing is in flight, and everything that the source had at its last answer was read.
 fn is_caught_up(status: &Status, source: &SourceEnd) -> bool {
     let end = &source.location;
-    if status.n_transactions_in_flight > 0 || end.is_empty() {
-        return false;
-    }
-    match (&status.read.gtid, &end.gtid) {
-        (Some(read), Some(end)) if !end.is_empty() => read.contains_set(end),
-        (Some(_) | None, _) => status.read.position >= end.position,
-    }
+    status.n_transactions_in_flight == 0 && !end.is_empty() && status.read.has_reached(end)
 }
 
 /// The source was asked where its binlog ends, and it answered or failed.

@@ -218,6 +218,9 @@ fn a_stream_opened_by_gtid_does_not_pull_the_position_back() {
     let (known, newer) = (by_gtid(7_000, "0-1-9"), by_gtid(500, "0-1-10"));
     assert_eq!(furthest(&head, &known), &known);
     assert_eq!(furthest(&newer, &known), &newer, "more transactions say more than a position");
+    let (high, low) = (by_gtid(500, "0-77-900000"), by_gtid(900, "0-78-5"));
+    assert_eq!(furthest(&low, &high), &low, "sequence numbers can go back");
+    assert!(!shown(&status(high), &source(low), 1_000).sync().unwrap().is_synced);
     assert_eq!(furthest(&at(1, 500), &at(1, 400)), &at(1, 500));
 }
 
