@@ -27,7 +27,15 @@ impl StartTime {
         read(text.trim()).ok_or_else(|| Error::StartTime { text: text.to_owned() })
     }
 
-    /// The moment, given how many seconds the upstream's clock is east of UTC. `None` outside of the years 1 to 9999.
+    /// The time on the upstream's clock, if no zone was given.
+    pub fn local_time(self) -> Option<DateTime> {
+        match self {
+            Self::At { .. } => None,
+            Self::Wall(wall) => Some(wall),
+        }
+    }
+
+    /// The moment, given how many seconds the upstream's clock is east of UTC at that time. `None` outside of the years 1 to 9999.
     pub fn resolve(self, upstream_offset_seconds: i32) -> Option<UnixMillis> {
         let (wall, offset) = match self {
             Self::At { wall, offset } => (wall, offset),

@@ -4,7 +4,11 @@
 //! Zones differ in their offsets, so the source is asked for one offset per week, and all zones with the same offsets
 //! are its names.
 
-use jiff::{Timestamp, civil::DateTime, tz::TimeZoneDatabase};
+use jiff::{
+    Timestamp,
+    civil::{DateTime, date},
+    tz::TimeZoneDatabase,
+};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};
@@ -49,6 +53,16 @@ pub async fn system_time_zone(conn: &mut Conn) -> Result<Vec<String>> {
         "the source's time zone is none that is known: its offset is taken for all times"
     );
     Ok(vec![offset_text(current)])
+}
+
+/// How many seconds the session's time zone is east of UTC when its clocks show this time.
+pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i32> {
+    const DOING: &str = "ask the source for the offset of its time zone";
+    // Not all servers convert times outside of the range of TIMESTAMP.
+    let local = local.clamp(date(1970, 1, 3).at(0, 0, 0, 0), date(2038, 1, 17).at(0, 0, 0, 0)).strftime("%F %T");
+    let sql = format!("SELECT TIMESTAMPDIFF(SECOND, '1970-01-01 00:00:00', '{local}') - UNIX_TIMESTAMP('{local}')");
+    let offset: Option<Option<i32>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+    offset.flatten().ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is NULL".into())))
 }
 
 /// The zone's offset at a moment, as `SET time_zone` takes it; `None` for a zone that is not known here.

@@ -57,6 +57,38 @@ async fn the_same_start_time_counts_again_after_a_stop() -> Result<()> {
     run.drain().await
 }
 
+/// One of the two times has another offset than the source has today, whenever the test runs.
+async fn a_start_time_has_the_offset_of_its_season(kind: ServerKind) -> Result<()> {
+    let options = ServerOptions::default().with_time_zone("Europe/Berlin");
+    let mut bench = Bench::start_with(kind, options, ServerKind::MariaDb).await?;
+    let table = ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"];
+    bench.on_source(&table).await?;
+    bench.on_target(&table).await?;
+    for (month, day) in [(1, "2036-01-15"), (7, "2036-07-15")] {
+        for (id, time) in [(month * 100, "11:30:00"), (month, "12:30:00")] {
+            let then = format!("SET SESSION timestamp = UNIX_TIMESTAMP('{day} {time}')");
+            let insert = format!("INSERT INTO app.t VALUES ({id})");
+            bench.on_source(&["SET SESSION time_zone = 'SYSTEM'", &then, &insert]).await?;
+        }
+        (bench.start_time, bench.created) = (Some(format!("{day} 12:00:00")), bench.created + 1);
+        let run = bench.begin().await?;
+        bench.settle(&run).await?;
+        run.drain().await?;
+    }
+    ensure!(bench.number_on_target("SELECT SUM(id) FROM app.t").await? == 1 + 7);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_time_has_the_offset_of_its_season_on_mariadb() -> Result<()> {
+    a_start_time_has_the_offset_of_its_season(ServerKind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_time_has_the_offset_of_its_season_on_mysql() -> Result<()> {
+    a_start_time_has_the_offset_of_its_season(ServerKind::MySql).await
+}
+
 /// The task has no start position, so it replicates everything that the source has, and not only later changes.
 async fn without_meta_all_binlogs_are_replicated(mut bench: Bench) -> Result<()> {
     bench

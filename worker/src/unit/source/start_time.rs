@@ -14,8 +14,7 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
     gtid::Gtid,
 };
-use dm_mysql::Purpose;
-use mysql_async::prelude::Queryable;
+use dm_mysql::{Purpose, time_zone};
 use tokio::{sync::mpsc, time::timeout};
 use tracing::warn;
 
@@ -70,12 +69,16 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
 async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report> {
     let fail = |error: dm_config::Error| Report::of(&error as &dyn Coded, Retry::Never);
     let start = StartTime::parse(text).map_err(fail)?;
-    // a connection in the source's own time zone, or in the one that the task sets
-    let mut conn = source.connector.for_purpose(Purpose::Replication).connect().await.map_err(of_ours)?;
-    let asked: mysql_async::Result<Option<i32>> =
-        conn.query_first("SELECT TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())").await;
-    let _ = conn.disconnect().await;
-    let offset_seconds = asked.ok().flatten().unwrap_or(0);
+    let offset_seconds = match start.local_time() {
+        Some(local) => {
+            // only this kind of connection keeps the source's own time zone
+            let mut conn = source.connector.for_purpose(Purpose::Replication).connect().await.map_err(of_ours)?;
+            let offset = time_zone::offset_of_local_time(&mut conn, local).await;
+            let _ = conn.disconnect().await;
+            offset.map_err(of_ours)?
+        }
+        None => 0,
+    };
     start.resolve(offset_seconds).ok_or_else(|| too_late(format!("`{text}` is not a moment")))
 }
 
