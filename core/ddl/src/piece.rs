@@ -61,6 +61,12 @@ impl Piece {
         self.statement.not_modelled.is_empty()
     }
 
+    /// Whether it gives a table the system versioning of MariaDB.
+    pub fn adds_system_versioning(&self) -> bool {
+        matches!(self.statement.body, Body::CreateTable(_) | Body::AlterTable(_))
+            && crate::table::says_system_versioning(self.text(), self.statement.source.context.sql_mode)
+    }
+
     /// Whether the table's rows have the same columns before and after it: at most keys, partitions, defaults and comments change.
     pub fn keeps_columns(&self) -> bool {
         match &self.statement.body {

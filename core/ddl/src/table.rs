@@ -212,7 +212,20 @@ impl ForeignKey {
     }
 }
 
+/// Whether a definition has `WITH SYSTEM VERSIONING` or `ADD SYSTEM VERSIONING`, outside of its quoted texts.
+pub(crate) fn says_system_versioning(text: &str, sql_mode: crate::SqlMode) -> bool {
+    let is_it =
+        |words: &[String]| ["with", "add"].contains(&words[0].as_str()) && words[1..] == ["system", "versioning"];
+    plain_words(text, sql_mode).windows(3).any(is_it)
+}
+
 impl Table {
+    /// Whether MariaDB keeps the old versions of its rows. The binlog then shows a DELETE as an UPDATE, and has an
+    /// INSERT for each old version.
+    pub fn is_system_versioned(&self) -> bool {
+        says_system_versioning(&self.tail, crate::SqlMode::default())
+    }
+
     pub fn column(&self, name: &str) -> Option<(usize, &Column)> {
         self.columns.iter().enumerate().find(|(_, c)| c.name.eq_ignore_ascii_case(name))
     }

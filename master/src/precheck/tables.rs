@@ -139,6 +139,11 @@ fn structure(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
         Ok(table) => table,
         Err(error) => return problems.add(CheckState::Fail, name, format!("its structure cannot be read: {error}")),
     };
+    if table.is_system_versioned() {
+        let text = "it is system-versioned, and such tables cannot be migrated: leave it out with `ignore-tables` of \
+                    `block-allow-list`";
+        return problems.add(CheckState::Fail, name, text);
+    }
     if table.identity().is_none() {
         let text = "it has no primary key and no unique key without NULL columns, so its rows are changed one by one";
         problems.add(CheckState::Warn, name, text);

@@ -59,3 +59,15 @@ async fn what_tidb_lacks_is_seen_before_the_start() -> Result<()> {
     ];
     check(Version::TIDB, "(s VARCHAR(1000) PRIMARY KEY) CHARSET latin1", &told).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn system_versioned_tables_are_named_before_the_start() -> Result<()> {
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    bench.create_source("one").await?;
+    bench.at_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY) WITH SYSTEM VERSIONING"]).await?;
+    let file = bench.file("task.yaml", &bench.task("t", "all", &["one"], "app"))?;
+    let answer = bench.dmctl().json(&["check-task", &file]).await?;
+    let text = answer["msg"].as_str().unwrap_or_default();
+    ensure!(answer["result"] == false && text.contains("`t`: it is system-versioned"), "{answer:#}");
+    Ok(())
+}

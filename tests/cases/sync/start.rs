@@ -203,3 +203,45 @@ async fn another_server_at_the_address_is_refused() -> Result<()> {
     ensure!(failure.report.code == 60026, "{failure:#?}");
     Ok(())
 }
+
+/// The binlog shows a DELETE in such a table as an UPDATE of a hidden column.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn system_versioned_tables_are_refused_until_they_are_left_out() -> Result<()> {
+    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    let plain = "CREATE TABLE app.altered (id INT COMMENT 'WITH SYSTEM VERSIONING')";
+    let old = "CREATE TABLE app.old (id INT PRIMARY KEY) WITH SYSTEM VERSIONING";
+    bench.on_source(&["CREATE DATABASE app", old, "INSERT INTO app.old VALUES (1)"]).await?;
+    bench
+        .on_target(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.old (id INT PRIMARY KEY)",
+            "INSERT INTO app.old VALUES (1)",
+        ])
+        .await?;
+    let mut run = bench.begin().await?;
+    bench.on_source(&[plain, "INSERT INTO app.altered VALUES (1)"]).await?;
+    let mut left_out = Vec::new();
+    for (table, sql) in [
+        ("old", "DELETE FROM app.old"),
+        ("created", "CREATE TABLE app.created (id INT) WITH SYSTEM VERSIONING"),
+        ("by_column", "CREATE TABLE app.by_column (id INT WITH SYSTEM VERSIONING)"),
+        ("altered", "ALTER TABLE app.altered ADD v INT, ADD SYSTEM VERSIONING"),
+    ] {
+        bench.settle(&run).await?;
+        bench.on_source(&[sql]).await?;
+        let report = run.failure().await.context(sql)?.report;
+        ensure!(report.code == 60057 && report.message.contains(table), "{sql}: {report}");
+        left_out.push(format!("{{db-name: app, tbl-name: {table}}}"));
+        bench.instance = "block-allow-list: b".to_owned();
+        bench.sections = format!("block-allow-list: {{b: {{ignore-tables: [{}]}}}}", left_out.join(", "));
+        run = bench.begin().await?;
+    }
+    bench.settle(&run).await?;
+    run.drain().await?;
+
+    bench.on_target(&["DROP DATABASE app", "DROP DATABASE dm_meta"]).await?;
+    (bench.mode, bench.instance, bench.sections) = ("all", String::new(), String::new());
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60057, "{failure:#?}");
+    Ok(())
+}

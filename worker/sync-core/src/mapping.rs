@@ -102,6 +102,9 @@ pub struct Mapping {
 
 impl Mapping {
     pub fn build(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
+        if spec.source_structure.is_system_versioned() {
+            return Err(Error::SystemVersioned { table: spec.source.clone() });
+        }
         let mut columns = Vec::new();
         for (index, source) in spec.source_structure.columns.iter().enumerate() {
             let Some((_, target)) = spec.target_structure.column(&source.name) else {

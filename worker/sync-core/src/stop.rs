@@ -203,9 +203,12 @@ impl Coded for Error {
                 "empty the target tables and copy them again (`start-task --remove-meta`): the copy was interrupted, and parents changed in between",
             ),
             Self::XidUnreadable => Code::new(60025, SyncUnit, Upstream, Level::High, SKIP),
-            Self::Map { source: source @ mapping::Error::Value { cause: literal::Error::Timestamp, .. }, .. } => {
-                source.code()
-            }
+            Self::Map {
+                source:
+                    source @ (mapping::Error::Value { cause: literal::Error::Timestamp, .. }
+                    | mapping::Error::SystemVersioned { .. }),
+                ..
+            } => source.code(),
             Self::NoStructure { .. } | Self::Map { .. } | Self::OverlapFilter { .. } => Code::new(
                 36027,
                 SyncUnit,

@@ -7,7 +7,7 @@ use dm_model::{
 
 use crate::literal;
 
-/// Every variant means that a structure is not the one with which the rows were written, or not the target's.
+/// Most variants mean that a structure is not the one with which the rows were written, or not the target's.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("a row of {table} has {n_values} values, its known structure has {n_columns} columns")]
@@ -29,6 +29,8 @@ pub enum Error {
     },
     #[error("a change of {table} has neither an old nor a new row")]
     NoImage { table: TableName },
+    #[error("{table} is system-versioned, and such tables cannot be migrated")]
+    SystemVersioned { table: TableName },
 }
 
 const NOT_MATCH: Code = Code::new(
@@ -40,6 +42,14 @@ const NOT_MATCH: Code = Code::new(
      `binlog-schema update` (`--from-source`, `--from-target` or a file), or add the missing column in the target, then resume the task",
 );
 
+const SYSTEM_VERSIONED: Code = Code::new(
+    60057,
+    Class::SyncUnit,
+    Scope::Upstream,
+    Level::High,
+    "leave the table out with `ignore-tables` of `block-allow-list`, then resume the task",
+);
+
 /// What helps where the target's TIMESTAMP has no room for a moment of the source's.
 pub const USE_DATETIME: &str =
     "give the target's column the type DATETIME, which holds it (ALTER TABLE … MODIFY …), then resume the task";
@@ -48,6 +58,7 @@ impl Coded for Error {
     fn code(&self) -> Code {
         match self {
             Self::Value { cause: literal::Error::Timestamp, .. } => Code { workaround: USE_DATETIME, ..NOT_MATCH },
+            Self::SystemVersioned { .. } => SYSTEM_VERSIONED,
             Self::ColumnCount { .. }
             | Self::ColumnMissing { .. }
             | Self::ExtractedMissing { .. }

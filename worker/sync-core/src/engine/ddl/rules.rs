@@ -35,6 +35,9 @@ impl Judge<'_> {
         if let (Some(table), Some(filtered)) = (replicated.first(), filtered.first()) {
             return Err(Error::HalfFiltered { table: table.clone(), filtered: filtered.clone() });
         }
+        if let Some(table) = piece.target().filter(|_| piece.adds_system_versioning()) {
+            return Err(Error::Map { table: table.clone(), source: crate::mapping::Error::SystemVersioned { table } });
+        }
         if self.stays_within_one_target(piece)? || self.is_view(piece) {
             return Ok(None);
         }
