@@ -97,6 +97,53 @@ on_pairs!(a_narrower_column_is_an_error:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
+/// The target's columns have other types than the source's. Only a value that does not fit is an error.
+async fn each_value_decides_whether_it_fits(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    bench.instance = "route-rules: [r]".to_owned();
+    bench.sections = "routes: {r: {schema-pattern: app, table-pattern: t1, target-schema: app, target-table: t1, \
+                      extract-table: {table-regexp: 't(.*)', target-column: shard}}}"
+        .to_owned();
+    let table =
+        |columns: &str| format!("CREATE TABLE app.t1 (id INT PRIMARY KEY, e ENUM('a'), {columns}) CHARSET utf8mb4");
+    let source = table("v VARCHAR(9), n BIGINT, d DECIMAL(5,2), b VARBINARY(9), ts TIMESTAMP NULL");
+    let target = table("v VARCHAR(3) CHARSET utf8, n TINYINT NOT NULL, d DECIMAL(9,2), b BLOB, ts DATETIME, shard INT");
+    let lenient = "SET SESSION sql_mode = '', time_zone = '+00:00'";
+    let insert = |id: u32| format!("INSERT INTO app.t1 VALUES ({id}, 'none', 'ä''中', 127, 1.5, x'00', '2020-01-01')");
+    bench.on_source(&[lenient, "CREATE DATABASE app", &source, &insert(1)]).await?;
+    bench.on_target(&["CREATE DATABASE app", &target]).await?;
+    let mut run = bench.begin().await?;
+    bench.on_source(&[lenient, &insert(2), "UPDATE app.t1 SET n = -128 WHERE id = 1"]).await?;
+    for (id, (column, value, wider)) in (3..).zip([
+        ("v", "'😀'", "VARCHAR(3)"),
+        ("v", "'long'", "VARCHAR(9)"),
+        ("n", "NULL", "TINYINT"),
+        ("n", "128", "INT"),
+    ]) {
+        bench.settle_same(&run, &["app"]).await?;
+        let change = match id % 2 {
+            0 => format!("UPDATE app.t1 SET {column} = {value} WHERE id = 1"),
+            _ => format!(
+                "INSERT INTO app.t1 SET id = {id}, {column} = {value}, {} = 0",
+                if column == "n" { "v" } else { "n" }
+            ),
+        };
+        bench.on_source(&[&change]).await?;
+        let report = run.failure().await?.report;
+        ensure!(report.workaround.contains("MODIFY"), "{change}: {report}");
+        bench.on_target(&[lenient, &format!("ALTER TABLE app.t1 MODIFY {column} {wider}")]).await?;
+        run = bench.begin().await?;
+    }
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(bench.number_on_target("SELECT SUM(shard) FROM app.t1 WHERE e + 0 = 0").await? == 2);
+    run.drain().await
+}
+
+on_pairs!(each_value_decides_whether_it_fits:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
 /// MariaDB's TIMESTAMP has a second more than MySQL's, which would make it the zero date where nobody is strict: beside an ENUM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_that_only_mariadb_has_is_an_error_and_fits_a_datetime() -> Result<()> {

@@ -7,9 +7,10 @@
 mod error;
 mod non_strict;
 mod plan;
+mod room;
 mod shard;
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use dm_binlog::Value;
 use dm_ddl::table::DataType;
@@ -155,7 +156,7 @@ impl Mapping {
             spare: spec.source_structure.columns.iter().map(|column| is_spare(spec, column)).collect(),
             key_columns: plan::key_columns(spec),
             replaceable: upsertable && !spec.parent_keys && plan::writes_all(spec.target_structure, &columns),
-            strictness: Strictness::of(spec),
+            strictness: Strictness::of(spec, &columns),
             n_filled: 0,
             is_shard: false,
             upsertable,
@@ -186,6 +187,23 @@ impl Mapping {
     /// The beginning of a statement that writes rows, such as `INSERT`, with the options that its values need.
     pub(crate) fn verb(&self, verb: &'static str) -> Cow<'static, str> {
         self.strictness.verb(verb)
+    }
+
+    /// Makes a statement strict again if the target might cut this literal of the written column `at`. `sql` begins
+    /// with [`verb`](Self::verb); the literal is a part of it.
+    pub(crate) fn guard_literal(&self, sql: &mut [u8], at: usize, literal: Range<usize>) {
+        if !self.strictness.allows(at, &sql[literal]) {
+            self.strictness.make_strict(sql);
+        }
+    }
+
+    /// The same for all literals of a row.
+    pub(crate) fn guard_row(&self, sql: &mut [u8], row: &LiteralRow) {
+        if self.strictness != Strictness::Strict
+            && !row.iter().enumerate().all(|(at, literal)| self.strictness.allows(at, literal))
+        {
+            self.strictness.make_strict(sql);
+        }
     }
 
     /// How many values a row of the source has.

@@ -117,9 +117,12 @@ impl Copy {
         }
         let mut values = values.iter();
         let mut separator = b'(';
-        for column in &self.columns {
+        for (at, column) in self.columns.iter().enumerate() {
             sql.push(std::mem::replace(&mut separator, b','));
+            let start = sql.len();
             write_column(column, values.next().copied().flatten(), sql)?;
+            let literal = start..sql.len();
+            self.mapping.guard_literal(sql, at, literal);
         }
         sql.push(b')');
         Ok(())

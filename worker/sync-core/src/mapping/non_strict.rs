@@ -3,114 +3,154 @@
 //! A source may contain what its own strict mode refuses: the number 0 of an ENUM, or a row from which a generated
 //! column is computed with a warning. Servers replicate such rows unchanged. Strict mode protects from one important
 //! problem: a value that is too large for the target's type would be truncated silently. So it is only switched off
-//! where every written column can store all values of its source column.
+//! for statements in which the target's columns certainly store every value.
 
 use std::borrow::Cow;
 
-use dm_ddl::table::{Column, DataType, Table};
+use dm_ddl::table::{Column, DataType};
+use dm_model::name::quote_identifier;
 
-use super::Spec;
-use crate::literal::{
-    Dialect,
-    charset::{Charset, name_of},
-    same_members,
+use super::{
+    MappedColumn, Spec, ValueOrigin,
+    room::{Room, binary_size, charset, integer_range, is_unsigned, text_size},
 };
+use crate::literal::{Dialect, same_members};
 
 /// The target's `sql_mode` for such a statement: that of its session without the strict modes.
 const SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
 /// How statements that write rows begin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Strictness {
     Strict,
-    Lenient(Dialect),
+    /// Lenient, unless a value may not fit into one of the `narrow` columns.
+    Lenient {
+        dialect: Dialect,
+        narrow: Vec<NarrowColumn>,
+    },
+}
+
+/// A written column of the target that may not hold every value that it gets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NarrowColumn {
+    /// Its index among the written columns.
+    at: usize,
+    room: Room,
+    is_nullable: bool,
 }
 
 impl Strictness {
-    pub(super) fn of(spec: &Spec<'_>) -> Self {
-        let sources = spec.source_structure.columns.iter();
-        let written: Vec<(&Column, &Column)> =
-            sources.filter_map(|source| Some((source, spec.target_structure.column(&source.name)?.1))).collect();
-        let may_be_judged = spec.target_structure.columns.iter().any(|column| column.generated.is_some())
-            || written.iter().any(|(_, target)| matches!(target.data_type, DataType::Enum { .. }));
-        let holds =
-            |(source, target): &(&Column, &Column)| target.generated.is_some() || holds_all(spec, source, target);
-        let extracted_fit = || spec.extracted.iter().all(|(name, text)| fits(spec, name, text));
-        match may_be_judged
-            && written.iter().all(holds)
-            && extracted_fit()
-            && !dm_model::KnownFault::AlwaysStrict.is_back()
-        {
-            true => Self::Lenient(spec.dialect),
+    pub(super) fn of(spec: &Spec<'_>, written: &[MappedColumn]) -> Self {
+        let targets = &spec.target_structure.columns;
+        let mut may_be_judged = targets.iter().any(|column| column.generated.is_some());
+        let mut narrow = Vec::new();
+        for target in targets {
+            let quoted = quote_identifier(&target.name);
+            let Some(at) = written.iter().position(|column| column.quoted == quoted) else { continue };
+            let source = match &written[at].from {
+                ValueOrigin::Row { column, .. } => spec.source_structure.columns.get(*column),
+                ValueOrigin::Constant { .. } => None,
+            };
+            may_be_judged |= source.is_some() && matches!(target.data_type, DataType::Enum { .. });
+            let room = match source {
+                Some(source) if holds_all(spec, source, target) => continue,
+                Some(source) if holds_all_but_null(spec, source, target) => Room::All,
+                Some(_) | None => Room::of(spec.target_structure, target, source.map(|column| &column.data_type)),
+            };
+            narrow.push(NarrowColumn { at, room, is_nullable: target.nullable });
+        }
+        match may_be_judged && !dm_model::KnownFault::AlwaysStrict.is_back() {
+            true => Self::Lenient { dialect: spec.dialect, narrow },
             false => Self::Strict,
         }
     }
 
     /// The beginning of a statement, such as `INSERT`, with the option that switches strict mode off.
-    pub(crate) fn verb(self, verb: &'static str) -> Cow<'static, str> {
+    pub(crate) fn verb(&self, verb: &'static str) -> Cow<'static, str> {
         match self {
             Self::Strict => Cow::Borrowed(verb),
-            Self::Lenient(Dialect::MariaDb) => format!("SET STATEMENT sql_mode='{SQL_MODE}' FOR {verb}").into(),
-            Self::Lenient(Dialect::MySql | Dialect::TiDb) => {
-                format!("{verb} /*+ SET_VAR(sql_mode='{SQL_MODE}') */").into()
-            }
+            Self::Lenient { dialect: dialect @ Dialect::MariaDb, .. } => format!("{} {verb}", option(*dialect)).into(),
+            Self::Lenient { dialect, .. } => format!("{verb} {}", option(*dialect)).into(),
         }
+    }
+
+    /// Whether a statement may stay lenient with this literal in the written column `at`.
+    pub(crate) fn allows(&self, at: usize, literal: &[u8]) -> bool {
+        let Self::Lenient { narrow, .. } = self else { return true };
+        let column = narrow.iter().find(|column| column.at == at);
+        column.is_none_or(|column| if literal == b"NULL" { column.is_nullable } else { column.room.holds(literal) })
+    }
+
+    /// Overwrites the option of [`verb`](Self::verb) with spaces, if the statement still has it.
+    pub(crate) fn make_strict(&self, sql: &mut [u8]) {
+        let Self::Lenient { dialect, .. } = self else { return };
+        let option = option(*dialect);
+        // Only the verb can stand before it.
+        let starts_at = |at: &usize| sql.get(*at..).is_some_and(|rest| rest.starts_with(option.as_bytes()));
+        if let Some(at) = (0..="REPLACE ".len()).find(starts_at) {
+            sql[at..at + option.len()].fill(b' ');
+        }
+    }
+}
+
+fn option(dialect: Dialect) -> String {
+    match dialect {
+        Dialect::MariaDb => format!("SET STATEMENT sql_mode='{SQL_MODE}' FOR"),
+        Dialect::MySql | Dialect::TiDb => format!("/*+ SET_VAR(sql_mode='{SQL_MODE}') */"),
     }
 }
 
 /// True when the target's column can store every value of the source's column unchanged.
 pub(super) fn holds_all(spec: &Spec<'_>, source: &Column, target: &Column) -> bool {
-    let charset = |table: &Table, column: &Column| Charset::of_column(table, column, spec.dialect);
+    holds_all_but_null(spec, source, target) && (target.nullable || !source.nullable)
+}
+
+fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool {
+    if let (Some(from), Some(to)) = (integer_range(source), integer_range(target)) {
+        return to.0 <= from.0 && from.1 <= to.1;
+    }
+    let (from_charset, to_charset) = (charset(spec.source_structure, source), charset(spec.target_structure, target));
     // utf8mb4 has all characters, but they may take more of a TEXT's bytes.
-    let is_widened = name_of(spec.target_structure, target) == Some("utf8mb4")
-        && (source.data_type != target.data_type || text_size(&source.data_type).is_none_or(|size| size == 4));
-    let has_charset = || {
-        !source.data_type.has_charset()
-            || is_widened
-            || charset(spec.source_structure, source) == charset(spec.target_structure, target)
-    };
-    let has_sign = source.unsigned == target.unsigned && source.zerofill == target.zerofill;
+    let is_widened = to_charset == "utf8mb4"
+        && (source.data_type != target.data_type
+            || from_charset == "utf8mb3"
+            || source.data_type == DataType::LongText
+            || text_size(&source.data_type).is_none());
+    let has_charset = !source.data_type.has_charset() || is_widened || from_charset == to_charset;
+    let has_sign = is_unsigned(source) || !is_unsigned(target);
     let is_wide = match (&source.data_type, &target.data_type) {
         (source, target) if source == target => true,
         (
             DataType::Char { n_chars: from } | DataType::VarChar { n_chars: from },
             DataType::Char { n_chars: to } | DataType::VarChar { n_chars: to },
         ) => from <= to,
+        (DataType::Decimal { precision: from, scale: from_scale }, DataType::Decimal { precision: to, scale }) => {
+            from_scale <= scale && from.saturating_sub(*from_scale) <= to.saturating_sub(*scale)
+        }
+        (DataType::Bit { n_bits: from }, DataType::Bit { n_bits: to })
+        | (DataType::Time { fsp: from }, DataType::Time { fsp: to })
+        | (DataType::Timestamp { fsp: from }, DataType::Timestamp { fsp: to })
+        | (DataType::Timestamp { fsp: from } | DataType::DateTime { fsp: from }, DataType::DateTime { fsp: to }) => {
+            from <= to
+        }
         (DataType::Enum { members: from }, DataType::Enum { members: to }) => {
             from.iter().all(|member| to.contains(member)) || same_members(from, to)
         }
         (DataType::Set { members: from }, DataType::Set { members: to }) => same_members(from, to),
+        (DataType::Date, DataType::DateTime { .. })
         // The substitutes for types that the target lacks.
-        (DataType::Uuid, DataType::Char { n_chars: 36.. })
+        | (DataType::Uuid, DataType::Char { n_chars: 36.. })
         | (DataType::Inet4, DataType::VarChar { n_chars: 15.. })
         | (DataType::Inet6, DataType::VarChar { n_chars: 39.. })
         | (DataType::Geometry { .. }, DataType::LongBlob)
         | (DataType::VarChar { .. }, DataType::MediumText) => true,
         (DataType::Json, DataType::LongText) => is_widened,
         (from, to) if text_size(from).is_some() => text_size(from) < text_size(to),
-        (from, to) => integer_width(from).zip(integer_width(to)).is_some_and(|(from, to)| from <= to),
+        // A longer BINARY adds zero bytes.
+        (_, DataType::Binary { .. }) => false,
+        (from, to) => binary_size(from).zip(binary_size(to)).is_some_and(|(from, to)| from <= to),
     };
-    is_wide && has_sign && has_charset() && (target.nullable || !source.nullable)
-}
-
-fn text_size(data_type: &DataType) -> Option<u8> {
-    let sizes = [DataType::TinyText, DataType::Text, DataType::MediumText, DataType::LongText];
-    (1..).zip(sizes).find(|(_, known)| known == data_type).map(|(size, _)| size)
-}
-
-fn integer_width(data_type: &DataType) -> Option<u8> {
-    let widths = [DataType::TinyInt, DataType::SmallInt, DataType::MediumInt, DataType::Int, DataType::BigInt];
-    (1..).zip(widths).find(|(_, known)| known == data_type).map(|(width, _)| width)
-}
-
-/// True when a text that a route adds is not truncated either.
-fn fits(spec: &Spec<'_>, name: &str, text: &str) -> bool {
-    let n_chars = match spec.target_structure.column(name).map(|(_, column)| &column.data_type) {
-        Some(DataType::Char { n_chars } | DataType::VarChar { n_chars }) => *n_chars as usize,
-        Some(DataType::Text | DataType::MediumText | DataType::LongText) => usize::from(u16::MAX) / 4,
-        Some(_) | None => 0,
-    };
-    text.is_ascii() && text.len() <= n_chars
+    is_wide && has_sign && has_charset
 }
 
 #[cfg(test)]
@@ -118,7 +158,7 @@ mod tests {
     use dm_ddl::{SqlMode, table::parse_create};
     use dm_model::TableName;
 
-    use super::*;
+    use super::{super::Mapping, *};
 
     fn strictness(source: &str, target: &str) -> Strictness {
         let table = |columns: &str| {
@@ -127,7 +167,7 @@ mod tests {
                 .2
         };
         let name = TableName::new("s", "t");
-        Strictness::of(&Spec {
+        let spec = Spec {
             source: &name,
             source_structure: &table(source),
             target: &name,
@@ -138,28 +178,55 @@ mod tests {
             logs_generated: true,
             rewrites_json_doubles: false,
             ends_in_2038: true,
-        })
+        };
+        Mapping::build(&spec).expect("a mapping").strictness.clone()
+    }
+
+    fn beside_an_enum(source: &str, target: &str) -> Strictness {
+        strictness(&format!("v {source}, e ENUM('a')"), &format!("e ENUM('a'), v {target}"))
     }
 
     #[test]
-    fn strict_mode_stays_wherever_a_value_could_be_cut() {
-        let source = "id INT NOT NULL, v VARCHAR(20), e ENUM('a','b')";
-        for target in [
-            source,
-            "id BIGINT NOT NULL, v VARCHAR(30), e ENUM('b','c','a')",
-            "id INT NOT NULL, v VARCHAR(20), e ENUM('a','b'), more INT",
+    fn values_of_wider_columns_are_not_looked_at() {
+        for (source, target) in [
+            ("INT UNSIGNED", "BIGINT"),
+            ("VARCHAR(20) CHARSET latin1", "VARCHAR(30)"),
+            ("ENUM('a','b')", "ENUM('b','c','a')"),
+            ("DECIMAL(5,2)", "DECIMAL(7,3)"),
+            ("VARBINARY(9)", "BLOB"),
+            ("BLOB", "LONGBLOB"),
+            ("TIMESTAMP(2) NULL", "DATETIME(2)"),
+            ("TEXT CHARSET utf8", "TEXT"),
         ] {
-            assert_eq!(strictness(source, target), Strictness::Lenient(Dialect::MariaDb), "{target}");
+            let lenient = Strictness::Lenient { dialect: Dialect::MariaDb, narrow: Vec::new() };
+            assert_eq!(beside_an_enum(source, target), lenient, "{source} to {target}");
         }
-        for target in [
-            "id INT NOT NULL, v VARCHAR(19), e ENUM('a','b')",
-            "id SMALLINT NOT NULL, v VARCHAR(20), e ENUM('a','b')",
-            "id INT UNSIGNED NOT NULL, v VARCHAR(20), e ENUM('a','b')",
-            "id INT NOT NULL, v VARCHAR(20) NOT NULL, e ENUM('a','b')",
-            "id INT NOT NULL, v VARCHAR(20) CHARACTER SET latin1, e ENUM('a','b')",
-            "id INT NOT NULL, v VARCHAR(20), e ENUM('a')",
+    }
+
+    #[test]
+    fn strict_mode_stays_for_each_value_that_could_be_cut() {
+        let (long, too_long) = (format!("'{}'", "ä".repeat(127)), format!("'{}'", "ä".repeat(128)));
+        for (source, target, fits, is_cut) in [
+            ("VARCHAR(9)", "VARCHAR(3)", r"'ä\'\\'", "'abcd'"),
+            ("VARCHAR(9)", "VARCHAR(9) NOT NULL", "'NULL'", "NULL"),
+            ("VARCHAR(9)", "VARCHAR(9) CHARSET latin1", "'a'", "'中'"),
+            ("VARCHAR(9)", "VARCHAR(9) CHARSET utf8", "'中'", "'😀'"),
+            ("VARCHAR(9)", "VARCHAR(9) CHARSET ascii", "NULL", "'ä'"),
+            ("TEXT", "TINYTEXT", &long, &too_long),
+            ("INT", "TINYINT", "-128", "128"),
+            ("INT", "INT UNSIGNED", "4294967295", "-1"),
+            ("DECIMAL(9,2)", "DECIMAL(4,2)", "-99.99", "100.00"),
+            ("DECIMAL(9,2)", "DECIMAL(9,1)", "0.10", "0.11"),
+            ("DECIMAL(9,2)", "DECIMAL(9,2) UNSIGNED", "1.00", "-1.00"),
+            ("BLOB", "VARBINARY(2)", r"_binary'\0\''", "x'000102'"),
+            ("ENUM('a','b')", "ENUM('a')", "0", "'b'"),
+            ("SET('a','b','c')", "SET('b','a')", "'a,b'", "'a,c'"),
+            ("VARCHAR(9)", "INT", "'12'", "'12a'"),
+            ("DATETIME", "TIMESTAMP NULL", "NULL", "'1000-01-01 00:00:00'"),
         ] {
-            assert_eq!(strictness(source, target), Strictness::Strict, "{target}");
+            let strictness = beside_an_enum(source, target);
+            assert!(strictness.allows(0, fits.as_bytes()), "{fits} in {target}");
+            assert!(!strictness.allows(0, is_cut.as_bytes()), "{is_cut} in {target}");
         }
     }
 
@@ -167,14 +234,22 @@ mod tests {
     fn most_tables_hold_nothing_that_is_judged() {
         assert_eq!(strictness("id INT, d DATE", "id INT, d DATE"), Strictness::Strict);
         let generated = "id INT, v VARCHAR(9), g INT AS (CAST(v AS SIGNED))";
-        assert_eq!(strictness(generated, generated), Strictness::Lenient(Dialect::MariaDb));
+        assert_ne!(strictness(generated, generated), Strictness::Strict);
     }
 
     #[test]
     fn each_server_has_its_own_way_to_be_lenient() {
         let mode = "sql_mode='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'";
         assert_eq!(Strictness::Strict.verb("INSERT"), "INSERT");
-        assert_eq!(Strictness::Lenient(Dialect::MariaDb).verb("UPDATE"), format!("SET STATEMENT {mode} FOR UPDATE"));
-        assert_eq!(Strictness::Lenient(Dialect::MySql).verb("INSERT"), format!("INSERT /*+ SET_VAR({mode}) */"));
+        for (dialect, expected) in [
+            (Dialect::MariaDb, format!("SET STATEMENT {mode} FOR REPLACE")),
+            (Dialect::MySql, format!("REPLACE /*+ SET_VAR({mode}) */")),
+        ] {
+            let lenient = Strictness::Lenient { dialect, narrow: Vec::new() };
+            assert_eq!(lenient.verb("REPLACE"), expected);
+            let mut sql = expected.into_bytes();
+            lenient.make_strict(&mut sql);
+            assert_eq!(sql.trim_ascii(), b"REPLACE");
+        }
     }
 }

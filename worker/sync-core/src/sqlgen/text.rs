@@ -42,6 +42,7 @@ pub(super) fn insert<'a>(
         sql.extend_from_slice(if n_written == 0 { b"(" } else { b",(" });
         push_joined(&mut sql, row.iter());
         sql.push(b')');
+        mapping.guard_row(&mut sql, row);
         n_written += 1;
     }
     let max = if replace { u64::MAX } else { n_written };
@@ -151,6 +152,7 @@ fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
         write_to(&mut sql, format_args!("{comma}{column}="));
         sql.extend_from_slice(after.get(index));
     }
+    step.mapping.guard_row(&mut sql, after);
     sql.extend_from_slice(b" WHERE ");
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
