@@ -1,8 +1,9 @@
 //! Texts that are equal for a server have the same conflict key, in every collation of MySQL and MariaDB.
 //!
 //! The server groups some thousand short texts by equality. All texts of a group must give the same bytes for the key.
+//! In the most common collations, the same is checked for the weight of every character.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_sync_core::{
@@ -109,6 +110,33 @@ async fn compare(kind: ServerKind, dialect: Dialect) -> Result<()> {
     let known = ["latin2_czech_cs", "cp1250_czech_cs", "tis620_thai", "gb18030_chinese_ci", "thai_520_w2"];
     unknown.retain(|name| !known.iter().any(|known| name.contains(known)));
     ensure!(unknown.is_empty(), "without classes: {unknown:?}");
+    let newest = if kind == ServerKind::MySql { "utf8mb4_0900_ai_ci" } else { "utf8mb4_uca1400_ai_ci" };
+    for collation in ["utf8mb4_general_ci", "utf8mb4_unicode_ci", "utf8mb4_unicode_520_ci", newest] {
+        compare_all_characters(&mut conn, collation, dialect).await?;
+    }
+    Ok(())
+}
+
+/// Reads every code point of the planes in which Unicode has characters.
+async fn compare_all_characters(conn: &mut Conn, collation: &str, dialect: Dialect) -> Result<()> {
+    let sql = format!(
+        "SELECT n, WEIGHT_STRING(CONVERT(CHAR(n USING utf32) USING utf8mb4) COLLATE {collation}) \
+         FROM (SELECT plane.id * 65536 + high.id * 256 + low.id AS n FROM texts.t plane, texts.t high, texts.t low \
+         WHERE plane.id IN (0, 1, 2, 3, 14) AND high.id < 256 AND low.id < 256) AS numbers \
+         WHERE n NOT BETWEEN 55296 AND 57343"
+    );
+    let weights: Vec<(u32, Vec<u8>)> = conn.query(sql).await?;
+    ensure!(weights.len() == 5 * 65_536 - 2_048, "{collation}: {} characters", weights.len());
+    let fold = fold_of_collation(collation, Some("utf8mb4"), dialect);
+    let key = |n: u32| char::from_u32(n).map(|c| folded(fold, &format!("a{c}a")));
+    let mut first_by_weight = HashMap::new();
+    for (n, weight) in weights {
+        let first = *first_by_weight.entry(weight).or_insert(n);
+        ensure!(
+            first == n || key(first) == key(n),
+            "{collation}: U+{first:X} and U+{n:X} are only equal to the server"
+        );
+    }
     Ok(())
 }
 

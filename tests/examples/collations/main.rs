@@ -21,7 +21,7 @@ use self::{
 };
 
 const FILE: &str = "../worker/sync-core/src/keys/collation/classes.bin";
-/// Beyond these planes nothing has a weight of its own.
+/// Beyond these planes nothing has a weight of its own. `classes.rs` knows the characters there that have none at all.
 const ASSIGNED: &str = "n < 0x30000";
 const UNASSIGNED: u32 = 0x40000;
 /// Letters that languages contract, and what stands between and above them.

@@ -72,6 +72,8 @@ fn table(index: usize) -> Option<&'static Classes> {
 
 impl Classes {
     fn entry(&self, c: u32) -> u32 {
+        // The data ends at U+2FFFF. Every collation treats tags and variation selectors like this format character.
+        let c = if matches!(c, 0xE_0001 | 0xE_0020..=0xE_007F | 0xE_0100..=0xE_01EF) { 0x1_D173 } else { c };
         match self.pages.get(c as usize / PAGE) {
             Some(Some(page)) => page[c as usize % PAGE],
             Some(None) | None => self.outside.unwrap_or(c),
