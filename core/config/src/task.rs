@@ -71,7 +71,7 @@ pub struct Instance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     pub binlog_name: String,
-    pub binlog_pos: u32,
+    pub binlog_pos: u64,
     pub binlog_gtid: String,
 }
 

@@ -135,7 +135,7 @@ async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
             }
         }
         Ok(_) => {
-            let offset = u64::from(meta.binlog_pos).max(BinlogPosition::FIRST_OFFSET);
+            let offset = meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET);
             let file = schema::binary_logs(&mut conn).await?.into_iter().find(|file| file.name == meta.binlog_name);
             let is_wrong = match file {
                 // The size of an encrypted file includes a header, which positions do not count.

@@ -85,7 +85,7 @@ pub struct Instance {
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Meta {
     pub binlog_name: Option<String>,
-    pub binlog_pos: Option<u32>,
+    pub binlog_pos: Option<u64>,
     pub binlog_gtid: Option<String>,
 }
 

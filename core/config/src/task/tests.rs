@@ -109,9 +109,12 @@ fn threads_of_an_instance_override_its_section() {
 
 #[test]
 fn meta_is_read_for_incremental_tasks() {
-    let text = instance("meta: {binlog-name: mysql-bin.000003, binlog-pos: 1234}").replace("all", "incremental");
+    let text = instance("meta: {binlog-name: mysql-bin.000003, binlog-pos: 5000000000}").replace("all", "incremental");
     let meta = parse(&text).instances[0].meta.clone().unwrap();
-    assert_eq!((meta.binlog_name.as_str(), meta.binlog_pos, meta.binlog_gtid.as_str()), ("mysql-bin.000003", 1234, ""));
+    assert_eq!(
+        (meta.binlog_name.as_str(), meta.binlog_pos, meta.binlog_gtid.as_str()),
+        ("mysql-bin.000003", 5_000_000_000, "")
+    );
 }
 
 #[test]

@@ -93,3 +93,17 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     assert!(events.next().await.is_ok() && events.next().await.is_ok());
     assert!(events.next().await.is_err(), "in the middle of an event");
 }
+
+/// The header of an event has only the low 32 bits of its end.
+#[test]
+fn an_offset_beyond_4_gib_is_not_taken_for_its_low_bits() {
+    const N_BYTES: usize = 1 << 24;
+    let mut skip = Skip::to((1 << 32) + N_BYTES as u64 + 4);
+    for n in 1..=257 {
+        assert!(!skip.is_over(), "before event {n}");
+        let mut large = vec![0; N_BYTES];
+        large[..30].copy_from_slice(&event(2, (n * N_BYTES + 4) as u32, 0, 30));
+        assert_eq!(skip.pass(large).unwrap(), None);
+    }
+    assert!(skip.is_over());
+}

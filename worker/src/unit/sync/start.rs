@@ -262,8 +262,7 @@ async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<
             Failure::new(Report::new(BAD_META, Retry::Never, "`meta` is empty, and no start time is given")).into()
         );
     }
-    let position =
-        BinlogPosition::new(meta.binlog_name.clone(), u64::from(meta.binlog_pos).max(BinlogPosition::FIRST_OFFSET));
+    let position = BinlogPosition::new(meta.binlog_name.clone(), meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET));
     let gtid = match Some(meta.binlog_gtid.as_str()).filter(|text| !text.trim().is_empty()) {
         Some(text) => Some(GtidSet::parse(ownership.source.flavor, text).map_err(|error| {
             Failure::new(Report::new(BAD_META, Retry::Never, "binlog-gtid is not valid").with_cause(error.to_string()))
