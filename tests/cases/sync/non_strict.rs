@@ -144,6 +144,23 @@ on_pairs!(each_value_decides_whether_it_fits:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
+/// One row needs a lenient statement, and only a strict one can tell that the other row fits. So the target refuses the
+/// INSERT of both, and takes each of them alone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
+    let bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    let table = |charset| format!("CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a'), v CHAR(1) CHARSET {charset})");
+    bench.on_source(&["CREATE DATABASE app", &table("utf8mb4")]).await?;
+    bench.on_target(&["CREATE DATABASE app", &table("latin1")]).await?;
+    bench.target.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"]).await?;
+    let run = bench.begin().await?;
+    bench.on_source(&["SET SESSION sql_mode = ''", "INSERT INTO app.t VALUES (1, 'none', 'a'), (2, 'a', 'ä')"]).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    let both = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE CONCAT('%(1,0,''a''),', '(2,1,%')";
+    ensure!(bench.number_on_target(both).await? == 1, "the rows were not tried together first");
+    run.drain().await
+}
+
 /// MariaDB's TIMESTAMP has a second more than MySQL's, which would make it the zero date where nobody is strict: beside an ENUM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_that_only_mariadb_has_is_an_error_and_fits_a_datetime() -> Result<()> {
