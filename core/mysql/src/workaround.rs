@@ -1,8 +1,8 @@
 //! What an operator can do when a server refuses a statement, by the error's number.
 //!
-//! `tests/cases/servers/workarounds.rs` follows each advice and checks that the task continues. The server's own
-//! message is shown beside it and names the table, column or privilege. `None`: there is no advice beyond the server's
-//! message.
+//! `tests/cases/servers/workarounds.rs` follows each advice for MySQL and MariaDB and checks that the task continues.
+//! The server's own message is shown beside it and names the table, column or privilege.
+//! `None`: there is no advice beyond the server's message.
 
 use dm_model::error::Code;
 

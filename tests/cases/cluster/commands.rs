@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    ServerKind,
+    Server, ServerKind, ServerOptions,
     cluster::{Options, dmctl::run_program},
     wait,
 };
@@ -408,11 +408,12 @@ async fn updates(bench: &Bench) -> Result<()> {
 }
 
 /// The privileges in docs/operations/grants.md are sufficient for a task with foreign keys, and the precheck gives no
-/// warning about privileges.
+/// warning about privileges. Only a MySQL target needs REFERENCES.
 async fn grants_of_the_page(bench: &Bench) -> Result<()> {
     let page = include_str!("../../../docs/operations/grants.md");
     let (source, target) = page.split_once("## Target").context("two halves")?;
-    for (half, server) in [(source, &bench.source), (target, &bench.target)] {
+    let mysql = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
+    for (half, server) in [(source, &bench.source), (target, &bench.target), (target, &mysql)] {
         let is_for_all = |line: &&str| !line.contains("only where");
         for line in
             half.lines().filter(|line| line.starts_with("CREATE USER") || line.starts_with("GRANT")).filter(is_for_all)
@@ -432,13 +433,17 @@ async fn grants_of_the_page(bench: &Bench) -> Result<()> {
             "INSERT INTO shop_page.child VALUES (1, 1)",
         ])
         .await?;
-    let text = bench.task("page", "all", &["page"], "shop_page").replace("\"dm\"", "\"page\"");
-    let started = dmctl.ok(&["start-task", &bench.file("page-task.yaml", &text)?]).await?;
-    ensure!(!started["checkResult"].as_str().unwrap_or_default().contains("lack of"), "{started:#}");
-    bench.wait_stage("page", "Running", "Sync").await?;
-    bench.add_rows("shop_page", 100, 3).await?;
-    bench.same_rows("shop_page").await?;
-    dmctl.ok(&["stop-task", "page"]).await?;
+    for (first, target) in [(100, &bench.target), (200, &mysql)] {
+        let name = format!("page{first}");
+        let text = task_text(&name, "all", &["page"], "shop_page", target).replace("\"dm\"", "\"page\"");
+        let started = dmctl.ok(&["start-task", &bench.file("page-task.yaml", &text)?]).await?;
+        ensure!(!started["checkResult"].as_str().unwrap_or_default().contains("lack of"), "{started:#}");
+        bench.wait_stage(&name, "Running", "Sync").await?;
+        bench.add_rows("shop_page", first, 3).await?;
+        let same = || dm_tests::contents::same((&bench.source, "shop_page"), (target, "shop_page"));
+        wait::until("the same rows", SOON, || async { Ok(same().await.ok()) }).await?;
+        dmctl.ok(&["stop-task", &name]).await?;
+    }
     dmctl.ok(&["operate-source", "stop", "page"]).await?;
     Ok(())
 }

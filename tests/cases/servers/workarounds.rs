@@ -4,6 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_mysql::workaround;
 use dm_tests::{ServerKind, pair::Pair};
+use dm_worker::assignment::{Operator, OperatorKind};
 
 struct Case {
     number: u16,
@@ -15,22 +16,45 @@ struct Case {
     change: &'static str,
     /// The statements that the workaround recommends.
     mended: &'static [&'static str],
+    /// The workaround ends with `binlog skip`.
+    is_skipped: bool,
+    /// Rows that the table has before it is broken.
+    rows: &'static [&'static str],
+    /// Session variables of the target.
+    session: &'static str,
+    /// Only this kind of server has the error.
+    only: Option<ServerKind>,
 }
 
-const CASES: [Case; 10] = [
+const PLAIN: Case = Case {
+    number: 0,
+    table: "id INT PRIMARY KEY, v INT",
+    broken: &[],
+    change: "INSERT INTO app.t VALUES (1, 1)",
+    mended: &[],
+    is_skipped: false,
+    rows: &[],
+    session: "",
+    only: None,
+};
+
+/// It has a test of its own: [`a_statement_that_the_target_does_not_know_is_replaced`].
+const SYNTAX: u16 = 1064;
+const ACCESS_DENIED: u16 = 1045;
+
+const CASES: &[Case] = &[
     Case {
         number: 1062,
         table: "id INT PRIMARY KEY, v INT, UNIQUE KEY (v)",
         broken: &["INSERT INTO app.t VALUES (9, 1)"],
-        change: "INSERT INTO app.t VALUES (1, 1)",
         mended: &["DELETE FROM app.t WHERE id = 9"],
+        ..PLAIN
     },
     Case {
         number: 1146,
-        table: "id INT PRIMARY KEY, v INT",
         broken: &["RENAME TABLE app.t TO app.away"],
-        change: "INSERT INTO app.t VALUES (1, 1)",
         mended: &["RENAME TABLE app.away TO app.t"],
+        ..PLAIN
     },
     Case {
         number: 1406,
@@ -38,6 +62,7 @@ const CASES: [Case; 10] = [
         broken: &["ALTER TABLE app.t MODIFY v VARCHAR(2)"],
         change: "INSERT INTO app.t VALUES (1, 'much longer')",
         mended: &["ALTER TABLE app.t MODIFY v VARCHAR(20)"],
+        ..PLAIN
     },
     Case {
         number: 1264,
@@ -45,6 +70,7 @@ const CASES: [Case; 10] = [
         broken: &["ALTER TABLE app.t MODIFY v TINYINT"],
         change: "INSERT INTO app.t VALUES (1, 100000)",
         mended: &["ALTER TABLE app.t MODIFY v BIGINT"],
+        ..PLAIN
     },
     Case {
         number: 1265,
@@ -52,6 +78,7 @@ const CASES: [Case; 10] = [
         broken: &["ALTER TABLE app.t MODIFY v ENUM('a')"],
         change: "INSERT INTO app.t VALUES (1, 'b')",
         mended: &["ALTER TABLE app.t MODIFY v ENUM('a', 'b')"],
+        ..PLAIN
     },
     Case {
         number: 1366,
@@ -59,20 +86,20 @@ const CASES: [Case; 10] = [
         broken: &["ALTER TABLE app.t MODIFY v VARCHAR(20) CHARACTER SET latin1"],
         change: "INSERT INTO app.t VALUES (1, '中')",
         mended: &["ALTER TABLE app.t MODIFY v VARCHAR(20) CHARACTER SET utf8mb4"],
+        ..PLAIN
     },
     Case {
         number: 1048,
-        table: "id INT PRIMARY KEY, v INT",
         broken: &["ALTER TABLE app.t MODIFY v INT NOT NULL"],
         change: "INSERT INTO app.t VALUES (1, NULL)",
         mended: &["ALTER TABLE app.t MODIFY v INT NULL"],
+        ..PLAIN
     },
     Case {
         number: 1364,
-        table: "id INT PRIMARY KEY, v INT",
         broken: &["ALTER TABLE app.t ADD COLUMN ours INT NOT NULL"],
-        change: "INSERT INTO app.t VALUES (1, 1)",
         mended: &["ALTER TABLE app.t ALTER ours SET DEFAULT 0"],
+        ..PLAIN
     },
     Case {
         number: 1153,
@@ -80,42 +107,173 @@ const CASES: [Case; 10] = [
         broken: &["SET GLOBAL max_allowed_packet = 1048576"],
         change: "INSERT INTO app.t VALUES (1, REPEAT('x', 2000000))",
         mended: &["SET GLOBAL max_allowed_packet = 2001920"],
+        ..PLAIN
     },
     Case {
         number: 1142,
-        table: "id INT PRIMARY KEY, v INT",
         broken: &["REVOKE DROP ON *.* FROM dm@'%'"],
         change: "TRUNCATE TABLE app.t",
         mended: &["GRANT DROP ON *.* TO dm@'%'"],
+        ..PLAIN
+    },
+    Case {
+        number: ACCESS_DENIED,
+        broken: &["ALTER USER dm@'%' IDENTIFIED BY 'other'"],
+        mended: &["ALTER USER dm@'%' IDENTIFIED BY 'dm'"],
+        ..PLAIN
+    },
+    Case {
+        number: 1049,
+        broken: &["DROP DATABASE app"],
+        change: "CREATE TABLE app.u (id INT PRIMARY KEY)",
+        mended: &["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"],
+        ..PLAIN
+    },
+    Case {
+        number: 1054,
+        broken: &["ALTER TABLE app.t DROP COLUMN v"],
+        change: "ALTER TABLE app.t ADD COLUMN w INT AFTER v",
+        mended: &["ALTER TABLE app.t ADD COLUMN v INT"],
+        ..PLAIN
+    },
+    Case {
+        number: 3819,
+        broken: &["ALTER TABLE app.t ADD CONSTRAINT large CHECK (v > 5)"],
+        mended: &["ALTER TABLE app.t DROP CONSTRAINT large"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
+        number: 4025,
+        broken: &["ALTER TABLE app.t ADD CONSTRAINT large CHECK (v > 5)"],
+        mended: &["ALTER TABLE app.t DROP CONSTRAINT large"],
+        session: "check_constraint_checks: 1",
+        only: Some(ServerKind::MariaDb),
+        ..PLAIN
+    },
+    Case {
+        number: 1451,
+        rows: &["INSERT INTO app.t VALUES (1, 1)"],
+        broken: &[
+            "CREATE TABLE ours.child (t INT, CONSTRAINT up FOREIGN KEY (t) REFERENCES app.t (id))",
+            "INSERT INTO ours.child VALUES (1)",
+        ],
+        change: "DELETE FROM app.t",
+        mended: &["ALTER TABLE ours.child DROP FOREIGN KEY up"],
+        session: "foreign_key_checks: 1",
+        ..PLAIN
+    },
+    Case {
+        number: 1452,
+        broken: &[
+            "CREATE TABLE ours.parent (id INT PRIMARY KEY)",
+            "ALTER TABLE app.t ADD FOREIGN KEY (v) REFERENCES ours.parent (id)",
+        ],
+        mended: &["INSERT INTO ours.parent VALUES (1)"],
+        session: "foreign_key_checks: 1",
+        ..PLAIN
+    },
+    Case {
+        number: 1075,
+        table: "id INT NOT NULL, v INT, KEY k (id)",
+        broken: &["ALTER TABLE app.t DROP KEY k"],
+        change: "ALTER TABLE app.t MODIFY id INT NOT NULL AUTO_INCREMENT",
+        mended: &["ALTER TABLE app.t MODIFY id INT NOT NULL AUTO_INCREMENT, ADD PRIMARY KEY (id)"],
+        is_skipped: true,
+        ..PLAIN
+    },
+    Case {
+        number: 3109,
+        broken: &["ALTER TABLE app.t MODIFY id INT AUTO_INCREMENT"],
+        change: "ALTER TABLE app.t ADD g INT AS (id + 1)",
+        mended: &["ALTER TABLE app.t MODIFY id INT"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
+        number: 1050,
+        broken: &["CREATE TABLE app.u (other INT)"],
+        change: "RENAME TABLE app.t TO app.u",
+        mended: &["DROP TABLE app.u", "RENAME TABLE app.t TO app.u"],
+        is_skipped: true,
+        ..PLAIN
+    },
+    Case {
+        number: 3750,
+        broken: &["SET GLOBAL sql_require_primary_key = ON"],
+        change: "CREATE TABLE app.u (v INT)",
+        mended: &["SET GLOBAL sql_require_primary_key = OFF"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
+        number: 1173,
+        broken: &["SET GLOBAL innodb_force_primary_key = ON"],
+        change: "CREATE TABLE app.u (v INT)",
+        mended: &["SET GLOBAL innodb_force_primary_key = OFF"],
+        only: Some(ServerKind::MariaDb),
+        ..PLAIN
     },
 ];
 
-async fn every_workaround_works(kind: ServerKind) -> Result<()> {
-    let pair = Pair::start(kind, kind, true).await?;
-    pair.on_source(&["CREATE DATABASE app"]).await?;
-    pair.on_target(&["CREATE DATABASE app"]).await?;
-    for case in &CASES {
-        let number = case.number;
-        let run = pair.begin().await.with_context(|| format!("before {number}"))?;
-        let table = format!("CREATE TABLE app.t ({})", case.table);
-        pair.on_source(&["DROP TABLE IF EXISTS app.t", &table]).await?;
-        pair.settle_same(&run, &["app"]).await?;
-        run.drain().await?;
-        pair.target.execute_as_root(case.broken).await?;
-        let run = pair.begin().await?;
-        pair.on_source(&[case.change]).await?;
-        let report = run.failure().await.with_context(|| format!("{number} did not stop the task"))?.report;
-        let known = workaround::of(number).context("no workaround")?;
-        ensure!(report.workaround.starts_with(known), "{number}: {report}");
-        pair.target.execute_as_root(case.mended).await?;
-        let run = pair.begin().await?;
-        pair.settle(&run).await.with_context(|| format!("after {number}"))?;
-        if number != 1364 {
-            pair.same(&["app"]).await?;
-        }
-        run.drain().await?;
+/// TiDB's own errors begin at 8000; `cases/tidb` has them.
+#[test]
+fn every_workaround_has_a_case() {
+    let tried: Vec<_> = CASES.iter().map(|case| case.number).chain([SYNTAX]).map(workaround::of).collect();
+    for number in (0..8000).filter(|number| workaround::of(*number).is_some()) {
+        assert!(tried.contains(&workaround::of(number)), "{number}");
     }
-    Ok(())
+}
+
+async fn every_workaround_works(kind: ServerKind) -> Result<()> {
+    let mut pair = Pair::start(kind, kind, true).await?;
+    pair.on_source(&["CREATE DATABASE app"]).await?;
+    pair.on_target(&["CREATE DATABASE app", "CREATE DATABASE ours"]).await?;
+    for case in CASES.iter().filter(|case| case.only.is_none_or(|only| only == kind)) {
+        pair.session = case.session.to_owned();
+        follow(&pair, case).await.with_context(|| format!("the case of {}", case.number))?;
+    }
+    a_statement_that_the_target_does_not_know_is_replaced(&pair).await
+}
+
+/// Makes the table anew in both servers, and breaks it in the target.
+async fn prepare(pair: &Pair, case: &Case) -> Result<()> {
+    let run = pair.begin().await?;
+    pair.on_source(&["DROP TABLE IF EXISTS app.t, app.u", &format!("CREATE TABLE app.t ({})", case.table)]).await?;
+    pair.on_source(case.rows).await?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+    pair.target.execute_as_root(case.broken).await
+}
+
+async fn follow(pair: &Pair, case: &Case) -> Result<()> {
+    prepare(pair, case).await?;
+    let run = if case.number == ACCESS_DENIED { pair.spawn().await? } else { pair.begin().await? };
+    pair.on_source(&[case.change]).await?;
+    let failure = run.failure().await.context("the task did not stop")?;
+    let known = workaround::of(case.number).context("no workaround")?;
+    ensure!(failure.report.workaround.starts_with(known), "{}", failure.report);
+    pair.target.execute_as_root(case.mended).await?;
+    let skip = |position| Operator { id: case.number.into(), kind: OperatorKind::Skip, position };
+    let run = pair.begin_with(failure.ddl_at.filter(|_| case.is_skipped).map(skip).into_iter().collect()).await?;
+    pair.settle_same(&run, &["app"]).await.context("after the workaround")?;
+    run.drain().await
+}
+
+/// Servers of one version know the same syntax, so the unknown statement comes from an operator, in TiDB's words.
+async fn a_statement_that_the_target_does_not_know_is_replaced(pair: &Pair) -> Result<()> {
+    prepare(pair, &Case { broken: &["ALTER TABLE app.t DROP COLUMN v"], ..PLAIN }).await?;
+    pair.on_source(&["ALTER TABLE app.t ADD w BIGINT AFTER v", "INSERT INTO app.t VALUES (1, 2, 3)"]).await?;
+    let position = pair.spawn().await?.failure().await?.ddl_at.context("a position")?;
+    let replace = |id, sql: &str| {
+        vec![Operator { id, kind: OperatorKind::Replace(vec![sql.to_owned()]), position: position.clone() }]
+    };
+    let run = pair.spawn_with(replace(2000, "ALTER TABLE app.t ADD v INT, ADD w BIGINT AUTO_RANDOM")).await?;
+    let report = run.failure().await?.report;
+    ensure!(report.workaround.starts_with(workaround::of(SYNTAX).context("no workaround")?), "{report}");
+    let run = pair.begin_with(replace(2001, "ALTER TABLE app.t ADD v INT, ADD w BIGINT")).await?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
