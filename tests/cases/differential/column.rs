@@ -1,5 +1,6 @@
 //! Column types and their values: ordinary values, and values that two servers or two programs may treat differently.
 
+use dm_tests::ServerKind;
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::world::Servers;
@@ -19,6 +20,10 @@ pub(crate) enum Class {
     Binary,
     Member,
     Json,
+    Geometry,
+    Uuid,
+    Inet4,
+    Inet6,
 }
 
 #[derive(Debug, Clone)]
@@ -135,6 +140,19 @@ pub(crate) fn any(dice: &mut StdRng, servers: Servers) -> Type {
     };
     let class = if sql == "YEAR" { Class::Year } else { class };
     Type { sql, class }
+}
+
+/// A geometry type, or one that only MariaDB has.
+pub(crate) fn special(dice: &mut StdRng, servers: Servers) -> Type {
+    let all = [
+        ("POINT", Class::Geometry),
+        ("GEOMETRY", Class::Geometry),
+        ("UUID", Class::Uuid),
+        ("INET4", Class::Inet4),
+        ("INET6", Class::Inet6),
+    ];
+    let (sql, class) = pick(dice, if servers.source.kind == ServerKind::MariaDb { &all } else { &all[..2] });
+    Type { sql: sql.to_owned(), class }
 }
 
 pub(crate) fn text(dice: &mut StdRng, servers: Servers) -> Type {
@@ -261,6 +279,26 @@ pub(crate) fn value(dice: &mut StdRng, class: Class) -> String {
             pick(dice, &["''", "x'00'", "x'6100'", "x'61'", "x'ff00fe27'", "x'5c'", "x'20'", "'a '"]).to_owned()
         }
         Class::Member => pick(dice, &["1", "2", "'a'", "'b'", "'none'", "'x'", "0", "''", "3"]).to_owned(),
+        Class::Geometry => {
+            let shapes = ["POINT(0 0)", "POINT(1.5 -2)", "POINT(1e300 0.1)", "POINT(3 4)", "LINESTRING(0 0,1 1)"];
+            format!("ST_GeomFromText('{}')", pick(dice, &shapes))
+        }
+        // MariaDB stores the parts of some versions in another order.
+        Class::Uuid => pick(
+            dice,
+            &[
+                "'00000000-0000-0000-0000-000000000000'",
+                "'123e4567-e89b-12d3-a456-426655440000'",
+                "'F47AC10B-58CC-4372-A567-0E02B2C3D400'",
+                "'017f22e2-79b0-7cc3-98c4-dc0c0c07398f'",
+            ],
+        )
+        .to_owned(),
+        Class::Inet4 => pick(dice, &["'0.0.0.0'", "'10.0.0.0'", "'192.168.1.32'", "'255.255.255.255'"]).to_owned(),
+        Class::Inet6 => {
+            pick(dice, &["'::'", "'::1'", "'2001:db8::'", "'::ffff:1.2.3.4'", "'::1.2.3.4'", "'1:0:2:0:0:3:0:4'"])
+                .to_owned()
+        }
         Class::Json => pick(
             dice,
             &[

@@ -190,7 +190,7 @@ fn charset_of_schema(world: &mut World) -> Option<Vec<String>> {
 
 fn add_index(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
-    let (column, index) = (world.some_column(at)?, world.name("i"));
+    let (column, index) = (world.some_column(at).filter(|it| it.class != Class::Geometry)?, world.name("i"));
     let length = if matches!(column.class, Class::Text | Class::Binary) { "(5)" } else { "" };
     let kind = pick(&mut world.dice, &["KEY", "KEY", "UNIQUE KEY"]);
     world.tables[at].indexes.push(index.clone());

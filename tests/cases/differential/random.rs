@@ -61,12 +61,12 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
     let mut pair = start(servers).await?;
     let begun = Instant::now();
     let (mut failures, mut seen): (Vec<u64>, Vec<Outcome>) = (Vec::new(), Vec::new());
-    let mut n_equal = 0;
+    let (mut n_equal, n_histories) = (0, seeds.end - seeds.start);
     for seed in seeds {
         let history = History::new(seed, servers, switches);
         let outcome = play(&mut pair, &history).await.with_context(|| format!("seed {seed}"))?;
-        n_equal += u32::from(outcome == Outcome::Same);
-        if is_fine(&outcome, servers) {
+        n_equal += u64::from(outcome == Outcome::Same);
+        if is_fine(&outcome, &history) {
             continue;
         }
         failures.push(seed);
@@ -78,13 +78,21 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
         }
     }
     println!("{n_equal} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
+    // A task that refuses everything must not pass. The share says nothing of a few histories, or of chosen kinds of DDL.
+    let is_judged = failures.is_empty() && n_histories >= N_HISTORIES && switches.has_all_kinds();
+    ensure!(
+        !is_judged || n_equal * 2 >= n_histories,
+        "{} to {}: only {n_equal} of {n_histories} histories ended equal, and the others were refused",
+        servers.source,
+        servers.target
+    );
     Ok(failures)
 }
 
-fn is_fine(outcome: &Outcome, servers: Servers) -> bool {
+fn is_fine(outcome: &Outcome, history: &History) -> bool {
     match outcome {
         Outcome::Same => true,
-        Outcome::Refused { error, .. } => may_refuse(error, servers).is_some(),
+        Outcome::Refused { error, .. } => may_refuse(error, history).is_some(),
         Outcome::Differs(_) | Outcome::Stuck(_) => false,
     }
 }

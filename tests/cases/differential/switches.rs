@@ -1,9 +1,13 @@
 //! Which kinds of statements histories contain, and which errors of a task are known.
 
 use anyhow::{Result, ensure};
-use dm_tests::Version;
+use dm_tests::{ServerKind, Version};
 
-use super::{ddl, world::Servers};
+use super::{
+    ddl,
+    history::{History, Step},
+    world::Servers,
+};
 
 /// The name of histories about foreign keys, beside those of [`ddl::KINDS`].
 pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
@@ -12,11 +16,6 @@ type Between = fn(Servers) -> bool;
 
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
 const REFUSED: &[(&str, Between, &str)] = &[
-    (
-        "be trusted to compute the same values",
-        |servers| [servers.source, servers.target].iter().any(|it| it.kind != dm_tests::ServerKind::MariaDb),
-        "an ALTER converts values for which the two servers may have different rules",
-    ),
     (
         "the target's TIMESTAMP has no room for it",
         |servers| {
@@ -32,7 +31,7 @@ const REFUSED: &[(&str, Between, &str)] = &[
     ),
     (
         "the source does not show any more which charset column `j",
-        |servers| servers.source.kind == dm_tests::ServerKind::MariaDb,
+        |servers| servers.source.kind == ServerKind::MariaDb,
         "a task began before MariaDB's JSON got another definition, and in the target it looks like a substitute",
     ),
 ];
@@ -60,6 +59,10 @@ impl Switches {
         Ok(Self { without: names("DM_WITHOUT")?, only: names("DM_ONLY")? })
     }
 
+    pub(crate) fn has_all_kinds(&self) -> bool {
+        self.without.is_empty() && self.only.is_empty()
+    }
+
     pub(crate) fn is_only(&self, name: &str) -> bool {
         self.only == [name]
     }
@@ -73,7 +76,42 @@ impl Switches {
     }
 }
 
-/// Why a task between these servers may end with this error.
-pub(crate) fn may_refuse(error: &str, servers: Servers) -> Option<&'static str> {
-    REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(servers)).map(|(.., why)| *why)
+/// Why a task may end this history with this error.
+pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str> {
+    if let Some((_, rest)) = error.split_once("be trusted to compute the same values for ") {
+        let (columns, _) = rest.split_once(" as the source")?;
+        let is_doubtful = columns.split(" or ").any(|column| may_be_converted(column.trim_matches('`'), history));
+        return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
+    }
+    REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
+}
+
+/// Whether the history does something to this column on which its servers may disagree (docs/operations/translation.md).
+fn may_be_converted(column: &str, history: &History) -> bool {
+    let Servers { source, target } = history.servers;
+    let says = |words: &str| history.steps.iter().any(|step| matches!(step, Step::Sql(sql) if sql.contains(words)));
+    let had_type = |name: &str| says(&format!(" {column} {name}")) || says(&format!("({column} {name}"));
+    let is_redefined = says(&format!(" MODIFY {column} ")) || says(&format!(" CHANGE {column} "));
+    let has_converted_members = (had_type("ENUM") || had_type("SET")) && says(" CONVERT TO ");
+    match (source.kind, target.kind) {
+        (ServerKind::MariaDb, ServerKind::MariaDb) => false,
+        (ServerKind::MySql, ServerKind::MySql) if target != Version::TIDB => {
+            has_converted_members || (is_redefined && had_type("DATETIME"))
+        }
+        // Every ALTER that copies the table may change its invalid dates.
+        (ServerKind::MariaDb | ServerKind::MySql, _) => has_converted_members || is_redefined || had_type("DATE"),
+    }
+}
+
+#[test]
+fn only_columns_that_servers_may_convert_differently_excuse_a_refusal() {
+    let is_excused = |servers: &str, column: &str| {
+        let script = "CREATE TABLE t (c1 INT, c2 INT, c3 DATETIME(2))\nALTER TABLE t MODIFY c2 YEAR\nALTER TABLE t MODIFY c3 DATE";
+        let error = format!("cannot be trusted to compute the same values for `{column}` as the source");
+        may_refuse(&error, &History::parse(&format!("-- {servers}\n{script}")).unwrap()).is_some()
+    };
+    let of = |servers: &str| ["c1", "c2", "c3"].map(|column| is_excused(servers, column));
+    assert_eq!(of("mysql-8.0 to mariadb-10.11"), [false, true, true]);
+    assert_eq!(of("mysql-8.0 to mysql-9.7"), [false, false, true]);
+    assert_eq!(of("mariadb-10.11 to mariadb-11.8"), [false; 3]);
 }

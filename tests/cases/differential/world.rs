@@ -78,9 +78,13 @@ impl World {
     /// A definition for a new column.
     pub(crate) fn new_column(&mut self) -> (String, Column) {
         // JSON is compared by value, not as text, only if the column's name says that it is JSON
-        let is_json = self.dice.random_bool(0.06);
-        let kind = if is_json { Type { sql: "JSON".to_owned(), class: Class::Json } } else { self.any_type() };
-        let name = self.name(if is_json { "j" } else { "c" });
+        let (prefix, kind) = match self.dice.random_range(0..100) {
+            0..6 => ("j", Type { sql: "JSON".to_owned(), class: Class::Json }),
+            // Only columns with a `c` get other types later. These have few conversions.
+            6..14 => ("u", column::special(&mut self.dice, self.servers)),
+            _ => ("c", self.any_type()),
+        };
+        let name = self.name(prefix);
         let default =
             if self.dice.random_bool(0.3) && kind.class == Class::Integer { " NOT NULL DEFAULT 7" } else { "" };
         let column = Column { name: name.clone(), class: kind.class, is_generated: false };
