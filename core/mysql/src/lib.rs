@@ -29,6 +29,7 @@ pub mod time_zone;
 pub mod tls;
 mod wire;
 pub mod workaround;
+pub mod xa;
 
 pub use connector::Connector;
 pub use error::Error;

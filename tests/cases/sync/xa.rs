@@ -1,8 +1,13 @@
 //! XA transactions with two phases. The rows arrive when the transaction is committed, at that place in the binlog, and
 //! not before.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use anyhow::{Result, ensure};
-use dm_tests::wait;
+use dm_model::TableName;
+use dm_tests::{Pair, ServerKind, ServerOptions, wait};
+use dm_worker::assignment::TableAction;
+use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 
 use crate::{fixture::Bench, on_pairs};
@@ -76,26 +81,155 @@ on_pairs!(prepared_rows_come_when_they_are_committed:
     mysql_to_mariadb_by_position = (MySql, MariaDb, false),
 );
 
-/// The task begins after PREPARE, so it does not have the transaction's rows. It must report this and not ignore it.
-async fn a_task_that_begins_between_prepare_and_commit_says_so(bench: Bench) -> Result<()> {
+/// The task begins after PREPARE, so it has to look the rows up. If it cannot, it must report this and not ignore it.
+async fn a_task_that_begins_between_prepare_and_commit_reads_older_binlogs(bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
     prepare(&bench, "before", &["INSERT INTO app.t VALUES (1)"]).await?;
+    bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+    let oldest_kept = bench.source_end().await?.position.file;
+    let compress = "SET SESSION binlog_transaction_compression = ON";
+    let older = ["XA START 'older'", "INSERT INTO app.t VALUES (2)", "XA END 'older'", "XA PREPARE 'older'"];
+    let compressed = if bench.source.kind() == ServerKind::MySql { compress } else { "DO 0" };
+    bench.source.execute_as_root(&[&[compressed][..], &older].concat()).await?;
+    bench.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+    prepare(&bench, "newer", &["INSERT INTO app.t VALUES (3)"]).await?;
     let run = bench.begin().await?;
+    for sql in ["XA COMMIT 'newer'", "XA COMMIT 'older'"] {
+        decide(&bench, sql).await?;
+    }
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(bench.number_on_target(ROWS).await? == 2);
+    // MariaDB keeps a file until InnoDB has written its log.
+    wait::until("the purge", LIMIT, || async {
+        let mut root = bench.source.root().await?;
+        root.query_drop(format!("FLUSH ENGINE LOGS; PURGE BINARY LOGS TO '{oldest_kept}'")).await?;
+        let first: Option<mysql_async::Row> = root.query_first("SHOW BINARY LOGS").await?;
+        Ok(first.and_then(|row| row.get::<String, _>(0)).filter(|file| *file == oldest_kept))
+    })
+    .await?;
     decide(&bench, "XA COMMIT 'before'").await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 60025 && report.message.contains("X'6265666f7265'"), "{report}");
     Ok(())
 }
 
-on_pairs!(a_task_that_begins_between_prepare_and_commit_says_so:
+on_pairs!(a_task_that_begins_between_prepare_and_commit_reads_older_binlogs:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The copy waits until the transaction is decided. No view shows its rows, and the binlog contains them before the
-/// view's position.
-async fn a_copy_begins_when_nothing_is_prepared(mut bench: Bench) -> Result<()> {
+/// Adds rows as a transaction manager does. One of its two transactions is always prepared.
+async fn write_until(pair: &Pair, writer: u32, is_over: &AtomicBool) -> Result<()> {
+    let mut conns = [pair.source.root().await?, pair.source.root().await?];
+    let mut undecided: Option<(usize, String)> = None;
+    for n in 0_usize.. {
+        let xid = format!("'{writer}-{n}'");
+        let is_last = is_over.load(Ordering::Relaxed);
+        if !is_last {
+            let sql =
+                format!("XA START {xid}; INSERT INTO app.t VALUES ({writer}, {n}); XA END {xid}; XA PREPARE {xid}");
+            conns[n % 2].query_drop(sql).await?;
+        }
+        if let Some((at, xid)) = undecided.replace((n % 2, xid)) {
+            conns[at].query_drop(format!("XA COMMIT {xid}")).await?;
+        }
+        if is_last {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn copies_begin_under_steady_xa_writers(kind: ServerKind) -> Result<()> {
+    let mut pair = Pair::start_with(kind, ServerOptions::default().with_gtid(true), kind).await?;
+    pair.mode = "all";
+    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (writer INT, n INT, PRIMARY KEY (writer, n))"]).await?;
+    let is_over = AtomicBool::new(false);
+    let writing = try_join_all((0..3).map(|writer| write_until(&pair, writer, &is_over)));
+    let starting = async {
+        wait::until("rows", LIMIT, || async { Ok((pair.source.number(ROWS).await? > 10).then_some(())) }).await?;
+        let run = pair.begin().await?;
+        run.command(TableName::new("app", "t"), TableAction::Copy).await?;
+        is_over.store(true, Ordering::Relaxed);
+        anyhow::Ok(run)
+    };
+    let (_, run) = tokio::try_join!(writing, starting)?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_begin_under_steady_xa_writers_of_mariadb() -> Result<()> {
+    copies_begin_under_steady_xa_writers(ServerKind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_begin_under_steady_xa_writers_of_mysql() -> Result<()> {
+    copies_begin_under_steady_xa_writers(ServerKind::MySql).await
+}
+
+/// The transaction changes a table that is copied again, and one that is added to the task after its PREPARE.
+async fn tables_are_copied_while_a_transaction_is_prepared(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    bench.instance = "block-allow-list: some".to_owned();
+    bench.sections = "block-allow-list: {some: {do-dbs: [app]}}".to_owned();
+    for schema in ["app", "added"] {
+        let sql = format!("CREATE DATABASE {schema}; CREATE TABLE {schema}.t (id INT PRIMARY KEY) SELECT 1 AS id");
+        bench.on_source(&sql.split("; ").collect::<Vec<_>>()).await?;
+    }
+    let run = bench.begin().await?;
+    prepare(&bench, "long", &["INSERT INTO app.t VALUES (2)", "INSERT INTO added.t VALUES (2)"]).await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    bench.sections = "block-allow-list: {some: {do-dbs: [app, added]}}".to_owned();
+    bench.on_target(&["DELETE FROM app.t"]).await?;
+    let run = bench.begin().await?;
+    for (schema, action) in [("app", TableAction::Copy), ("added", TableAction::Add)] {
+        run.command(TableName::new(schema, "t"), action).await?;
+        let sql = format!("SELECT COUNT(*) FROM {schema}.t");
+        wait::until(&sql, LIMIT, || async { Ok((bench.number_on_target(&sql).await? == 1).then_some(())) }).await?;
+    }
+    // MariaDB's position without a lock may count an XA COMMIT whose rows the snapshot lacks.
+    let locks: Option<(String, u64)> =
+        bench.source.root().await?.query_first("SHOW GLOBAL STATUS LIKE 'Com_unlock_tables'").await?;
+    ensure!(locks.as_ref().is_some_and(|(_, n)| *n >= 2), "{locks:?}");
+    decide(&bench, "XA COMMIT 'long'").await?;
+    bench.settle_same(&run, &["app", "added"]).await?;
+    run.drain().await
+}
+
+on_pairs!(tables_are_copied_while_a_transaction_is_prepared:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// Otherwise the transaction could be committed between the snapshot and the reading of its position.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_locks_wait_for_a_transaction_whose_session_has_ended() -> Result<()> {
+    let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    pair.mode = "all";
+    pair.instance = "mydumper-config-name: m".to_owned();
+    pair.sections = "mydumpers: {m: {extra-args: '--consistency lock'}}".to_owned();
+    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
+    let run = pair.begin().await?;
+    prepare(&pair, "left", &["INSERT INTO app.t VALUES (1)"]).await?;
+    let commit = async {
+        wait::until("LOCK TABLES to wait in InnoDB", LIMIT, || async {
+            let status: Option<(String, String, String)> =
+                pair.source.root().await?.query_first("SHOW ENGINE INNODB STATUS").await?;
+            Ok(status.filter(|(.., text)| text.contains("lock mode S waiting")))
+        })
+        .await?;
+        decide(&pair, "XA COMMIT 'left'").await
+    };
+    tokio::try_join!(run.command(TableName::new("app", "t"), TableAction::Copy), commit)?;
+    pair.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+/// The copy waits until the transaction is decided. No view shows its rows, and their binlog may be purged.
+async fn a_copy_waits_for_what_is_prepared_when_it_begins(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench
         .on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY)", "INSERT INTO app.t VALUES (1)"])
@@ -114,7 +248,7 @@ async fn a_copy_begins_when_nothing_is_prepared(mut bench: Bench) -> Result<()> 
     run.drain().await
 }
 
-on_pairs!(a_copy_begins_when_nothing_is_prepared:
+on_pairs!(a_copy_waits_for_what_is_prepared_when_it_begins:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

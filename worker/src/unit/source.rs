@@ -117,6 +117,11 @@ impl Source {
         log::BinlogRequest { location, ..self.request() }
     }
 
+    /// The same while the replicated stream goes on. The reader waits for it, so it does not look ahead meanwhile.
+    pub fn search_file(&self, file: &str) -> log::BinlogRequest {
+        self.look_ahead_from(self.read_file(file).location)
+    }
+
     fn request(&self) -> log::BinlogRequest {
         log::BinlogRequest {
             source: self.connector.clone(),

@@ -12,6 +12,7 @@ mod divergence;
 mod driver;
 mod look_ahead;
 mod meter;
+mod prepare_search;
 mod running_ddls;
 mod sharing;
 mod start;

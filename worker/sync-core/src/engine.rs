@@ -27,6 +27,7 @@ pub use self::{
     ddl::{MergedStep, merged_steps},
     input::{DdlOutcome, Input},
     look_ahead::{LookAhead, RollbackSearch},
+    reader::PrepareSearch,
     status::{AwaitedDdl, Blocked, Counters, Lag, Status},
     streams::{DdlId, Held},
 };
@@ -139,6 +140,7 @@ impl Engine {
             Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
             Input::Operators(operators) => self.reader.set_operators(operators),
             Input::Archived { number, events } => self.reader.archived(number, events),
+            Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
             Input::ReadUntil(limit) => self.limit = limit,
             Input::Returned(tables) => self.reader.take_back(tables),
             Input::Arrived { ddl, tables } => self.reader.away.arrive(&ddl, tables),

@@ -52,7 +52,9 @@ pub enum Error {
     RolledBack { table: TableName },
     #[error("a transaction of several slices was rolled back when its first slices were on their way to the target")]
     RolledBackTooLate,
-    #[error("the XA transaction {xid} is committed here, and was prepared before this task began to read the binlog")]
+    #[error(
+        "the XA transaction {xid} is committed here; it was prepared before this task began to replicate its tables, and the source no longer has that binlog"
+    )]
     XaUnknown { xid: Xid },
     #[error("prepared XA transactions have {n_bytes} bytes, more than {max_bytes}")]
     XaTooLarge { n_bytes: usize, max_bytes: usize },

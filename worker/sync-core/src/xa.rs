@@ -11,6 +11,9 @@ use std::{
     sync::Arc,
 };
 
+use dm_binlog::{EventType, Header};
+use dm_model::{BinlogPosition, TableName};
+
 /// The name of an XA transaction, as servers write it into the binlog: `X'6162',X'63',1`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Xid(String);
@@ -101,6 +104,42 @@ pub struct ArchivedEvents {
     pub events: Arc<[u8]>,
 }
 
+/// A COMMIT whose rows the stream does not have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownCommit {
+    pub xid: Xid,
+    /// Where its event ends in the log of the server `server_uuid`.
+    pub end: BinlogPosition,
+    pub server_uuid: String,
+}
+
+/// Notes among stored events that the rows of a table were left out. The task may replicate the table by the time of the COMMIT.
+pub(crate) fn note_left_out(events: &mut Vec<u8>, table: &TableName) {
+    let name = format!("{}\0{}", table.schema, table.table);
+    let event_size = (Header::BYTES + name.len()) as u32;
+    let header =
+        Header { timestamp: 0, event_type: EventType::IGNORABLE, server_id: 0, event_size, log_pos: 0, flags: 0 };
+    events.extend(header.to_bytes());
+    events.extend(name.as_bytes());
+}
+
+/// The tables that [`note_left_out`] has noted.
+pub(crate) fn left_out(mut events: &[u8]) -> Vec<TableName> {
+    let mut tables = Vec::new();
+    while let Ok(header) = Header::read(events)
+        && let Some((event, rest)) = events.split_at_checked(header.event_size as usize)
+        && let Some(body) = event.get(Header::BYTES..)
+    {
+        if header.event_type == EventType::IGNORABLE
+            && let Some((schema, table)) = String::from_utf8_lossy(body).split_once('\0')
+        {
+            tables.push(TableName::new(schema, table));
+        }
+        events = rest;
+    }
+    tables
+}
+
 /// Adds what a later transaction does. What is stored and deleted in one target transaction need not be written at all.
 pub(crate) fn follow(earlier: &mut Vec<StoredEvents>, next: StoredEvents) {
     let is_stored_here = |known: &StoredEvents| matches!(known, StoredEvents::Store { xid, .. } if xid == next.xid());
@@ -111,7 +150,7 @@ pub(crate) fn follow(earlier: &mut Vec<StoredEvents>, next: StoredEvents) {
 }
 
 /// The undecided transactions, with their events.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PreparedTransactions {
     events: BTreeMap<Xid, Arc<[u8]>>,
     n_bytes: usize,
@@ -144,6 +183,10 @@ impl PreparedTransactions {
         if let Some(removed) = self.events.remove(xid) {
             self.n_bytes -= removed.len();
         }
+    }
+
+    pub(crate) fn into_events(self) -> impl Iterator<Item = (Xid, Arc<[u8]>)> {
+        self.events.into_iter()
     }
 
     pub fn len(&self) -> usize {

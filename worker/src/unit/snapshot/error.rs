@@ -129,7 +129,9 @@ pub enum Error {
     Prepared { names: Vec<String> },
     #[error("the source has no binlog position to replicate from")]
     NoBinlog,
-    #[error("no consistent view of the source: locks are denied and it is written to all the time")]
+    #[error(
+        "no consistent view of the source: locks are denied, and it is written to all the time or has prepared XA transactions"
+    )]
     NoView(#[source] Option<mysql_async::Error>),
     #[error(
         "no consistent view of the source: locks are denied, and without GTIDs nothing tells which commits are complete"

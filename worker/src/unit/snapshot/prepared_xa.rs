@@ -1,58 +1,37 @@
-//! XA transactions of the source that are prepared and not decided: no view shows their rows, and the binlog has them before the place
-//! from which replication goes on. So a copy begins at a moment without any.
+//! XA transactions of the source that are prepared when a copy begins. No view shows their rows, so replication has to find
+//! them in the binlog before the view.
+//!
+//! That binlog may be purged if a transaction is old. So the copy first waits for those that are prepared now. It does not wait
+//! for later ones: with steady writers there are always some.
 
 use std::time::Duration;
 
-use dm_model::TableName;
-use mysql_async::{Conn, Row, prelude::Queryable};
+use dm_mysql::xa;
+use mysql_async::Conn;
 use tracing::warn;
 
-use super::{
-    error::Error,
-    options::SnapshotConsistency,
-    read_view::{self, ReadView},
-};
-use crate::unit::source::Source;
+use super::error::Error;
 
-/// How often a moment without prepared transactions is looked for: where somebody commits them at once there is one soon.
+/// Applications decide at once; what stays prepared for five seconds is reported.
 const TRIES: u32 = 100;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(50);
 
-/// A view that lacks no row of a transaction that was prepared before it.
+/// Waits until the transactions that are prepared now are decided.
 ///
 /// # Errors
-/// [`Error::Prepared`] names transactions that stay undecided. Those of [`read_view::open`].
-pub(super) async fn open_view(
-    source: &Source,
-    conn: &mut Conn,
-    n: usize,
-    consistency: SnapshotConsistency,
-    tables: &[TableName],
-) -> Result<ReadView, Error> {
-    let mut names = Vec::new();
-    for _ in 0..TRIES {
-        let view = read_view::open(source, n, consistency, tables).await?;
-        // What was prepared before the view and is not decided is still prepared now.
-        names = undecided(conn).await?;
-        if names.is_empty() {
-            return Ok(view);
-        }
-        drop(view);
-        tokio::time::sleep(PAUSE_BETWEEN_TRIES).await;
-    }
-    Err(Error::Prepared { names })
-}
-
-async fn undecided(conn: &mut Conn) -> Result<Vec<String>, Error> {
-    let rows: Vec<Row> = match conn.query("XA RECOVER").await {
-        Ok(rows) => rows,
-        // MySQL 8 has a right for it, XA_RECOVER_ADMIN.
-        Err(mysql_async::Error::Server(error)) => {
-            warn!(%error, "cannot ask for prepared XA transactions: one that is committed later stops the task");
-            return Ok(Vec::new());
-        }
-        Err(error) => return Err(Error::Read(error)),
+/// [`Error::Prepared`] names those that stay undecided.
+pub(super) async fn wait_for_decisions(conn: &mut Conn) -> Result<(), Error> {
+    let Some(mut names) = xa::prepared(conn).await? else {
+        warn!("cannot ask for prepared XA transactions: one whose binlog is purged stops the task at its COMMIT");
+        return Ok(());
     };
-    let name = |row: &Row| row.get::<Vec<u8>, _>(3).map(|data| String::from_utf8_lossy(&data).into_owned());
-    Ok(rows.iter().filter_map(name).collect())
+    for _ in 0..TRIES {
+        if names.is_empty() {
+            break;
+        }
+        tokio::time::sleep(PAUSE_BETWEEN_TRIES).await;
+        let now = xa::prepared(conn).await?.unwrap_or_default();
+        names.retain(|name| now.contains(name));
+    }
+    if names.is_empty() { Ok(()) } else { Err(Error::Prepared { names }) }
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName};
-use dm_mysql::{Connector, ServerFacts, error_number, schema};
+use dm_mysql::{Connector, ServerFacts, error_number, schema, xa};
 use dm_sync_core::chunk::timeline::SnapshotPosition;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
@@ -128,6 +128,17 @@ async fn begin(readers: &mut [Conn]) -> Result<(), Error> {
     Ok(())
 }
 
+/// False when an `XA COMMIT` may have been running while the views began. One that began earlier is still listed as
+/// prepared, and one that began later is counted.
+async fn begin_between_xa_commits(readers: &mut [Conn]) -> Result<bool, Error> {
+    let n_before = xa::n_commits(&mut readers[0]).await?;
+    if xa::prepared(&mut readers[0]).await?.is_some_and(|names| !names.is_empty()) {
+        return Ok(false);
+    }
+    begin(readers).await?;
+    Ok(xa::n_commits(&mut readers[0]).await? == n_before)
+}
+
 /// Releases the metadata locks of tables that were read. So a DDL in the source, and everything that waits behind it,
 /// need not wait for the end of the copy. The view stays.
 pub(super) async fn release(conn: &mut Conn) -> Result<(), Error> {
@@ -138,11 +149,14 @@ async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Erro
     Ok(schema::binlog_status(conn, facts).await?.unwrap_or_default())
 }
 
-/// MariaDB tells the position of each view. If all positions are equal, no lock is needed.
+/// MariaDB tells the position of each view. If all positions are equal, no lock is needed. But that position counts an
+/// `XA COMMIT` before views show its rows, so none may be running.
 async fn told_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
     const TRIES: u32 = 5;
     for _ in 0..TRIES {
-        begin(readers).await?;
+        if !begin_between_xa_commits(readers).await? {
+            continue;
+        }
         let mut positions = Vec::with_capacity(readers.len());
         for conn in readers.iter_mut() {
             let rows: Vec<(String, String)> =
@@ -185,11 +199,17 @@ async fn lock(conn: &mut Conn, consistency: SnapshotConsistency, tables: &[Table
     if tables.is_empty() {
         return Ok(false);
     }
+    // Without autocommit InnoDB locks the tables, too. Only that lock waits for a prepared XA transaction whose session
+    // has ended, which could otherwise be committed while the tables are locked.
+    let settings = format!("autocommit = 0, innodb_table_locks = 1, innodb_lock_wait_timeout = {LOCK_WAIT_SECONDS}");
+    conn.query_drop(format!("SET SESSION {settings}")).await.map_err(Error::Read)?;
     let names: Vec<String> = tables.iter().map(|table| format!("{table} READ")).collect();
     match conn.query_drop(format!("LOCK TABLES {}", names.join(", "))).await {
         Ok(()) => Ok(true),
         Err(error) if consistency == SnapshotConsistency::Auto && is_refusal(&error) => {
             warn!(%error, "no table locks");
+            // It releases what InnoDB has locked so far.
+            conn.query_drop("ROLLBACK").await.map_err(Error::Read)?;
             Ok(false)
         }
         Err(error) => Err(Error::NoView(Some(error))),
@@ -237,7 +257,12 @@ async fn between_commits(
     if owned.flatten().is_some_and(|owned| !owned.trim().is_empty()) {
         return Ok(None);
     }
-    begin(readers).await?;
+    if facts.version_number >= (8, 0, 30) {
+        begin(readers).await?;
+    } else if !begin_between_xa_commits(readers).await? {
+        // Older versions log the COMMIT of an XA transaction whose session has ended before they tell the engine.
+        return Ok(None);
+    }
     let after = position(conn, facts).await?;
     Ok((after.position == before.position).then_some(after))
 }

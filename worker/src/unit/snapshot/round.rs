@@ -94,6 +94,11 @@ impl SnapshotRun<'_> {
             Ok(()) | Err(mysql_async::Error::Server(_)) => {}
             Err(error) => return Err(Error::Read(error)),
         }
+        // Replication goes on from the first view, and sees what is prepared after it.
+        let is_first = locked(&self.ledger).timeline()?.newest().is_none();
+        if ownership.config.mode.has_sync() && is_first {
+            prepared_xa::wait_for_decisions(&mut conn).await?;
+        }
         let mut opened = None;
         for _ in 0..LIST_TRIES {
             let before = source::list(&mut conn, &ownership.rules, ownership.online_ddl.as_ref()).await?;
@@ -101,11 +106,7 @@ impl SnapshotRun<'_> {
             let names: Vec<TableName> = before.iter().map(|entry| entry.name.clone()).collect();
             let (n, consistency) = (self.options.n_pairs, self.options.consistency);
             let timeline = locked(&self.ledger).timeline()?;
-            let view = match timeline.newest() {
-                // Replication goes on from the first view, and sees what is prepared after it.
-                Some(_) => read_view::open(&ownership.source, n, consistency, &names).await?,
-                None => prepared_xa::open_view(&ownership.source, &mut conn, n, consistency, &names).await?,
-            };
+            let view = read_view::open(&ownership.source, n, consistency, &names).await?;
             if let Some(newest) = timeline.newest()
                 && !newest.is_seen_from(&view.snapshot_position)
             {

@@ -17,7 +17,7 @@ use super::{
     error::Error,
     identity::{self, TableIdentity},
     options::{self, CopyOptions},
-    prepared_xa, read_view, source, target,
+    read_view, source, target,
 };
 use crate::unit::{
     end::Leave,
@@ -86,7 +86,8 @@ impl OpenedSnapshot {
         let mut conn = ownership.source.connector.connect().await?;
         let identities = identity::all(&mut conn).await?;
         let names: Vec<TableName> = tables.values().flatten().map(|(entry, _)| entry.name.clone()).collect();
-        let mut view = prepared_xa::open_view(&ownership.source, &mut conn, 1, options.consistency, &names).await?;
+        // Prepared XA transactions do not matter: the table's stream applies them where they are committed.
+        let mut view = read_view::open(&ownership.source, 1, options.consistency, &names).await?;
         let mut create_sqls = BTreeMap::new();
         for (table, before) in &tables {
             let now = source::structure(&mut conn, table).await?;

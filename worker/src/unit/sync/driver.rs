@@ -28,7 +28,7 @@ use dm_sync_core::{
     engine::{Command, Config, Engine, Held, Input, Start},
     reconnect::{DisconnectCause, ReconnectStep, Reconnects},
     sharing::TargetObject,
-    xa::Xid,
+    xa::{UnknownCommit, Xid},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -43,6 +43,7 @@ use super::{
     divergence::Teller,
     look_ahead::LogAhead,
     meter::Meter,
+    prepare_search,
     running_ddls::DdlStatuses,
     sharing,
     structures::{self, ServerSide, StructureQuestion},
@@ -75,7 +76,7 @@ enum DriverEvent {
     Applier(FromApplier),
     Structure(structures::StructureAnswer),
     Sharing(sharing::SharingAnswer),
-    Archive(Result<Input, Report>),
+    Xa(Result<Input, Report>),
     Rollbacks(Result<Input, Report>),
     Request(Request),
     Tick,
@@ -108,7 +109,8 @@ pub(super) struct Driver {
     /// GTIDs of the transactions that the target had above the watermark when this run began.
     above: Vec<GtidSet>,
     archive_questions: mpsc::UnboundedSender<(SequenceNumber, Xid)>,
-    archive_answers: mpsc::Receiver<Result<Input, Report>>,
+    unknown_commits: mpsc::UnboundedSender<UnknownCommit>,
+    xa_answers: mpsc::Receiver<Result<Input, Report>>,
     rollback_questions: mpsc::UnboundedSender<(BinlogPosition, String)>,
     rollback_answers: mpsc::Receiver<Result<Input, Report>>,
     requests: mpsc::UnboundedReceiver<Request>,
@@ -167,8 +169,10 @@ impl Driver {
         let (answers, sharing_answers) = mpsc::channel(ANSWER_QUEUE);
         tasks.spawn("sharing", sharing::serve(Arc::clone(&ownership.target), ownership.others.clone(), asked, answers));
         let (archive_questions, asked) = mpsc::unbounded_channel();
-        let (answers, archive_answers) = mpsc::channel(ANSWER_QUEUE);
-        tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers));
+        let (answers, xa_answers) = mpsc::channel(ANSWER_QUEUE);
+        tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers.clone()));
+        let (unknown_commits, asked) = mpsc::unbounded_channel();
+        tasks.spawn("prepare search", prepare_search::serve(source.clone(), Arc::clone(&config_ahead), asked, answers));
         let (rollback_questions, asked) = mpsc::unbounded_channel();
         let (answers, rollback_answers) = mpsc::channel(ANSWER_QUEUE);
         tasks.spawn("rollbacks", LogAhead::new(source.clone(), config_ahead).serve_rollbacks(asked, answers));
@@ -192,7 +196,8 @@ impl Driver {
             reconnects: Reconnects::default(),
             above,
             archive_questions,
-            archive_answers,
+            unknown_commits,
+            xa_answers,
             rollback_questions,
             rollback_answers,
             requests,
@@ -241,7 +246,7 @@ impl Driver {
                 DriverEvent::Sharing(sharing::SharingAnswer { object, is_shared }) => {
                     self.feed(Input::Sharing { object, is_shared: is_shared.map_err(Failure::new)? })?;
                 }
-                DriverEvent::Archive(answer) | DriverEvent::Rollbacks(answer) => self.feed(answer?)?,
+                DriverEvent::Xa(answer) | DriverEvent::Rollbacks(answer) => self.feed(answer?)?,
                 DriverEvent::Request(Request::Input(input)) => self.feed(*input)?,
                 DriverEvent::Request(Request::ReadUntil { limit, held }) => {
                     self.wants_held = Some(held);
@@ -292,7 +297,7 @@ impl Driver {
             Some(from) = self.applier_answers.1.recv() => DriverEvent::Applier(from),
             Some(answer) = self.structure_answers.recv() => DriverEvent::Structure(answer),
             Some(answer) = self.sharing_answers.recv() => DriverEvent::Sharing(answer),
-            Some(answer) = self.archive_answers.recv() => DriverEvent::Archive(answer),
+            Some(answer) = self.xa_answers.recv() => DriverEvent::Xa(answer),
             Some(answer) = self.rollback_answers.recv() => DriverEvent::Rollbacks(answer),
             request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
             _ = ticks.tick() => DriverEvent::Tick,
@@ -451,6 +456,7 @@ impl Driver {
                     drop(self.rollback_questions.send((start, server_uuid)))
                 }
                 Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
+                Command::FindPrepare(commit) => drop(self.unknown_commits.send(commit)),
                 Command::Report(_) => self.show(),
                 Command::Drained => self.drained = true,
             }

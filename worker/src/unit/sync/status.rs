@@ -214,6 +214,7 @@ fn blocked_text(blocked: &Blocked) -> String {
         Blocked::TargetStructure(table) => format!("the target's answer about the structure of {table}"),
         Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
+        Blocked::Prepare => "the search for the PREPARE of an XA transaction in older binlogs".to_owned(),
         Blocked::Archived => "the main stream's commit of an XA transaction".to_owned(),
         Blocked::Rollbacks => {
             "the end of a large transaction in the binlog, which shows whether it is rolled back".to_owned()

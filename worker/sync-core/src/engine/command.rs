@@ -8,7 +8,7 @@ use crate::{
     batch::{Batch, BatchId, DdlCommand, ObsoleteVersions, SkipDdl, StoredStructure},
     sharing::TargetObject,
     watermark::Reached,
-    xa::Xid,
+    xa::{UnknownCommit, Xid},
 };
 
 #[derive(Debug, Clone)]
@@ -45,6 +45,8 @@ pub enum Command {
     ReadRollbacks { start: BinlogPosition, server_uuid: String },
     /// Warn that a DDL, or a part of it, is not executed.
     LeftOut { why: String },
+    /// Run a [`PrepareSearch`](super::PrepareSearch) over the source's binlog; answer `Prepared`.
+    FindPrepare(UnknownCommit),
     /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.
     Report(Reached),
     /// Everything that was begun before `Drain` is finished; the engine has ended.

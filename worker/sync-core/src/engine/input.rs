@@ -11,6 +11,7 @@ use crate::{
     binlog_operator::Operator,
     savepoints::Rollback,
     sharing::TargetObject,
+    xa::{PreparedTransactions, UnknownCommit},
 };
 
 #[derive(Debug, Clone)]
@@ -44,6 +45,8 @@ pub enum Input {
     Operators(Vec<Operator>),
     /// Answer to `ReadArchived`; `None` when the main stream has passed the transaction without its events.
     Archived { number: SequenceNumber, events: Option<Vec<u8>> },
+    /// Answer to `FindPrepare`.
+    Prepared { commit: UnknownCommit, found: PreparedTransactions },
     /// Begin no source transaction after this one. `None` removes the limit.
     ReadUntil(Option<SequenceNumber>),
     /// These tables are back in the main stream, with these structures. Only valid while reading is held.

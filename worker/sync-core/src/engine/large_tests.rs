@@ -105,6 +105,7 @@ impl Slow {
                     Command::ReadSharing { .. }
                     | Command::LeftOut { .. }
                     | Command::ReadArchived { .. }
+                    | Command::FindPrepare(_)
                     | Command::Report(_)
                     | Command::Drained => {}
                 }

@@ -15,19 +15,24 @@ mod foreign_keys;
 mod numbering;
 mod online_ddl;
 mod postponing;
+mod prepare_search;
 mod query;
 mod rollback;
 mod rows;
 mod running_ddls;
 mod xa;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use dm_binlog::Tables;
 use dm_ddl::ZoneUse;
 use dm_fence::{DdlEffect, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error, gtid::Gtid};
 
+pub use self::prepare_search::PrepareSearch;
 use self::{
     away::AwayTables,
     backlog::{Backlog, Raw},
@@ -35,6 +40,7 @@ use self::{
     numbering::Numbering,
     rollback::RollbacksAhead,
     running_ddls::RunningDdls,
+    xa::Lookup,
 };
 pub(super) use self::{
     events::Flow,
@@ -183,6 +189,11 @@ pub(super) struct Reader {
     to_archive: Option<Box<ArchivedEvents>>,
     /// The answer to `ReadArchived`.
     from_archive: Option<(SequenceNumber, Option<Vec<u8>>)>,
+    /// The tables of the open XA transaction whose rows are not kept.
+    left_out: BTreeSet<TableName>,
+    lookup: Lookup,
+    /// Undecided transactions that the last search has found. They are not stored: another run searches again.
+    found: PreparedTransactions,
     pub(super) away: AwayTables,
     pub(super) before_copy: Option<BeforeCopy>,
     pub(super) catalog: Catalog,
@@ -232,6 +243,9 @@ impl Reader {
             xa: None,
             to_archive: None,
             from_archive: None,
+            left_out: BTreeSet::new(),
+            lookup: Lookup::None,
+            found: PreparedTransactions::default(),
             catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
             before_copy: role.before_copy.clone(),
             away: AwayTables::new(role),
@@ -442,6 +456,7 @@ impl Reader {
             }
             Blocked::Archived => self.from_archive.is_some(),
             Blocked::Rollbacks => !self.waits_for_rollbacks(),
+            Blocked::Prepare => !matches!(self.lookup, Lookup::Asked(_)),
             Blocked::TableAway(table) => !self.is_behind_ddl(table),
             Blocked::SchemaDdl(_) => self.has_main_executed_ddl(),
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,

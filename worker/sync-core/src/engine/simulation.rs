@@ -429,6 +429,7 @@ fn note(command: Command) -> Option<Todo> {
         Command::ReadSharing { .. }
         | Command::LeftOut { .. }
         | Command::ReadArchived { .. }
+        | Command::FindPrepare(_)
         | Command::Report(_)
         | Command::Drained => {
             return None;

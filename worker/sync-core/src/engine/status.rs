@@ -155,6 +155,8 @@ pub enum Blocked {
     Archived,
     /// The answer to `ReadRollbacks`.
     Rollbacks,
+    /// The answer to `FindPrepare`.
+    Prepare,
     /// The next DDL drops the schema of this table, whose earlier changes another stream has to apply first.
     TableAway(TableName),
     /// The next DDL is about the schema of this table, and the main stream has to execute it first.

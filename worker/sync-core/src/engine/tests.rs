@@ -43,6 +43,8 @@ struct Script {
     others_have_all: bool,
     /// The answer to `ReadRollbacks`.
     rollbacks: Vec<crate::savepoints::Rollback>,
+    /// The source's binlog files with their events, for searches.
+    files: Vec<(String, Vec<Vec<u8>>)>,
 }
 
 impl Script {
@@ -56,6 +58,7 @@ impl Script {
             held: None,
             others_have_all: false,
             rollbacks: Vec::new(),
+            files: Vec::new(),
         }
     }
 
@@ -103,6 +106,7 @@ impl Script {
             }
             Command::ReadTarget { table } => Input::TargetTable { table, structure: self.structure.clone() },
             Command::ReadArchived { number, .. } => Input::Archived { number, events: None },
+            Command::FindPrepare(commit) => xa::search(&self.engine, &self.files, commit),
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: self.others_have_all },
             Command::ReadRollbacks { start, server_uuid } => {
                 Input::Rollbacks { start, server_uuid, found: self.rollbacks.clone() }
@@ -153,6 +157,7 @@ impl Script {
             Command::ReadSource { table, .. } => format!("read source {table}"),
             Command::ReadTarget { table } => format!("read target {table}"),
             Command::ReadArchived { number, .. } => format!("read the archive of {number}"),
+            Command::FindPrepare(commit) => format!("find the PREPARE of {}", commit.xid),
             Command::ReadSharing { object } => format!("read sharing of {object:?}"),
             Command::ReadRollbacks { .. } => return,
             Command::LeftOut { why } => format!("left out: {why}"),

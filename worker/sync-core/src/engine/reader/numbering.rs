@@ -172,6 +172,7 @@ impl Reader {
         self.intake.rewind();
         self.savepoints = Savepoints::new(self.intake.beginning());
         self.are_savepoints_counted = true;
+        self.left_out.clear();
         self.xa = None;
         self.to_archive = None;
         self.check_fixed_orders(gtid)

@@ -12,8 +12,16 @@ use super::{Blocked, Command, Error, Reader, RunError, backlog::Raw, events::Flo
 use crate::{
     catalog::Route,
     stream::source_time,
-    xa::{ArchivedEvents, PreparedTransactions, StoredEvents, Xid},
+    xa::{self, ArchivedEvents, PreparedTransactions, StoredEvents, UnknownCommit, Xid},
 };
+
+/// The state of the search for a PREPARE.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    None,
+    Asked(UnknownCommit),
+    Answered(UnknownCommit),
+}
 
 impl Reader {
     /// True when the rows that come now take effect with a decision that is still to come.
@@ -31,7 +39,11 @@ impl Reader {
         let table =
             self.tables.get(rows.table_id).map(|table| TableName::new(table.schema.as_str(), table.name.as_str()));
         let is_kept = match table {
-            Ok(table) => self.is_replicated(&table)?,
+            Ok(table) if self.is_replicated(&table)? => true,
+            Ok(table) => {
+                self.left_out.insert(table);
+                false
+            }
             Err(_) => rows.is_dummy(),
         };
         if is_kept {
@@ -60,7 +72,11 @@ impl Reader {
 
     /// The rows before take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
-        let events = std::mem::take(self.intake.kept());
+        let mut events = std::mem::take(self.intake.kept());
+        for table in std::mem::take(&mut self.left_out) {
+            xa::note_left_out(&mut events, &table);
+        }
+        self.found.remove(&xid);
         if self.away.stream() == StreamId::MAIN && !self.numbering.is_known(self.intake.current()) {
             self.xa = Some(StoredEvents::Store { xid, events: events.into() });
         }
@@ -79,22 +95,42 @@ impl Reader {
     /// `XA COMMIT`: what was prepared takes effect here.
     pub(super) fn commit_prepared(&mut self, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let xid = self.xid(sql)?;
-        if self.numbering.is_known(self.intake.current()) {
-            return self.skipped_statement(header);
+        let flow = if self.numbering.is_known(self.intake.current()) {
+            self.skipped_statement(header)
+        } else if self.away.stream() != StreamId::MAIN {
+            self.commit_archived(xid.clone(), sql, header)
+        } else if let Some(events) = self.stored_events(&xid)? {
+            Ok(self.commit_events(xid.clone(), &events, header))
+        } else {
+            self.commit_unknown(xid.clone(), sql, header)
+        }?;
+        if !matches!(flow, Flow::Wait(_)) {
+            self.found.remove(&xid);
         }
-        if self.away.stream() != StreamId::MAIN {
-            return self.commit_archived(xid, sql, header);
+        Ok(flow)
+    }
+
+    /// What PREPARE has stored, unless it lacks a table that was added to the task since.
+    fn stored_events(&mut self, xid: &Xid) -> Result<Option<Arc<[u8]>>, RunError> {
+        let Some(events) = self.prepared.get(xid).map(Arc::clone) else { return Ok(None) };
+        for table in xa::left_out(&events) {
+            if self.is_replicated(&table)? {
+                return Ok(None);
+            }
         }
-        let Some(events) = self.prepared.get(&xid).map(Arc::clone) else {
-            return self.commit_unknown(xid, sql, header);
-        };
-        if self.away.is_in_use() {
-            let archived =
-                ArchivedEvents { number: self.intake.current(), xid: xid.clone(), events: Arc::clone(&events) };
-            self.to_archive = Some(Box::new(archived));
+        Ok(Some(events))
+    }
+
+    fn commit_events(&mut self, xid: Xid, events: &Arc<[u8]>, header: &Header) -> Flow {
+        if self.away.stream() == StreamId::MAIN {
+            if self.away.is_in_use() {
+                let archived =
+                    ArchivedEvents { number: self.intake.current(), xid: xid.clone(), events: Arc::clone(events) };
+                self.to_archive = Some(Box::new(archived));
+            }
+            self.xa = Some(StoredEvents::Delete { xid });
         }
-        self.xa = Some(StoredEvents::Delete { xid });
-        Ok(self.replay(events.to_vec(), header))
+        self.replay(events.to_vec(), header)
     }
 
     /// A catch-up stream takes the events from the main stream.
@@ -106,7 +142,12 @@ impl Reader {
         }
         match self.from_archive.take().filter(|(answered, _)| *answered == number) {
             Some((_, Some(events))) => Ok(self.replay(events, header)),
-            Some((_, None)) => self.commit_unknown(xid, sql, header),
+            Some((_, None)) => {
+                // The event is read again if it has to wait for a search.
+                let flow = self.commit_unknown(xid, sql, header)?;
+                self.from_archive = matches!(flow, Flow::Wait(_)).then_some((number, None));
+                Ok(flow)
+            }
             None => {
                 self.ask(Command::ReadArchived { number, xid });
                 Ok(Flow::Wait(Blocked::Archived))
@@ -118,19 +159,45 @@ impl Reader {
         self.from_archive = Some((number, events));
     }
 
-    /// Its PREPARE was never read.
+    /// The stream does not have its rows, so they are looked up in the binlog.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let place = self.overlap.enter(&self.stream.place());
-        if place.is_ok_and(|place| self.overlap.holds_everything(place)) {
-            self.skipped_statement(header)
-        } else {
-            Err(self.ddl_error(&Error::XaUnknown { xid }, sql))
+        if self.prepared.get(&xid).is_none() && place.is_ok_and(|place| self.overlap.holds_everything(place)) {
+            return self.skipped_statement(header);
+        }
+        if let Some(events) = self.found.get(&xid).map(Arc::clone) {
+            self.lookup = Lookup::None;
+            return Ok(self.commit_events(xid, &events, header));
+        }
+        let (end, server_uuid) = (self.stream.event_end().clone(), self.stream.server_uuid().to_owned());
+        let commit = UnknownCommit { xid, end, server_uuid };
+        match &self.lookup {
+            Lookup::Answered(answered) if *answered == commit => {
+                return Err(self.ddl_error(&Error::XaUnknown { xid: commit.xid }, sql));
+            }
+            // The stream was opened again meanwhile.
+            Lookup::Asked(asked) if *asked == commit => {}
+            Lookup::None | Lookup::Asked(_) | Lookup::Answered(_) => {
+                self.lookup = Lookup::Asked(commit.clone());
+                self.ask(Command::FindPrepare(commit));
+            }
+        }
+        Ok(Flow::Wait(Blocked::Prepare))
+    }
+
+    /// An answer counts only while the reader waits at that COMMIT: elsewhere other transactions are undecided.
+    pub(in crate::engine) fn prepare_found(&mut self, commit: &UnknownCommit, found: PreparedTransactions) {
+        if self.blocked_on == Some(Blocked::Prepare) && self.lookup == Lookup::Asked(commit.clone()) {
+            (self.lookup, self.found) = (Lookup::Answered(commit.clone()), found);
+        } else if self.lookup == Lookup::Asked(commit.clone()) {
+            self.lookup = Lookup::None;
         }
     }
 
     /// `XA ROLLBACK`: what was prepared never takes effect.
     pub(super) fn roll_back_prepared(&mut self, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let xid = self.xid(sql)?;
+        self.found.remove(&xid);
         if self.prepared.get(&xid).is_some() && !self.numbering.is_known(self.intake.current()) {
             self.xa = Some(StoredEvents::Delete { xid });
         }

@@ -89,6 +89,8 @@ impl Target {
             Command::ReadTarget { table } => Input::TargetTable { table, structure: Some(self.widest.clone()) },
             Command::ReadRollbacks { start, server_uuid } => Input::Rollbacks { start, server_uuid, found: Vec::new() },
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: false },
+            // As if the binlog were purged: the archive must be enough.
+            Command::FindPrepare(commit) => Input::Prepared { commit, found: Default::default() },
             Command::ReadArchived { number, xid } => match self.archive.get(&(number, xid)).cloned() {
                 None if self.resume(StreamId::MAIN).low_watermark < number => return Ok(None),
                 events => Input::Archived { number, events },

@@ -1,0 +1,73 @@
+//! Reads older binlogs of the source for a [`PrepareSearch`], on a stream beside the one that is replicated.
+
+use std::sync::Arc;
+
+use dm_model::error::{Report, Retry};
+use dm_sync_core::{
+    engine::{Config, Input, PrepareSearch},
+    xa::UnknownCommit,
+};
+use tokio::sync::mpsc;
+use tracing::info;
+
+use crate::unit::source::{
+    Source,
+    log::{self, FromSource},
+    log_error,
+};
+
+/// Events that wait between the stream and the search.
+const EVENT_QUEUE: usize = 256;
+
+/// Answers until a channel closes.
+pub(super) async fn serve(
+    source: Source,
+    config: Arc<Config>,
+    mut questions: mpsc::UnboundedReceiver<UnknownCommit>,
+    answers: mpsc::Sender<Result<Input, Report>>,
+) {
+    while let Some(commit) = questions.recv().await {
+        let answer = tokio::select! {
+            biased;
+            () = answers.closed() => return,
+            answer = search(&source, &config, commit) => answer,
+        };
+        if answers.send(answer).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn search(source: &Source, config: &Arc<Config>, commit: UnknownCommit) -> Result<Input, Report> {
+    let mut search = PrepareSearch::new(Arc::clone(config), commit.clone());
+    loop {
+        info!(xid = %commit.xid, file = search.file(), "looking for the PREPARE of an XA transaction");
+        let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
+        // The stream ends when nobody takes its events any more.
+        let stream = log::read(source.search_file(search.file()), events_tx);
+        tokio::join!(read_file(&mut search, &commit.server_uuid, events), stream).0?;
+        if !search.go_back(&source.log_files().await?) {
+            return Ok(Input::Prepared { commit, found: search.into_found() });
+        }
+    }
+}
+
+async fn read_file(
+    search: &mut PrepareSearch,
+    server: &str,
+    mut events: mpsc::Receiver<FromSource>,
+) -> Result<(), Report> {
+    let broken = |why| log_error::failed(why, String::new(), Retry::Backoff);
+    while !search.is_file_over() {
+        match events.recv().await {
+            Some(FromSource::Started { server_uuid, .. }) if server_uuid == server => {}
+            Some(FromSource::Started { .. }) => return Err(broken("the source is another server than before")),
+            Some(FromSource::Event(raw, _room)) => {
+                search.read(raw).map_err(|error| Report::of(&error, Retry::Never))?
+            }
+            Some(FromSource::Ended(report)) => return Err(report),
+            None => return Err(broken("the source ended its binlog stream")),
+        }
+    }
+    Ok(())
+}
