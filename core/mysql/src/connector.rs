@@ -5,10 +5,8 @@
 //! setting up fails, connecting fails.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -18,7 +16,8 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts,
 use crate::{
     Error, Product, Result, error_number,
     session_setup::{self, ForeignKeyChecks, Purpose},
-    tls, wire,
+    tls,
+    wire::{self, handshake},
 };
 
 /// Makes connections to one database.
@@ -34,8 +33,6 @@ struct Inner {
     purpose: Purpose,
     foreign_keys: ForeignKeyChecks,
     connect_timeout: Duration,
-    /// The server has asked for `sha256_password` before.
-    needs_proxy: Arc<AtomicBool>,
 }
 
 impl Connector {
@@ -53,7 +50,6 @@ impl Connector {
                 purpose,
                 foreign_keys: ForeignKeyChecks::Unchecked,
                 connect_timeout: Self::CONNECT_TIMEOUT,
-                needs_proxy: Arc::default(),
             }),
         }
     }
@@ -109,15 +105,7 @@ impl Connector {
             tls::client_config(given).map_err(|source| Error::Tls { host: self.inner.config.host.clone(), source })?;
         }
         // The library panics on some answers to a login. In a separate task, that becomes an error like others.
-        let mut connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
-        // The library cuts a zero off the end of a nonce. One in 256 nonces of ed25519 and parsec ends so: then the right
-        // password is refused, or the library panics. A second login gets another nonce.
-        if matches!(
-            &connected,
-            Err(_) | Ok(Err(mysql_async::Error::Server(mysql_async::ServerError { code: 1045, .. })))
-        ) {
-            connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
-        }
+        let connected = tokio::spawn(log_in(Arc::clone(&self.inner))).await;
         let unreadable =
             |_| mysql_async::Error::from(std::io::Error::other("the server's answer to the login cannot be read"));
         let mut conn = connected.map_err(unreadable).and_then(|conn| conn).map_err(failed)?;
@@ -147,7 +135,6 @@ impl Connector {
             purpose: inner.purpose,
             foreign_keys: inner.foreign_keys,
             connect_timeout: inner.connect_timeout,
-            needs_proxy: Arc::clone(&inner.needs_proxy),
         };
         change(&mut changed);
         Self { inner: Arc::new(changed) }
@@ -181,28 +168,52 @@ fn opts(config: &DbConfig) -> Opts {
         .into()
 }
 
-async fn log_in(inner: Arc<Inner>) -> mysql_async::Result<Conn> {
-    if !inner.needs_proxy.load(Ordering::Relaxed) {
-        match Conn::new(inner.opts.clone()).await {
-            Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == "sha256_password" => {
-                inner.needs_proxy.store(true, Ordering::Relaxed);
-            }
-            connected => return connected,
-        }
-    }
-    wire::proxy::connect(&inner.config, OptsBuilder::from_opts(inner.opts.clone()), inner.connect_timeout).await
+/// Host, port and user.
+type Account = (String, u16, String);
+
+/// The accounts of this process whose method the library handles correctly.
+fn library_accounts() -> MutexGuard<'static, BTreeSet<Account>> {
+    static ACCOUNTS: Mutex<BTreeSet<Account>> = Mutex::new(BTreeSet::new());
+    ACCOUNTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// As [`tls`], as far as the library can: of `cert-allowed-cn` it takes the first name, which must be among the certificate's alternative
-/// names.
+/// The library lacks `sha256_password` and `cert-allowed-cn`, and spoils one in 256 nonces of ed25519 and parsec, which
+/// looks like a wrong password. Servers count failed logins, so none is repeated: we log in ourselves until we know the
+/// account's method.
+async fn log_in(inner: Arc<Inner>) -> mysql_async::Result<Conn> {
+    const ACCESS_DENIED: u16 = 1045;
+    let Inner { opts, config, connect_timeout, .. } = &*inner;
+    let account = (config.host.clone(), config.port, config.user.clone());
+    let checks_names = config.tls.as_ref().is_some_and(|tls| !tls.cert_allowed_cn.is_empty());
+    if !checks_names && library_accounts().contains(&account) {
+        let connected = Conn::new(opts.clone()).await;
+        let is_unknown = matches!(connected, Err(mysql_async::Error::Driver(DriverError::UnknownAuthPlugin { .. })));
+        // The account may have got another method.
+        if is_unknown || connected.as_ref().is_err_and(|error| error_number::number(error) == Some(ACCESS_DENIED)) {
+            library_accounts().remove(&account);
+        }
+        if !is_unknown {
+            return connected;
+        }
+    }
+    // The caller's limit comes first.
+    let silence = connect_timeout.saturating_mul(2);
+    let login = handshake::connect_with(config, silence, wire::proxy::CAPABILITIES).await?;
+    if checks_names || !login.suits_library {
+        return wire::proxy::connect(login, OptsBuilder::from_opts(opts.clone()), silence).await;
+    }
+    library_accounts().insert(account);
+    login.quit().await;
+    Conn::new(opts.clone()).await
+}
+
+/// As [`tls`], for a configuration without `cert-allowed-cn`.
 fn ssl_opts(tls: &TlsConfig) -> SslOpts {
     /// The library leaves the name unchecked where the error's text has the name of an older error, `NotValidForName`. The newer one shows
     /// the name that was expected instead.
     const ANY_NAME: &str = "NotValidForName.invalid";
     let mut ssl = SslOpts::default();
-    if let Some(name) = tls.cert_allowed_cn.first() {
-        ssl = ssl.with_danger_tls_hostname_override(Some(name.clone()));
-    } else if tls.ca_pem.is_some() && !tls.verify_identity {
+    if tls.ca_pem.is_some() && !tls.verify_identity {
         ssl = ssl.with_danger_skip_domain_validation(true).with_danger_tls_hostname_override(Some(ANY_NAME));
     }
     if let Some(ca) = &tls.ca_pem {

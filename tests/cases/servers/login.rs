@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_config::db::{DbConfig, Password, TlsConfig};
 use dm_model::error::{Report, Retry};
 use dm_mysql::{Connector, Error, Purpose};
-use dm_tests::{Pair, Server, ServerOptions, Version, certificates::Authority};
+use dm_tests::{Pair, Server, ServerOptions, Version, certificates::Authority, wait};
 use mysql_async::prelude::Queryable;
 
 const SILENCE: Duration = Duration::from_secs(10);
@@ -15,6 +15,11 @@ async fn get_in(config: &DbConfig) -> Result<(), Error> {
     Connector::new(config, Purpose::Check).connect().await?;
     Connector::new(config, Purpose::Replication).replica(SILENCE).await?;
     Ok(())
+}
+
+async fn n_failed_logins(root: &mut mysql_async::Conn) -> Result<u64> {
+    let row: Option<(String, u64)> = root.query_first("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await?;
+    Ok(row.context("no such counter")?.1)
 }
 
 async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -> Result<()> {
@@ -47,8 +52,16 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
             }
             let wrong =
                 DbConfig { tls: tls.clone(), password: Password("wrong".to_owned()), ..server.config_as(user, "") };
-            let error = get_in(&wrong).await.err().context("a wrong password got in")?;
-            ensure!(error.number() == Some(1045), "{user}: {error:?}");
+            // Servers lock accounts after some failed logins. The second one no longer relies on the first login.
+            for _ in 0..2 {
+                let n_before = n_failed_logins(&mut root).await?;
+                let error = get_in(&wrong).await.err().context("a wrong password got in")?;
+                ensure!(error.number() == Some(1045), "{user}: {error:?}");
+                let n_failed = wait::until("the server to count the login", SILENCE, || async {
+                    Ok(Some(n_failed_logins(&mut server.root().await?).await? - n_before).filter(|n| *n > 0))
+                });
+                ensure!(n_failed.await? == 1, "{user}: a wrong password was tried again");
+            }
         }
     }
     names(&server, &tls).await
@@ -56,19 +69,24 @@ async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -
 
 /// With an authority of one's own, any host name is accepted, unless the configuration asks for a certain name.
 async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
-    let with = |name: Option<&str>| {
-        let cert_allowed_cn = name.map(str::to_owned).into_iter().collect();
-        DbConfig { tls: Some(TlsConfig { cert_allowed_cn, ..tls.clone() }), ..server.config() }
-    };
-    for right in [None, Some("somebody.example")] {
-        get_in(&with(right)).await.with_context(|| format!("{right:?}"))?;
+    for (names, verify_identity, is_right) in [
+        (&[][..], false, true),
+        (&["somebody.example"], false, true),
+        (&["other.example", "somebody.example"], false, true),
+        // the common name
+        (&["server"], false, true),
+        (&["other.example"], false, false),
+        // the certificate is not for the host
+        (&[], true, false),
+        (&["somebody.example"], true, false),
+    ] {
+        let cert_allowed_cn = names.iter().map(|name| (*name).to_owned()).collect();
+        let tls = Some(TlsConfig { cert_allowed_cn, verify_identity, ..tls.clone() });
+        let connector = Connector::new(&DbConfig { tls, ..server.config() }, Purpose::Check);
+        for error in [connector.connect().await.err(), connector.replica(SILENCE).await.err()] {
+            ensure!(error.is_none() == is_right, "{names:?}, identity: {verify_identity}: {error:?}");
+        }
     }
-    ensure!(get_in(&with(Some("other.example"))).await.is_err(), "another name got in");
-    let of_host = TlsConfig { verify_identity: true, ..tls.clone() };
-    ensure!(
-        get_in(&DbConfig { tls: Some(of_host), ..server.config() }).await.is_err(),
-        "a certificate for another host got in"
-    );
     // the certificate must be signed by the authority, whatever its name is
     let folder = tempfile::tempdir()?;
     let stranger = Authority::create(folder.path(), "stranger")?;
@@ -101,10 +119,12 @@ async fn mariadb_lets_every_kind_of_user_in() -> Result<()> {
 
 /// Copy, rows and a DDL, all through connections on which the client library has not logged in itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_runs_with_sha256_password() -> Result<()> {
+async fn a_task_runs_with_ed25519_and_sha256_password() -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
     pair.mode = "all";
     pair.on_target(&["ALTER USER CURRENT_USER() IDENTIFIED WITH sha256_password BY 'dm'"]).await?;
+    let ed25519 = "ALTER USER 'dm'@'%' IDENTIFIED VIA ed25519 USING PASSWORD('dm')";
+    pair.source.execute_as_root(&["INSTALL SONAME 'auth_ed25519'", ed25519]).await?;
     pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY) SELECT 1 AS id"]).await?;
     let run = pair.begin().await?;
     pair.on_source(&["ALTER TABLE app.t ADD v LONGTEXT", "INSERT INTO app.t VALUES (2, REPEAT('x', 3000000))"]).await?;

@@ -117,3 +117,24 @@ async fn an_unknown_method_is_named() {
         assert!(format!("{error:?}").contains("nobody_knows_it"), "{error:?}");
     }
 }
+
+#[tokio::test]
+async fn a_nonce_that_ends_with_zero_is_signed_whole() {
+    let mut nonce = [7; 32];
+    nonce[31] = 0;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = DbConfig { port: listener.local_addr().unwrap().port(), ..server(greeting(), vec![]).await };
+    let serve = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut answer = Vec::new();
+        for request in [packet(0, &greeting()), packet(2, &switch("client_ed25519", &nonce))] {
+            stream.write_all(&request).await.unwrap();
+            answer = vec![0; (stream.read_u32_le().await.unwrap() & 0xff_ffff) as usize];
+            stream.read_exact(&mut answer).await.unwrap();
+        }
+        answer
+    };
+    let connector = Connector::new(&config, Purpose::Check);
+    let (signature, _closed) = tokio::join!(serve, connector.connect());
+    assert_eq!(signature, *mysql_common::packets::AuthPlugin::Ed25519.gen_data(Some("s3cret"), &nonce).unwrap());
+}

@@ -41,17 +41,37 @@ const ASK_FOR_KEY_SHA256: &[u8] = &[0x01];
 /// More rounds than any server needs.
 const MAX_ROUNDS: usize = 8;
 
-/// Logs in for a binlog stream.
-pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<PacketStream> {
-    Ok(connect_with(config, silence, CapabilityFlags::empty()).await?.0)
+/// A connection on which the server has accepted the login.
+pub(crate) struct Login {
+    pub(super) packets: PacketStream,
+    /// The server's greeting, reduced to what both sides agreed on.
+    pub(super) greeting: Vec<u8>,
+    /// The client library handles the account's method correctly.
+    pub(crate) suits_library: bool,
 }
 
-/// Logs in and asks for `more` capabilities. Also returns the server's greeting, reduced to what both sides agreed on.
-pub(super) async fn connect_with(
+impl Login {
+    /// Waits until the server has closed the connection, so that it no longer counts against the account's limit.
+    pub(crate) async fn quit(mut self) {
+        const QUIT: u8 = 0x01;
+        self.packets.begin_command();
+        if self.packets.write(&[QUIT]).await.is_ok() {
+            let _closed = self.packets.read().await;
+        }
+    }
+}
+
+/// Logs in for a binlog stream.
+pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<PacketStream> {
+    Ok(connect_with(config, silence, CapabilityFlags::empty()).await?.packets)
+}
+
+/// Logs in and asks for `more` capabilities.
+pub(crate) async fn connect_with(
     config: &DbConfig,
     silence: Duration,
     more: CapabilityFlags,
-) -> mysql_async::Result<(PacketStream, Vec<u8>)> {
+) -> mysql_async::Result<Login> {
     let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(io_error)?;
     stream.set_nodelay(true).map_err(io_error)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE)).map_err(io_error)?;
@@ -99,7 +119,7 @@ pub(super) async fn connect_with(
         max_packet,
     );
     packets.write(&bytes_of(&response)).await?;
-    log_in(&mut packets, plugin, nonce, password, config.tls.is_some()).await?;
+    let method = log_in(&mut packets, plugin, nonce, password, config.tls.is_some()).await?;
     packets.allow_large();
     let agreed = HandshakePacket::new(
         greeting.protocol_version(),
@@ -112,22 +132,23 @@ pub(super) async fn connect_with(
         greeting.status_flags(),
         Some(&b"mysql_native_password"[..]),
     );
-    Ok((packets, bytes_of(&agreed)))
+    let suits_library = matches!(method, AuthPlugin::MysqlNativePassword | AuthPlugin::CachingSha2Password);
+    Ok(Login { packets, greeting: bytes_of(&agreed), suits_library })
 }
 
-/// Answers the server's requests until the login is accepted.
+/// Answers the server's requests until the login is accepted. Returns the method that was used.
 async fn log_in(
     packets: &mut PacketStream,
     mut plugin: AuthPlugin<'static>,
     mut nonce: Vec<u8>,
     password: &str,
     is_secure: bool,
-) -> mysql_async::Result<()> {
+) -> mysql_async::Result<AuthPlugin<'static>> {
     let mut is_key_asked_for = false;
     for _ in 0..MAX_ROUNDS {
         let packet = packets.read().await?;
         match packet.as_slice() {
-            [OK, ..] => return Ok(()),
+            [OK, ..] => return Ok(plugin),
             [END, switch @ ..] => {
                 let end = switch.iter().position(|byte| *byte == 0).unwrap_or(switch.len());
                 let (name, data) = switch.split_at(end);

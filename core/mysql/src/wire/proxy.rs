@@ -1,19 +1,18 @@
-//! Gives the client library a connection on which we have logged in ourselves, for `sha256_password`.
+//! Gives the client library a connection on which we have logged in ourselves.
 //!
-//! The library neither knows this method nor takes an open stream. So it connects to a Unix socket of this process,
+//! The library lacks some methods and our rules for TLS, and takes no open stream. So it connects to a Unix socket of this process,
 //! and a task copies the bytes between that socket and the server. The socket is in Linux's abstract namespace, exists
 //! only until the library has connected, and refuses other processes. When one side closes, the task closes the other.
 
 use std::{io, time::Duration};
 
-use dm_config::db::DbConfig;
 use mysql_async::{Conn, OptsBuilder};
 use mysql_common::constants::CapabilityFlags;
 use tokio::net::UnixListener;
 
 use super::{
     OK,
-    handshake::{self, MAX_HANDSHAKE_BYTES},
+    handshake::{Login, MAX_HANDSHAKE_BYTES},
     io_error,
     packets::PacketStream,
 };
@@ -21,12 +20,14 @@ use super::{
 /// No rows, no id, autocommit, no warnings.
 const LOGIN_ACCEPTED: [u8; 7] = [OK, 0, 0, 2, 0, 0, 0];
 
-pub(crate) async fn connect(config: &DbConfig, opts: OptsBuilder, silence: Duration) -> mysql_async::Result<Conn> {
-    let of_library = CapabilityFlags::CLIENT_MULTI_STATEMENTS
-        | CapabilityFlags::CLIENT_MULTI_RESULTS
-        | CapabilityFlags::CLIENT_PS_MULTI_RESULTS
-        | CapabilityFlags::CLIENT_DEPRECATE_EOF;
-    let (server, greeting) = handshake::connect_with(config, silence, of_library).await?;
+/// What the library needs beyond a plain login.
+pub(crate) const CAPABILITIES: CapabilityFlags = CapabilityFlags::CLIENT_MULTI_STATEMENTS
+    .union(CapabilityFlags::CLIENT_MULTI_RESULTS)
+    .union(CapabilityFlags::CLIENT_PS_MULTI_RESULTS)
+    .union(CapabilityFlags::CLIENT_DEPRECATE_EOF);
+
+pub(crate) async fn connect(login: Login, opts: OptsBuilder, silence: Duration) -> mysql_async::Result<Conn> {
+    let Login { packets: server, greeting, .. } = login;
     let name = format!("\0dm-{}", uuid::Uuid::new_v4());
     let listener = UnixListener::bind(&name).map_err(io_error)?;
     let serve = async move {
