@@ -17,7 +17,7 @@ use dm_mysql::{
     Connector, Error, Purpose, ServerFacts, capabilities, ddl_jobs, facts,
     fence::FenceTarget,
     privileges::{Grants, grants},
-    schema,
+    schema, xa,
 };
 use tokio::time::timeout;
 
@@ -58,6 +58,8 @@ pub struct GatheredSource {
     pub binlogs: Vec<String>,
     pub schemas: Vec<SourceSchema>,
     pub capabilities: Capabilities,
+    /// The XA transactions that are prepared. `None`: the source uses XA, and does not tell them.
+    pub prepared: Option<Vec<String>>,
 }
 
 /// A schema that the task includes.
@@ -155,9 +157,13 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
         Some(_) => schema::binary_logs(&mut conn).await?.into_iter().map(|file| file.name).collect(),
         None => Vec::new(),
     };
+    let prepared = match xa::prepared(&mut conn).await? {
+        None if xa::n_commits(&mut conn).await? == 0 => Some(Vec::new()),
+        told => told,
+    };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(GatheredSource { facts, grants, tables, binlogs, schemas, capabilities })
+    Ok(GatheredSource { facts, grants, tables, binlogs, schemas, capabilities, prepared })
 }
 
 async fn look_at_target(

@@ -28,7 +28,7 @@ pub fn of_source(
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
     let extra = address(&subtask.from);
-    let GatheredSource { facts, grants, tables, binlogs, .. } = match &seen.source {
+    let GatheredSource { facts, grants, tables, binlogs, prepared, .. } = match &seen.source {
         Ok(source) => source,
         Err(error) => return vec![cannot_connect("source", error, extra)],
     };
@@ -113,6 +113,14 @@ pub fn of_source(
             ),
         );
     }
+    if let Some(finding) = prepared_xa(prepared.as_deref()).filter(|_| task.mode.has_sync()) {
+        checks.push(check(
+            "prepared_xa",
+            "check whether XA transactions are prepared in the source",
+            vec![finding],
+            "Please commit or roll back old XA transactions (`XA RECOVER` lists them), or keep their binlogs.",
+        ));
+    }
     if subtask.enable_gtid && !facts.has_gtid() {
         checks.push(check(
             "gtid_mode",
@@ -122,6 +130,21 @@ pub fn of_source(
         ));
     }
     checks
+}
+
+fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
+    const MAX_NAMES: usize = 20;
+    const RISK: &str =
+        "If the binlog with the PREPARE of one is purged before the task has read it, its COMMIT stops the task";
+    Some(Finding::warn(match names {
+        Some([]) => return None,
+        Some(names) => format!(
+            "{} XA transactions are prepared, and a full copy waits for them: {}. {RISK}",
+            names.len(),
+            names[..names.len().min(MAX_NAMES)].join("; ")
+        ),
+        None => format!("lack of privileges: XA_RECOVER_ADMIN; prepared XA transactions cannot be listed. {RISK}"),
+    }))
 }
 
 /// There is one target for the whole task, so it is judged once.
@@ -285,6 +308,12 @@ mod tests {
             collation: String::new(),
             read_only: false,
         }
+    }
+
+    #[test]
+    fn prepared_transactions_that_cannot_be_listed_are_a_warning() {
+        assert_eq!(prepared_xa(Some(&[])), None);
+        assert!(format!("{:?}", prepared_xa(None)).contains("XA_RECOVER_ADMIN"));
     }
 
     #[test]

@@ -151,15 +151,13 @@ fn structure(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
     if let Some(text) = foreign_keys(table, parents) {
         problems.add(CheckState::Warn, name, text);
     }
-    if let (Some(setting), None) = (target.facts.wants_primary_keys, table.primary_key()) {
-        let text = format!(
-            "it has no primary key, which the target demands by `{setting}`: give it one in the source, or switch that off in the target"
-        );
-        problems.add(CheckState::Fail, name, text);
-    }
     let Ok(at) = &source.target else { return };
+    let existing = target.tables.get(at).and_then(|it| it.as_ref().ok());
+    if let Some((severity, text)) = target.facts.wants_primary_keys.and_then(|it| primary_key(it, table, existing)) {
+        problems.add(severity, name, text);
+    }
     if target.facts.is_tidb {
-        for text in translation::changed_values(table, target.tables.get(at).and_then(|it| it.as_ref().ok())) {
+        for text in translation::changed_values(table, existing) {
             problems.add(CheckState::Warn, name, text);
         }
     }
@@ -174,6 +172,27 @@ fn structure(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
         }
         Some(Ok(existing)) => against_target(problems, table, at, existing, target),
     }
+}
+
+/// Whether the target, which wants primary keys by `setting`, takes the table and its rows.
+fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Option<(CheckState, String)> {
+    let table = existing.unwrap_or(source);
+    // InnoDB takes a unique key without NULL columns as the primary key.
+    let takes_unique_key = setting != "sql_require_primary_key";
+    if table.primary_key().is_some() || takes_unique_key && table.identity().is_some() {
+        return None;
+    }
+    let lack = format!("no primary key, which the target demands by `{setting}`");
+    // Only Group Replication refuses rows. The other settings refuse DDL.
+    Some(match (existing, setting) {
+        (None, _) => {
+            (CheckState::Fail, format!("it has {lack}: give it one in the source, or switch that off in the target"))
+        }
+        (Some(_), "group_replication_group_name") => {
+            (CheckState::Fail, format!("its target table has {lack}: give that table one"))
+        }
+        (Some(_), _) => (CheckState::Warn, format!("its target table has {lack}: an ALTER of it may be refused")),
+    })
 }
 
 fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
@@ -248,6 +267,23 @@ mod tests {
 
     fn places(names: &[(&str, usize)]) -> BTreeMap<TableName, Vec<String>> {
         names.iter().map(|(name, n)| (TableName::new("a", *name), vec!["x".to_owned(); *n])).collect()
+    }
+
+    #[test]
+    fn each_setting_wants_its_own_kind_of_key() {
+        let table = |sql| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
+        let keyless = table("CREATE TABLE t (v INT, UNIQUE KEY (v))");
+        let unique = table("CREATE TABLE t (v INT NOT NULL, UNIQUE KEY (v))");
+        let primary = table("CREATE TABLE t (v INT PRIMARY KEY)");
+        let judged = |source, existing| {
+            ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"]
+                .map(|setting| primary_key(setting, source, existing).map(|(severity, _)| severity))
+        };
+        let (fail, warn) = (Some(CheckState::Fail), Some(CheckState::Warn));
+        assert_eq!(judged(&keyless, None), [fail; 3]);
+        assert_eq!(judged(&unique, None), [fail, None, None]);
+        assert_eq!(judged(&keyless, Some(&primary)), [None; 3]);
+        assert_eq!(judged(&primary, Some(&keyless)), [warn, warn, fail]);
     }
 
     #[test]

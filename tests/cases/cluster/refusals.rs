@@ -247,7 +247,16 @@ async fn servers_that_do_not_fit(bench: &Bench) -> Result<()> {
         let answer = dmctl.json(&["start-task", &file]).await?;
         let said = answer["checkResult"].as_str().unwrap_or_default();
         ensure!(said.contains("`mixed`.`keyless`") && said.contains("innodb_force_primary_key"), "{answer:#}");
-        bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF"]).await?;
+        // it accepts a key that only the target table has, and a unique key without NULL; a prepared transaction is a warning
+        bench.target.execute(&["CREATE DATABASE mixed", "CREATE TABLE mixed.keyless (v INT PRIMARY KEY)"]).await?;
+        let xa =
+            ["XA START 'a', 'b', 7", "INSERT INTO mixed.u VALUES (1)", "XA END 'a', 'b', 7", "XA PREPARE 'a', 'b', 7"];
+        execute(&server, &[&["CREATE TABLE mixed.u (v INT NOT NULL UNIQUE)"][..], &xa].concat()).await?;
+        let answer = dmctl.json(&["check-task", &file]).await?;
+        let said = answer["msg"].as_str().unwrap_or_default();
+        ensure!(answer["result"] == true && !said.contains("innodb_force_primary_key"), "{answer:#}");
+        ensure!(said.contains("X'61',X'62',7"), "{answer:#}");
+        bench.target.execute_as_root(&["SET GLOBAL innodb_force_primary_key = OFF", "DROP DATABASE mixed"]).await?;
         dmctl.ok(&["operate-source", "stop", "statement"]).await?;
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
