@@ -65,10 +65,12 @@ matrix: setup build
 
 # The differential run for TIME seconds: random histories of DDL and rows on every pair of servers in turn, source and target compared.
 # `make test` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/proofs.md.
+# Then the DDL that needs a translation runs on every pair.
 HISTORY_SEED ?= 1
 soak: setup
 	cargo test --locked -p dm-tests --test differential --no-run
 	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential random -- --nocapture
+	DM_PAIRS=all cargo test --locked -p dm-tests --test servers what_one_version_takes -- --nocapture
 
 # Puts known faults back, one at a time, and demands that a test on real servers finds each. FAULTS='NoOrder' tries some. docs/proofs.md.
 .PHONY: mutants
