@@ -17,14 +17,15 @@ use sha2::{Digest, Sha256};
 
 use super::{
     replay,
-    tables::{SYNCER, execute, exists, global_point, table_points},
+    tables::{SYNCER, execute, exists, global_point, select, table_points},
 };
 use crate::{
     Result,
     fence::{
         FenceTarget, intent,
         row::{self, Lock, RowColumns, Which},
-        structure,
+        structure::{self, StructureRow},
+        tables::PREPARED,
     },
     text::literal,
 };
@@ -102,6 +103,9 @@ async fn write_rows(
     // DM would go on after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
+    // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
+    let structures = structure::load(conn, target).await?;
+    is_ready &= !has_undecided_xa(conn, target).await? && !has_ghost(&structures, &resume);
     match replay::load(conn, target).await? {
         Some(replay) if has_all_tables && replay.is_passed(&resume.location) => {
             execute(conn, &replay::clear_sql(target)).await?
@@ -116,7 +120,7 @@ async fn write_rows(
         execute(conn, &upsert_sql(target, &global, &before.location, None, &writer)).await?;
         return Ok(TrailingCopyOutcome::Written);
     }
-    write_tables(conn, target, &resume).await?;
+    write_tables(conn, target, &resume, structures).await?;
     let is_exact = appliers == ApplierActivity::Closed
         && resume.committed_above.is_empty()
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
@@ -125,12 +129,33 @@ async fn write_rows(
     Ok(TrailingCopyOutcome::Written)
 }
 
+async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    let (table, condition) = (target.table(PREPARED), target.condition());
+    Ok(!select(conn, format!("SELECT 1 FROM {table} WHERE {condition} AND xid NOT LIKE '@%' LIMIT 1"))
+        .await?
+        .is_empty())
+}
+
+/// Whether an online schema change is in progress at the watermark. The trash table of a finished one does not count.
+fn has_ghost(structures: &[StructureRow], resume: &Resume) -> bool {
+    let passed = structures.iter().filter(|row| row.from_sequence_number <= resume.low_watermark);
+    let newest: BTreeMap<_, _> = passed.map(|row| (&row.table, &row.create_sql)).collect();
+    newest
+        .values()
+        .any(|text| serde_json::from_str::<serde_json::Value>(text).is_ok_and(|tool| tool["kind"] == "ghost"))
+}
+
 /// Writes the structures that have changed, and deletes the rows of tables without a known structure.
-async fn write_tables(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<()> {
+async fn write_tables(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    resume: &Resume,
+    structures: Vec<StructureRow>,
+) -> Result<()> {
     let points = table_points(conn, target, &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))")).await?;
     let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
     let mut changed = Vec::new();
-    for (table, create_sql) in structure::as_of(structure::load(conn, target).await?, resume.low_watermark) {
+    for (table, create_sql) in structure::as_of(structures, resume.low_watermark) {
         let digest = hex::encode(Sha256::digest(&create_sql));
         // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
         if outdated
