@@ -12,7 +12,7 @@ use dm_config::{
 };
 use dm_runtime::tls::{self, Tls};
 
-use crate::args::CtlCommand;
+use crate::{args::CtlCommand, out};
 
 /// What every command gets.
 #[derive(Debug, Clone, Default)]
@@ -192,9 +192,10 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
 
 fn read(path: &str) -> Result<Connection, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("can't read config {path}: {error}"))?;
-    let (mut connection, _warnings) = Connection::from_toml(&text).map_err(|error| error.to_string())?;
-    // whom to let in is a server's question
-    connection.tls.cert_allowed_cn = None;
+    let (connection, warnings) = Connection::from_toml(&text).map_err(|error| error.to_string())?;
+    for warning in warnings {
+        out::complain(&format!("Warning: {path}: {warning}\n"));
+    }
     Ok(connection)
 }
 

@@ -23,14 +23,14 @@ mod transfer_leader;
 mod update_task;
 
 use anyhow::{Context, Result, bail};
-use dm_proto::pb::{TaskOp, master_client::MasterClient};
+use dm_proto::pb::{QueryStatusListRequest, TaskOp, master_client::MasterClient};
 use prost::Message;
 use tonic::transport::Channel;
 
 use crate::{
     app::{self, Globals},
     args::CtlCommand,
-    client, json, precheck,
+    client, json, out, precheck,
     suggestion::did_you_mean,
 };
 
@@ -110,6 +110,15 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
     }
     let suggestion = did_you_mean(name, app::definition().get_subcommands().map(clap::Command::get_name));
     bail!("unknown command \"{name}\" for \"dmctl\"{suggestion}\nRun 'dmctl --help' for usage.")
+}
+
+/// After a refusal. It goes to standard error, because the answer must stay DM's.
+async fn suggest_task(client: &mut MasterClient<Channel>, typed: &str) {
+    let Ok(all) = rpc(client.query_status(QueryStatusListRequest::default()).await) else { return };
+    let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
+    if let Some(line) = did_you_mean(typed, tasks).strip_prefix('\n') {
+        out::complain(&format!("{line}\n"));
+    }
 }
 
 async fn connect(globals: &Globals) -> Result<MasterClient<Channel>> {

@@ -51,8 +51,8 @@ pub const LONG_FLAGS: &[&str] = &[
 ];
 
 const KEYS: Keys = Keys {
-    known: &["master-addr", "rpc-timeout", "ssl-ca", "ssl-cert", "ssl-key", "cert-allowed-cn"],
-    ignored: &[("charset", "dmctl does not need it")],
+    known: &["master-addr", "rpc-timeout", "ssl-ca", "ssl-cert", "ssl-key"],
+    ignored: &[("charset", "dmctl does not need it"), ("cert-allowed-cn", "only a server decides whom it lets in")],
 };
 
 impl Config {

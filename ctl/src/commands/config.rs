@@ -3,10 +3,11 @@
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
 
-use super::{CommandOutput, config_folder, connect, operate_source, rpc, update_task};
+use super::{CommandOutput, config_folder, connect, operate_source, rpc, suggest_task, update_task};
 use crate::{
-    app::Globals,
+    app::{self, Globals},
     args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTaskArgs},
+    suggestion::did_you_mean,
 };
 
 pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOutput> {
@@ -26,7 +27,10 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOut
         Config::Import(folder) => config_folder::import(globals, &folder.path).await,
         Config::Other(words) => {
             let name = words.first().map_or("", String::as_str);
-            bail!("unknown command \"{name}\" for \"dmctl config\"")
+            let definition = app::definition();
+            let known = definition.find_subcommand("config").into_iter().flat_map(clap::Command::get_subcommands);
+            let suggestion = did_you_mean(name, known.map(clap::Command::get_name));
+            bail!("unknown command \"{name}\" for \"dmctl config\"{suggestion}")
         }
     }
 }
@@ -50,7 +54,11 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
         bail!("`{file}` is one argument too many: only `config task update` and `config source update` take a file");
     }
     let Some(name) = args.name else { bail!("give the name of the {} to show", noun(kind)) };
-    let mut response = rpc(connect(globals).await?.get_cfg(GetCfgRequest { r#type: kind.into(), name }).await)?;
+    let mut client = connect(globals).await?;
+    let mut response = rpc(client.get_cfg(GetCfgRequest { r#type: kind.into(), name: name.clone() }).await)?;
+    if kind == CfgType::TaskType && !response.result {
+        suggest_task(&mut client, &name).await;
+    }
     if let Some(path) = args.path.filter(|_| response.result) {
         std::fs::write(&path, &response.cfg).with_context(|| format!("can't write file {path}"))?;
         response.msg = format!("write config to file {path} succeed");

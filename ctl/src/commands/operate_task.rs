@@ -10,7 +10,7 @@ use dm_proto::pb::{
 use serde::Serialize;
 use tonic::transport::Channel;
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, connect, rpc, suggest_task};
 use crate::{app::Globals, args::TaskArgs, files};
 
 pub(super) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<CommandOutput> {
@@ -18,7 +18,11 @@ pub(super) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bo
     match args.task {
         Some(task) => {
             let (name, sources) = (files::task_name(&task)?, globals.sources.clone());
-            let response = operate(&mut client, OperateTaskRequest { op: op.into(), name, sources, force }).await?;
+            let request = OperateTaskRequest { op: op.into(), name: name.clone(), sources, force };
+            let response = operate(&mut client, request).await?;
+            if response.msg.contains("not exist") {
+                suggest_task(&mut client, &name).await;
+            }
             CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)
         }
         None => match globals.sources.as_slice() {

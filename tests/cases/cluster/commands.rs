@@ -79,6 +79,7 @@ async fn exit_codes_and_spellings(bench: &Bench) -> Result<()> {
         (&["--master-addr", &format!("http://{first}"), "list-member", "--leader"], 0, "\"leader\""),
         (&["--master-addr", &dead, "list-member"], 1, "Error: can't connect to"),
         (&["--master-addr", &first, "no-such-command"], 1, "unknown command \"no-such-command\""),
+        (&["--master-addr", &first, "config", "taks"], 1, "Did you mean `task`?"),
         (&["--master-addr", &first, "start-task"], 1, "Usage: dmctl start-task"),
         (&["--master-addr", &first, "start-task", "nowhere.yaml"], 1, "nowhere.yaml"),
         (&["--master-addr", &first, "--no-such-option", "list-member"], 1, "Error: "),
@@ -104,10 +105,14 @@ async fn exit_codes_and_spellings(bench: &Bench) -> Result<()> {
     let out = run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
     // options have priority over the file, which may be incomplete
-    let file = bench.file("dmctl-part.toml", "rpc-timeout = \"1m\"\n")?;
+    let file = bench.file("dmctl-part.toml", "rpc-timeout = \"1m\"\ncharset = 'utf8'\ncert-allowed-cn = ['dm']\n")?;
     let words = ["--config", &file, "-master-addr", &first, "list-member", "-l"];
     let out = run_program("dmctl", &words, "", bench.folder()).await?;
     ensure!(out.code == Some(0), "{out:?}");
+    ensure!(
+        ["`charset` is ignored", "`cert-allowed-cn` is ignored"].iter().all(|it| out.stderr.contains(it)),
+        "{out:?}"
+    );
     let file = bench.file("dmctl-bad.toml", &format!("master-addr = \"{first}\"\nmaster-adr = 3\n"))?;
     let out = run_program("dmctl", &["--config", &file, "list-member", "-l"], "", bench.folder()).await?;
     ensure!(out.code == Some(1) && out.stderr.contains("master-adr"), "{out:?}");

@@ -91,6 +91,14 @@ async fn refused_is_skipped(bench: &Bench) -> Result<()> {
     })
     .await?;
     bench.wait_stage("guarded", "Running", "Sync").await?;
+    // A skip at the position of the error resumes the task, too.
+    bench.at_source(&["TRUNCATE TABLE guarded.t"]).await?;
+    bench.add_rows("guarded", 300, 1).await?;
+    dmctl.ok(&["binlog", "skip", "guarded", "-b", &start_of(&bench.wait_error("guarded").await?)?]).await?;
+    wait::until("the row after the second skip", SOON, || async {
+        Ok((bench.count_at_target("guarded").await? == 17).then_some(()))
+    })
+    .await?;
     let answer = dmctl.json(&["binlog", "skip", "guarded"]).await?;
     ensure!(answer["sources"][0]["result"] == false, "nothing stands: {answer:#}");
     let msg = answer["sources"][0]["msg"].as_str().unwrap_or_default();

@@ -8,6 +8,8 @@ const COPY_IN_MEMORY: &str = "the full copy writes no files";
 const IN_UTC: &str = "rows are read and written in UTC, in which every TIMESTAMP keeps its value, so `where` and the target's own \
      DATETIME defaults use UTC; only expression filters use the task's zone";
 const ALWAYS_COMMITTED: &str = "the position is committed with every transaction";
+const NO_SAFE_MODE: &str = "without `safe-mode-duration` the task does not begin in safe mode, as it does in DM: if the target \
+     has changes from after the start position, it stops with 1062; set the key to `60s` for that, or to `0s`";
 
 /// One warning per key that has no effect.
 pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
@@ -36,6 +38,10 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     .filter(|(_, given, _)| *given)
     .map(|(key, _, why)| Warning::no_effect(key, why))
     .collect();
+    let is_safe_mode_chosen = syncer(|raw| raw.safe_mode_duration.is_some() || raw.safe_mode == Some(true));
+    if raw.task_mode.as_deref() == Some("incremental") && !is_safe_mode_chosen {
+        warnings.push(Warning(NO_SAFE_MODE.to_owned()));
+    }
     let named = raw.mydumpers.iter().flat_map(|dumpers| dumpers.values().flatten());
     let dumpers = named.chain(instances().filter_map(|one| one.mydumper.as_ref()));
     let of_units = dumpers.flat_map(of_dumper).chain(loaders.iter().copied().flat_map(of_loader));
