@@ -118,6 +118,9 @@ pub(crate) struct StartTask {
     /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
     #[arg(long)]
     pub(crate) accept_replay: bool,
+    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them anew
+    #[arg(long)]
+    pub(crate) discard_load: bool,
     pub(crate) config_file: String,
 }
 
@@ -152,6 +155,9 @@ pub(crate) struct CheckTask {
     /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
     #[arg(long)]
     pub(crate) accept_replay: bool,
+    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them anew
+    #[arg(long)]
+    pub(crate) discard_load: bool,
     #[arg(long, default_value = "")]
     pub(crate) start_time: String,
     pub(crate) config_file: String,

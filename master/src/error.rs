@@ -72,6 +72,12 @@ pub enum Error {
     DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::ImportRefusal },
     #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
     PasswordKey { key: &'static str },
+    #[error("the password in `{key}` is encrypted, and these dm-workers do not have the masters' key: {workers}")]
+    WorkerKey { key: &'static str, workers: String },
+    #[error("task {task} goes by the binlog positions of server {expected}, but the file leads to server {found}")]
+    OtherServer { task: TaskName, expected: String, found: String },
+    #[error("task {task} cannot go on from this server: {why}")]
+    ServerBehind { task: TaskName, why: String },
     #[error("structure of {table}: {why}")]
     Structure { table: dm_model::TableName, why: String },
     #[error(transparent)]
@@ -164,6 +170,21 @@ impl Coded for Error {
                 60567,
                 Level::High,
                 "Please set `secret-key-path` to the key file with which it was encrypted, or write the password as plain text.",
+            ),
+            Self::WorkerKey { .. } => master(
+                60661,
+                Level::High,
+                "Please start these dm-workers with the masters' key file as `secret-key-path`, or use TLS between masters and workers.",
+            ),
+            Self::OtherServer { .. } => master(
+                60662,
+                Level::High,
+                "Please check `from`. To move to a replica, first switch `enable-gtid` on in an update that keeps the old server.",
+            ),
+            Self::ServerBehind { .. } => master(
+                60663,
+                Level::High,
+                "Please check `from`. If it is a replica that is behind, use `pause-task`, let it catch up, and repeat the update.",
             ),
             Self::NoLeader { .. } => {
                 master(38003, Level::High, "Check that a majority of the dm-masters is running and reachable.")
@@ -303,6 +324,9 @@ impl Error {
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }
             | Self::PasswordKey { .. }
+            | Self::WorkerKey { .. }
+            | Self::OtherServer { .. }
+            | Self::ServerBehind { .. }
             | Self::Structure { .. }
             | Self::Lock(_)
             | Self::LockUnknown { .. }

@@ -80,6 +80,35 @@ pub async fn run(
     Ok(PrecheckResult::new(checks, limits))
 }
 
+/// Checks what an update changes for subtasks, given as before and after: the target's login, and expression filters. The other
+/// checks are for a task that begins.
+///
+/// # Errors
+/// A database cannot be reached.
+pub async fn of_update(task: &TaskConfig, pairs: &[(SubtaskConfig, SubtaskConfig)]) -> Result<PrecheckResult, Error> {
+    let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
+    let changed = pairs.iter().filter(|(old, new)| {
+        old.target != new.target
+            || old.expression_filters != new.expression_filters
+            || (!new.expression_filters.is_empty() && old.block_allow_list != new.block_allow_list)
+    });
+    let subtasks: Vec<SubtaskConfig> = changed.map(|(_, new)| new.clone()).collect();
+    if subtasks.is_empty() {
+        return Ok(PrecheckResult::skipped());
+    }
+    let steps = progress::Steps::default();
+    let seen = join_all(subtasks.iter().map(|subtask| gather::look(subtask, &steps))).await;
+    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
+    let mut checks = server_checks::of_target(&subtasks, &seen, &is_ignored);
+    for (subtask, seen) in subtasks.iter().zip(&seen).filter(|_| !is_ignored("all")) {
+        checks.extend(match &seen.source {
+            Ok(source) => expressions::check(subtask, source),
+            Err(error) => Some(server_checks::cannot_connect("source", error, format!("source {}", subtask.id.source))),
+        });
+    }
+    Ok(PrecheckResult::new(checks, FindingLimits::default()))
+}
+
 /// One finding for all keys: only ten warnings are shown, and a file that DM has exported has more such keys.
 fn keys(warnings: &[Warning]) -> Check {
     let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();

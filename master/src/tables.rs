@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::{error::Error, precheck::gather::meta_tables};
 
-const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The tables that the source has now and that the subtask takes in, without those of online schema change tools.
 pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
@@ -66,7 +66,10 @@ async fn stored(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
     in_target(subtask, Box::pin(read)).await
 }
 
-async fn in_target<T>(subtask: &SubtaskConfig, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(crate) async fn in_target<T>(
+    subtask: &SubtaskConfig,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     let silent = |_| Error::TargetSilent { task: subtask.id.task.clone(), seconds: LIMIT.as_secs() };
     timeout(LIMIT, work).await.map_err(silent)?
 }

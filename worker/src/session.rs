@@ -273,6 +273,7 @@ impl SessionService {
             cluster_id: self.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default(),
             keepalive_ttl_ms: u32::try_from(self.identity.keepalive_ttl.as_millis()).unwrap_or(u32::MAX),
             shares_texts: true,
+            key_fingerprint: Some(self.own_key.as_ref().map(SecretKey::fingerprint).unwrap_or_default()),
         };
         if outbox.send(WorkerMessage { body: Some(Up::Hello(hello)) }).await.is_err() {
             return Ok(None);

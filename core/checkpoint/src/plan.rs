@@ -9,7 +9,7 @@ use std::{
 
 use dm_ddl::table::{ForeignKey, IndexOn, Table};
 use dm_model::{
-    Location, TableName,
+    GtidSet, Location, TableName,
     error::{Class, Code, Coded, Level, Scope},
 };
 
@@ -28,6 +28,10 @@ pub struct Situation {
     pub replay: Option<Replay>,
     /// The end of the source's binlog.
     pub source_end: Location,
+    /// The identity of the source's server.
+    pub server: String,
+    /// GTIDs that the source has before the position of DM's checkpoint. `None` for a task that goes by position.
+    pub gtids_before: Option<GtidSet>,
     /// The replicated tables as the source has them now.
     pub tables: BTreeMap<TableName, Table>,
     /// Target tables in which a repeated change may hit a row of another shard.
@@ -38,9 +42,12 @@ pub struct Situation {
     pub keyless: BTreeSet<TableName>,
     /// Target tables that have rows. Only needed when DM has no checkpoint.
     pub filled: BTreeSet<TableName>,
+    /// Target tables to which other sources of the task write, too.
+    pub shared: BTreeSet<TableName>,
     /// The task's `checkpoint-flush-interval`.
     pub flush_interval_secs: u64,
     pub accepts_replay: bool,
+    pub discards_load: bool,
     pub has_start_time: bool,
 }
 
@@ -48,7 +55,10 @@ pub struct Situation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportPlan {
     /// DM's load is forgotten, and the full copy begins from nothing.
-    CopyAnew,
+    CopyAnew {
+        /// Target tables whose rows are deleted first.
+        emptied: BTreeSet<TableName>,
+    },
     Import(Box<Import>),
     /// The checkpoint was imported before, and now the user accepts the replay.
     Accept {
@@ -61,6 +71,8 @@ pub enum ImportPlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Import {
     pub global: GlobalPoint,
+    /// The server that the position belongs to.
+    pub server: String,
     pub structures: Vec<(TableName, Table)>,
     pub replay: Option<Replay>,
     /// Sentences for the user.
@@ -75,12 +87,20 @@ pub enum ImportRefusal {
     Merged { tables: String },
     #[error("DM may hold a shard DDL lock: in its checkpoint, the shards of {tables} have different columns")]
     ShardLock { tables: String },
-    #[error("DM is in the middle of {what} of {tables}")]
-    SchemaChange { what: &'static str, tables: String },
+    #[error("DM is in the middle of shard DDLs of {tables}")]
+    ShardDdls { tables: String },
+    #[error("DM has saved the DDL of an unfinished online schema change: {tables}")]
+    OnlineDdl { tables: String },
     #[error(
         "DM's load is {state}, and there is no binlog position to go on from; these target tables have rows: {tables}"
     )]
     Loaded { state: &'static str, tables: String },
+    #[error("`--discard-load` would delete rows of other sources in {tables}")]
+    LoadShared { tables: String },
+    #[error(
+        "the GTID set of DM's checkpoint [{dm}] lacks transactions that the source has before this position: {missing}"
+    )]
+    IncompleteGtids { dm: String, missing: String },
     #[error("DM's checkpoint [{dm}] is before the progress that this task has made here [{own}]")]
     Behind { dm: String, own: String },
     #[error("DM's checkpoint [{dm}] is not in the source's binlog, which ends at [{end}]")]
@@ -104,11 +124,26 @@ impl Coded for ImportRefusal {
                 "Run the DDL on the other shards until `shard-ddl-lock` in DM shows no lock, then `stop-task` there. If it shows \
                  none and the shards differ on purpose, start with `--accept-replay`.",
             ),
-            Self::SchemaChange { .. } => (60563, "Let DM finish the schema change, then `stop-task` there."),
+            Self::ShardDdls { .. } => (60563, "Let DM finish the schema change, then `stop-task` there."),
+            Self::OnlineDdl { .. } => (
+                60563,
+                "Let DM finish the schema change, then `stop-task` there. If the tool has given up, delete the rows of its ghost \
+                 table from `<task>_onlineddl` in the meta schema.",
+            ),
             Self::Loaded { .. } => (
                 60564,
                 "Let DM go on until it replicates, then `stop-task` there; a finished task of mode `full` needs nothing more. Or, if \
-                 no other source or task writes to these tables, drop them and start again: they are copied anew.",
+                 all rows in these tables are from DM's load, start with `--discard-load`: it empties them and copies them anew.",
+            ),
+            Self::LoadShared { .. } => (
+                60564,
+                "Let DM go on until it replicates, then `stop-task` there. Or drop the target tables of all sources, and start \
+                 with `--remove-meta`.",
+            ),
+            Self::IncompleteGtids { .. } => (
+                60566,
+                "If DM ran without `enable-gtid`, start without it here, too, and switch it on later with `operate-source update`. \
+                 If the source has failed over since DM stopped, let DM replicate from the new server first.",
             ),
             Self::Behind { .. } => (
                 60565,
@@ -152,8 +187,11 @@ pub fn decide(stored: &StoredCheckpoint, situation: &Situation) -> Result<Option
         let replay = Replay { is_accepted: true, ..replay.clone() };
         return Ok(Some(ImportPlan::Accept { replay, keyless: situation.keyless.clone() }));
     }
-    if situation.filled.is_empty() {
-        return Ok(Some(ImportPlan::CopyAnew));
+    if situation.filled.is_empty() || situation.discards_load {
+        if !situation.filled.is_disjoint(&situation.shared) {
+            return Err(ImportRefusal::LoadShared { tables: list(situation.filled.intersection(&situation.shared)) });
+        }
+        return Ok(Some(ImportPlan::CopyAnew { emptied: situation.filled.clone() }));
     }
     // A copy over these rows would keep those that the source has deleted since DM's dump.
     let state = if stored.load == Some(LoadProgress::Finished) { "finished" } else { "half done" };
@@ -166,7 +204,8 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     {
         return Err(ImportRefusal::Recent { age_secs });
     }
-    let mut import = Import { global: global.clone(), structures: Vec::new(), replay: None, notes: Vec::new() };
+    let server = situation.server.clone();
+    let mut import = Import { global: global.clone(), server, structures: Vec::new(), replay: None, notes: Vec::new() };
     if situation.has_start_time {
         import.notes.push("Replication begins at `--start-time` instead.".to_owned());
         return Ok(import);
@@ -208,10 +247,11 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
 }
 
 fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) -> Result<(), ImportRefusal> {
-    for (what, tables) in [("shard DDLs", &stored.shard_ddls), ("an online schema change", &stored.ghost_tables)] {
-        if !tables.is_empty() {
-            return Err(ImportRefusal::SchemaChange { what, tables: list(tables) });
-        }
+    if !stored.shard_ddls.is_empty() {
+        return Err(ImportRefusal::ShardDdls { tables: list(&stored.shard_ddls) });
+    }
+    if !stored.ghost_tables.is_empty() {
+        return Err(ImportRefusal::OnlineDdl { tables: list(&stored.ghost_tables) });
     }
     // DM keeps its locks in its masters, where we cannot read them.
     if !situation.unequal.is_empty() && !situation.accepts_replay {
@@ -222,6 +262,15 @@ fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) 
     }
     if location.is_empty() || !has_reached(&situation.source_end, location) {
         return Err(ImportRefusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
+    }
+    // Without `enable-gtid` DM may collect only the GTIDs that it has read. The source would send all others again.
+    if let Some((set, before)) = location.gtid.as_ref().zip(situation.gtids_before.as_ref())
+        && !set.contains_set(before)
+    {
+        return Err(ImportRefusal::IncompleteGtids {
+            dm: location.to_string(),
+            missing: before.minus(set).to_string(),
+        });
     }
     Ok(())
 }
@@ -300,8 +349,15 @@ fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
 impl fmt::Display for ImportPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::CopyAnew => {
+            Self::CopyAnew { emptied } if emptied.is_empty() => {
                 f.write_str("DM stood in unit Load, and the target tables have no rows. They are copied anew.")
+            }
+            Self::CopyAnew { emptied } => {
+                write!(
+                    f,
+                    "DM stood in unit Load. All tables are copied anew; these are EMPTIED first: {}.",
+                    list(emptied)
+                )
             }
             Self::Import(import) => write!(
                 f,

@@ -32,6 +32,11 @@ impl SecretKey {
         Ok(Self(bytes))
     }
 
+    /// A text that is the same for equal keys only, and does not reveal the key.
+    pub fn fingerprint(&self) -> String {
+        encrypt(self, [0; IV_BYTES], "the fingerprint of a key")
+    }
+
     /// The key's bytes, for handing it to a worker.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0

@@ -14,6 +14,7 @@ pub mod facts;
 pub mod fail_point;
 pub mod fence;
 pub mod foreign_keys;
+pub mod gtid_check;
 pub mod inspector;
 pub mod packet;
 pub mod privileges;

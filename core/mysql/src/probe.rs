@@ -1,13 +1,16 @@
 //! Questions of the precheck that only a server can answer. None of them changes anything.
 
-use dm_model::TableName;
+use dm_model::{BinlogPosition, Flavor, GtidSet, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{Error, Result, ServerFacts, error_number, text::literal};
 
+/// The server has no such binlog file, or no event at the offset.
+const WRONG_OFFSET: u16 = 1220;
+
 /// The lists of `binlog_do_db` and `binlog_ignore_db`.
 pub async fn binlog_schemas(conn: &mut Conn, facts: &ServerFacts) -> Result<[Vec<String>; 2]> {
-    let has_new_words = facts.flavor == dm_model::Flavor::MySql && facts.is_at_least(8, 2);
+    let has_new_words = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
     let sql = if has_new_words { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
     let row: Option<Row> = conn.query_first(sql).await.map_err(Error::query("read which schemas are logged"))?;
     Ok(["Binlog_Do_DB", "Binlog_Ignore_DB"].map(|column| {
@@ -27,13 +30,49 @@ pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
 
 /// Whether an event begins at this offset of a binlog file.
 pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<bool> {
-    const WRONG_OFFSET: u16 = 1220;
     // The error comes after the header of the result, so the rows must be read.
     match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {} FROM {offset} LIMIT 1", literal(file))).await {
         // MySQL goes on to the next event.
         Ok(rows) => Ok(rows.first().and_then(|row| row.get_opt("Pos")?.ok()) == Some(offset)),
         Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Ok(false),
         Err(source) => Err(Error::Query { doing: "read the binlog", source }),
+    }
+}
+
+/// GTIDs that a complete set for this position must have. MariaDB tells all of them. Of MySQL these are the ones before the file,
+/// and the first one in it. Empty if the server has no such position.
+pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosition) -> Result<GtidSet> {
+    const DOING: &str = "read the GTIDs before a position";
+    let (file, offset) = (literal(&position.file), position.offset);
+    let texts: Vec<String> = match flavor {
+        _ if position.file.is_empty() => Vec::new(),
+        Flavor::MariaDb => {
+            let sql = format!("SELECT BINLOG_GTID_POS({file}, {offset})");
+            let text: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::query(DOING))?;
+            text.flatten().into_iter().collect()
+        }
+        Flavor::MySql => {
+            let events = match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {file} LIMIT 3")).await {
+                Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Vec::new(),
+                events => events.map_err(Error::query(DOING))?,
+            };
+            events.iter().filter_map(|event| gtids_of(event, offset)).collect()
+        }
+    };
+    let mut all = GtidSet::empty(flavor);
+    for set in texts.iter().filter_map(|text| GtidSet::parse(flavor, &text.replace('\n', "")).ok()) {
+        all.union(&set);
+    }
+    Ok(all)
+}
+
+/// What a row of `SHOW BINLOG EVENTS` tells of the GTIDs before an offset.
+fn gtids_of(event: &Row, offset: u64) -> Option<String> {
+    let text = |column| event.get_opt::<String, _>(column)?.ok();
+    match text("Event_type")?.as_str() {
+        "Previous_gtids" => text("Info"),
+        "Gtid" if event.get_opt::<u64, _>("Pos")?.ok()? < offset => text("Info")?.split('\'').nth(1).map(str::to_owned),
+        _ => None,
     }
 }
 

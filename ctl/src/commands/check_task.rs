@@ -20,6 +20,7 @@ pub(super) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
         warn_cnt: args.warns,
         start_time: args.start_time,
         accept_replay: args.accept_replay,
+        discard_load: args.discard_load,
     };
     let mut master = connect(globals).await?;
     let response = rpc(with_progress(master.clone(), &args.config_file, master.check_task(request)).await)?;

@@ -13,6 +13,7 @@ pub(super) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
         remove_meta: args.remove_meta,
         start_time: args.start_time,
         accept_replay: args.accept_replay,
+        discard_load: args.discard_load,
         take_over: args.take_over,
     };
     let mut master = connect(globals).await?;

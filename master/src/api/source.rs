@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_config::{SourceConfig, TaskConfig, secret};
+use dm_config::{SourceConfig, TaskConfig};
 use dm_model::{Flavor, SourceId, WorkerName, error::Scope};
 use dm_mysql::{
     Connector, Purpose, ServerFacts, facts,
@@ -17,7 +17,7 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{StateView, update_task::not_running};
+use super::{StateView, password, source_change, update_task::not_running};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 /// Connecting to a source and reading its settings.
@@ -98,7 +98,7 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         if state.source(&source.source_id).is_some() {
             return Err(Rejection::SourceExists { source_id: source.source_id }.into());
         }
-        let (facts, missing) = verify(context, &source).await?;
+        let (facts, missing) = verify(context, leading, &source).await?;
         notes.push((!missing.is_empty()).then(|| lacking(&missing)));
         verified.push((source.source_id.clone(), fill(text, &source, &facts)));
     }
@@ -185,7 +185,7 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             let workaround = "stop the tasks of the source first";
             return Err(Error::Unchangeable { key: "case-sensitive", workaround });
         }
-        let (facts, missing) = verify(context, &source).await?;
+        let (facts, missing) = verify(context, leading, &source).await?;
         let replicates = |text: &str| {
             TaskConfig::parse(text).is_ok_and(|(task, _)| {
                 task.mode.has_sync()
@@ -195,6 +195,7 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         if !missing.is_empty() && state.subtasks_of_source(&id).any(|subtask| replicates(subtask.config.as_str())) {
             return Err(Error::BadArgument { what: "user for the tasks of this source", text: lacking(&missing) });
         }
+        source_change::check(context, &state, &source).await?;
         let text = if source.server_id == 0 && old.server_id != 0 {
             with_key(text, "server-id", &old.server_id.to_string())
         } else {
@@ -210,7 +211,10 @@ async fn update(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
         let done = leading.propose(Command::PutSource(put)).await?;
         info!(%source, "source updated");
         let subtasks: Vec<_> = state.subtasks_of_source(&source).map(|subtask| subtask.id.clone()).collect();
-        let msg = not_running(leading, &subtasks, done.revision).await;
+        let mut notes = vec![not_running(leading, &subtasks, done.revision).await];
+        notes.extend(source_change::without_gtids(context, &leading.cluster.local(), &source).await);
+        notes.retain(|note| !note.is_empty());
+        let msg = notes.join("; ");
         elements.push(element(&leading.cluster.local(), &source, &msg));
     }
     Ok(elements)
@@ -236,11 +240,13 @@ async fn stop(leading: &Arc<LeaderState>, request: &pb::OperateSourceRequest) ->
 }
 
 /// Connects and checks what replication cannot do without. Also returns the privileges for the binlog that the user lacks.
-async fn verify(context: &Context, source: &SourceConfig) -> Result<(ServerFacts, Vec<String>), Error> {
+async fn verify(
+    context: &Context,
+    leading: &LeaderState,
+    source: &SourceConfig,
+) -> Result<(ServerFacts, Vec<String>), Error> {
     let db = source.database(context.secret_key.as_ref())?;
-    if secret::is_encrypted(&db.password.0) {
-        return Err(Error::PasswordKey { key: "from" });
-    }
+    password::check_source(context, leading, source).await?;
     let looked = async {
         let mut conn = Connector::new(&db, Purpose::Check).connect().await?;
         let (found, granted) = (facts(&mut conn).await, grants(&mut conn).await);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_config::{
-    SourceConfig, SubtaskConfig, TaskConfig, Warning, secret,
+    SourceConfig, SubtaskConfig, TaskConfig, Warning,
     start_time::StartTime,
     task::{ShardMode, TaskMode},
 };
@@ -20,7 +20,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    StateView,
+    StateView, password,
     wait::{self, Goal},
 };
 use crate::{
@@ -47,7 +47,7 @@ pub(super) struct CheckedTask {
 }
 
 /// A refusal, before or after something was done.
-enum StartRefusal {
+pub(super) enum StartRefusal {
     Error(Error),
     /// The text of the precheck.
     Precheck(String),
@@ -84,6 +84,7 @@ pub(super) async fn check(
     let checked = async {
         let state = leading.read().await?;
         let mut parsed = parse(context, &state, request.task, &request.start_time)?;
+        password::check_target(context, leading, &parsed.task).await?;
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
         let verdict =
             precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
@@ -92,7 +93,11 @@ pub(super) async fn check(
         }
         let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
         let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
-        let flags = StartFlags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
+        let flags = StartFlags {
+            accepts_replay: request.accept_replay,
+            discards_load: request.discard_load,
+            has_start_time: parsed.start_time.is_some(),
+        };
         let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
         Ok::<_, Error>(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
     };
@@ -136,6 +141,7 @@ async fn try_start(
     if !unbound.is_empty() {
         return Err(Error::Rejected(Rejection::SourcesNotBound { sources: unbound }).into());
     }
+    password::check_target(context, leading, &parsed.task).await?;
     if !request.remove_meta {
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
@@ -145,7 +151,11 @@ async fn try_start(
     if !verdict.is_passed() {
         return Err(StartRefusal::Precheck(verdict.text()));
     }
-    let flags = StartFlags { accepts_replay: request.accept_replay, has_start_time: parsed.start_time.is_some() };
+    let flags = StartFlags {
+        accepts_replay: request.accept_replay,
+        discards_load: request.discard_load,
+        has_start_time: parsed.start_time.is_some(),
+    };
     let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
     let mut msg = from_dm::text(&plans);
     if !request.remove_meta && plans.is_empty() {
@@ -265,9 +275,6 @@ pub(super) fn parse(context: &Context, state: &State, text: String, start_time: 
         let subtask = SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?;
         if let Some(refusal) = subtask.refusals().into_iter().next() {
             return Err(refusal.into());
-        }
-        if secret::is_encrypted(&subtask.target.password.0) {
-            return Err(Error::PasswordKey { key: "target-database" });
         }
         if !subtask.sync.safe_mode_duration.is_zero() && foreign_key_checks(&subtask.target.session).is_some() {
             warnings.push(Warning::no_effect(

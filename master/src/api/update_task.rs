@@ -20,10 +20,11 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    start_task::{self, CheckedTask},
+    password,
+    start_task::{self, CheckedTask, StartRefusal},
     wait::{self, Goal, WaitOutcome},
 };
-use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, precheck, tables};
 
 pub(super) async fn update(
     context: &Context,
@@ -32,7 +33,10 @@ pub(super) async fn update(
 ) -> pb::UpdateTaskResponse {
     match try_update(context, leading, request).await {
         Ok((msg, changes)) => pb::UpdateTaskResponse { result: true, msg, changes },
-        Err(error) => pb::UpdateTaskResponse { result: false, msg: error.text(), changes: Vec::new() },
+        Err(StartRefusal::Error(error)) => {
+            pb::UpdateTaskResponse { result: false, msg: error.text(), changes: Vec::new() }
+        }
+        Err(StartRefusal::Precheck(msg)) => pb::UpdateTaskResponse { result: false, msg, changes: Vec::new() },
     }
 }
 
@@ -40,23 +44,32 @@ async fn try_update(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::UpdateTaskRequest,
-) -> Result<(String, Vec<String>), Error> {
+) -> Result<(String, Vec<String>), StartRefusal> {
     let state = leading.read().await?;
     let new = start_task::parse(context, &state, request.task, "")?;
     let name = new.task.name.clone();
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
-    let task = state.task(&name).ok_or_else(|| Rejection::TaskUnknown { task: name.clone() })?;
+    let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
     let pairs = judge(context, &state, &new)?;
+    password::check_target(context, leading, &new.task).await?;
+    let verdict = precheck::of_update(&new.task, &pairs).await?;
+    if !verdict.is_passed() {
+        return Err(StartRefusal::Precheck(verdict.text()));
+    }
+    let with_verdict = |msg: &str| format!("{msg} {}", verdict.text()).trim().to_owned();
     check_routes(&pairs).await?;
     let added = added_tables(&pairs).await?;
-    let mut changes = difference(&redact::secrets(task.config.as_str()), &redact::secrets(&new.text));
+    // After `start-task -s` the subtasks have different texts.
+    let texts: Vec<_> = state.subtasks_of_task(&name).map(|it| (it.id.source.as_str(), it.config.as_str())).collect();
+    let is_same = task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
+    let mut changes = differences(&texts, &new.text);
     for (source, tables) in &added {
         changes.extend(tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")));
     }
-    if request.dry_run || task.config.as_str() == new.text {
-        let msg = if changes.is_empty() { "nothing changes" } else { "nothing was changed yet" };
-        return Ok((msg.to_owned(), changes));
+    if request.dry_run || is_same {
+        let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
+        return Ok((with_verdict(msg), changes));
     }
     let command = UpdateTask {
         task: name.clone(),
@@ -72,7 +85,7 @@ async fn try_update(
     if let Err(error) = add_latecomers(leading, &pairs, &added).await {
         msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());
     }
-    Ok((msg, changes))
+    Ok((with_verdict(&msg), changes))
 }
 
 /// A subtask's configuration before and after the update.
@@ -153,12 +166,18 @@ fn judge(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair
         let next = new.subtasks.iter().find(|next| next.id == subtask.id);
         let next = next.ok_or(dm_config::Error::NoSource { source_id })?;
         let present = config_of(context, state, &subtask.id)?;
-        if let Some((key, workaround)) = refusal(&present, next, SubtaskPhase::of(subtask)) {
-            return Err(Error::Unchangeable { key, workaround });
-        }
+        check_change(subtask, &present, next)?;
         pairs.push((present, next.clone()));
     }
     Ok(pairs)
+}
+
+/// Refuses a change of the task or of the source that the subtask cannot follow now.
+pub(super) fn check_change(subtask: &Subtask, old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
+    match refusal(old, new, SubtaskPhase::of(subtask, old)) {
+        Some((key, workaround)) => Err(Error::Unchangeable { key, workaround }),
+        None => Ok(()),
+    }
 }
 
 /// How far a subtask is, as far as it matters for a change.
@@ -166,14 +185,14 @@ fn judge(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair
 enum SubtaskPhase {
     Copying,
     Replicating,
-    /// It was replicating when an operator paused it.
+    /// An operator has paused it after the full copy.
     Paused,
 }
 
 impl SubtaskPhase {
-    fn of(subtask: &Subtask) -> Self {
+    fn of(subtask: &Subtask, config: &SubtaskConfig) -> Self {
         let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
-        match (replicates, subtask.wanted) {
+        match (replicates || !config.mode.has_load(), subtask.wanted) {
             (false, _) => Self::Copying,
             (true, DesiredStage::Running) => Self::Replicating,
             (true, DesiredStage::Paused | DesiredStage::Stopped) => Self::Paused,
@@ -192,6 +211,7 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
         ("meta-schema", old.meta_schema != new.meta_schema),
         ("case-sensitive", old.case != new.case),
         ("host and port of target-database", place(old) != place(new)),
+        ("where", old.dump.row_condition() != new.dump.row_condition()),
     ];
     if let Some((key, _)) = never.into_iter().find(|(_, differs)| *differs) {
         return Some((key, NEW_TASK));
@@ -200,6 +220,7 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
         ("routes", old.routes != new.routes),
         ("block-allow-list", old.block_allow_list != new.block_allow_list),
         ("filters", old.filters != new.filters),
+        ("online-ddl and its table rules", old.online_ddl != new.online_ddl),
     ];
     let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
     match phase {
@@ -209,6 +230,22 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
         SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
         SubtaskPhase::Paused => None,
     }
+}
+
+/// How the texts of the subtasks differ from the new one. If they are not all the same, each difference names its sources.
+fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
+    let mut sources_of: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (source, text) in texts {
+        sources_of.entry(text).or_default().push(source);
+    }
+    let mut changes = Vec::new();
+    for (old, sources) in sources_of.iter().filter(|(old, _)| **old != new) {
+        changes.extend((sources_of.len() > 1).then(|| format!("on {}:", sources.join(", "))));
+        let lines = difference(&redact::secrets(old), &redact::secrets(new));
+        changes.extend(lines.is_empty().then(|| "only a password, a key or the ends of lines".to_owned()));
+        changes.extend(lines);
+    }
+    changes
 }
 
 /// The lines of two texts that differ, with `-` and `+`: everything between their common beginning and their common
@@ -250,6 +287,10 @@ mod tests {
             ("a", routed, Some("routes"), Some("routes"), false),
             ("a", allowed, Some("block-allow-list"), None, false),
             ("a", syncer, None, None, false),
+            ("a", "    mydumper: {where: 'id > 5'}\n", Some("where"), Some("where"), true),
+            ("a", "    mydumper: {extra-args: '--where id'}\n", Some("where"), Some("where"), true),
+            ("a", "    mydumper: {extra-args: '--threads 2'}\n", None, None, false),
+            ("a", "online-ddl: false\n", Some("online-ddl and its table rules"), None, false),
         ] {
             let new = config(target, rest);
             assert_eq!(word(&new, SubtaskPhase::Copying), copying, "{rest}");
@@ -263,5 +304,8 @@ mod tests {
         assert_eq!(difference("a\nb\nc\nd", "a\nx\nd"), ["- b", "- c", "+ x"]);
         assert_eq!(difference("a\nb", "a\nb"), [""; 0]);
         assert_eq!(difference("a", "a\nb"), ["+ b"]);
+        assert_eq!(differences(&[("s1", "a"), ("s2", "a")], "b"), ["- a", "+ b"]);
+        assert_eq!(differences(&[("s1", "a"), ("s2", "b")], "b"), ["on s1:", "- a", "+ b"]);
+        assert_eq!(differences(&[("s1", "password: a")], "password: b").len(), 1);
     }
 }

@@ -97,8 +97,10 @@ pub async fn go_on_from_dm(
 
 async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOptions) -> Result<(), Error> {
     match plan {
-        ImportPlan::CopyAnew => {
+        ImportPlan::CopyAnew { emptied } => {
             remove_all(target, options).await?;
+            // While DM's record of its load is there, no start copies over these rows.
+            import::discard_load(target, emptied).await?;
             Ok(checkpoint::tables::remove(target).await?)
         }
         ImportPlan::Import(progress) => {

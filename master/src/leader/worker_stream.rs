@@ -95,6 +95,11 @@ pub async fn serve(context: Context, leading: Arc<LeaderState>, mut inbox: Strea
         }
     };
     let stream = leading.sessions.attach(session, now());
+    // With TLS the worker gets the masters' key.
+    let kept_key = context.secret_key.as_ref().filter(|_| !context.is_encrypted);
+    if kept_key.zip(hello.key_fingerprint.as_ref()).is_some_and(|(key, theirs)| key.fingerprint() != *theirs) {
+        leading.sessions.note_lacking_key(session);
+    }
     info!(%worker, %session, addr = hello.advertise_addr, "worker attached");
     let end = converse(&context, &leading, &stream, &hello, &mut inbox, &outbox).await;
     finish(&context, &leading, &stream, &worker, &hello.advertise_addr, &outbox, end).await;

@@ -52,6 +52,8 @@ struct Live {
     silence: Silence,
     /// It drains its subtasks and is about to end.
     leaving: bool,
+    /// It cannot decrypt the passwords that the masters can.
+    lacks_key: bool,
     wake: Arc<Notify>,
 }
 
@@ -109,12 +111,24 @@ impl Sessions {
             heard: Heard::At(now),
             silence: Silence::Quiet,
             leaving: false,
+            lacks_key: false,
             wake: Arc::clone(&wake),
         };
         if let Some(older) = inner.live.insert(session, live) {
             older.wake.notify_one();
         }
         SessionStream { session, number, wake }
+    }
+
+    pub fn note_lacking_key(&self, session: SessionId) {
+        if let Some(live) = self.lock().live.get_mut(&session) {
+            live.lacks_key = true;
+        }
+    }
+
+    /// False also for a session that this leader has not heard yet.
+    pub fn lacks_key(&self, session: SessionId) -> bool {
+        self.lock().live.get(&session).is_some_and(|live| live.lacks_key)
     }
 
     /// Whether this is still the newest stream of its session.

@@ -13,7 +13,7 @@ use dm_model::{SubtaskId, TableName, error::Scope};
 use dm_mysql::{
     Connector, Purpose,
     checkpoint::{import, tables},
-    facts, schema,
+    facts, probe, schema,
 };
 use futures::future::try_join_all;
 use tokio::time::timeout;
@@ -28,6 +28,7 @@ use crate::error::Error;
 #[derive(Debug, Clone, Copy)]
 pub struct StartFlags {
     pub accepts_replay: bool,
+    pub discards_load: bool,
     pub has_start_time: bool,
 }
 
@@ -74,6 +75,9 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFl
             source.tables.iter().filter_map(|table| Some((table.name.clone(), table.structure.clone().ok()?)));
         situation.unequal.clone_from(&unequal);
         situation.tables = structures.collect();
+        situation.server.clone_from(&source.facts.server_uuid);
+        let others = seen.iter().enumerate().filter(|(other, _)| *other != idx);
+        situation.shared = others.flat_map(|(_, (_, target))| target.tables.keys().cloned()).collect();
         for (name, table) in &target.tables {
             let shards = shards.get(name).map_or(&[][..], Vec::as_slice);
             if shards.len() > 1 && !table.as_ref().is_ok_and(|table| keys_separate(table, shards)) {
@@ -91,6 +95,8 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFl
             plan,
         }));
     }
+    // These cannot be undone, so they come last: DM can still go on if an import fails.
+    plans.sort_by_key(|planned| matches!(planned.plan, ImportPlan::CopyAnew { .. }));
     Ok(plans)
 }
 
@@ -125,9 +131,10 @@ async fn read(subtask: &SubtaskConfig, flags: StartFlags) -> Result<Option<(Stor
     if !subtask.enable_gtid {
         stored.forget_gtids();
     }
-    let StartFlags { accepts_replay, has_start_time } = flags;
+    let StartFlags { accepts_replay, discards_load, has_start_time } = flags;
     let flush_interval_secs = subtask.sync.checkpoint_flush_interval.as_secs();
-    let mut situation = Situation { flush_interval_secs, accepts_replay, has_start_time, ..Situation::default() };
+    let mut situation =
+        Situation { flush_interval_secs, accepts_replay, discards_load, has_start_time, ..Situation::default() };
     if accepts_replay || plan::is_needed(&stored, &situation) {
         (situation.own, situation.replay) = import::own_progress(&mut conn, &target).await?;
     }
@@ -149,6 +156,9 @@ async fn complete(
         situation.source_end = schema::binlog_status(&mut conn, &facts).await?.unwrap_or_default();
         if global.location.gtid.is_none() {
             situation.source_end.gtid = None;
+        } else {
+            situation.gtids_before =
+                Some(probe::gtids_before(&mut conn, facts.flavor, &global.location.position).await?);
         }
     } else {
         for table in target.tables.keys() {

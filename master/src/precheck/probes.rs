@@ -73,8 +73,7 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
             connections(&subtask.from, n_needed, CheckState::Fail),
         );
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
-        let text = extra.filter.unwrap_or_else(|| subtask.dump.condition.clone());
-        if !text.trim().is_empty() {
+        if let Some(text) = subtask.dump.row_condition() {
             let desc = "check whether `where` fits every table";
             probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, text).boxed()));
         }

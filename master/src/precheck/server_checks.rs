@@ -198,7 +198,7 @@ fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_key
     findings
 }
 
-fn cannot_connect(side: &str, error: &Unseen, extra: String) -> Check {
+pub(super) fn cannot_connect(side: &str, error: &Unseen, extra: String) -> Check {
     let text = format!("[code=26002] cannot look at the {side} database: {error}");
     Check::failed("connection", "check whether the database answers", text, extra)
 }

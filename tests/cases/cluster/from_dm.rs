@@ -12,6 +12,8 @@ mod precheck;
 mod real_dm;
 #[path = "from_dm/recorded.rs"]
 mod recorded;
+#[path = "from_dm/updates.rs"]
+mod updates;
 #[path = "from_dm/way_back.rs"]
 mod way_back;
 
@@ -34,6 +36,11 @@ async fn from_dm() {
     cases.run("the way back, and here again", Box::pin(way_back::between_two_alters(&bench))).await;
     cases.run("DM runs at the same time", Box::pin(way_back::dm_runs_too(&bench))).await;
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
+    cases.run("the way back with changes that wait", Box::pin(way_back::waiting_changes(&bench))).await;
+    cases.run("incomplete GTIDs of DM", Box::pin(way_back::incomplete_gtids(&bench))).await;
+    cases.run("updates of a task", Box::pin(updates::of_task(&bench))).await;
+    cases.run("updates of the address", Box::pin(updates::of_address(&bench))).await;
+    cases.run("a password that looks encrypted", Box::pin(files::password_that_looks_encrypted(&bench))).await;
     cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;
     cases.run("safe-mode-duration", Box::pin(files::safe_mode_duration(&bench))).await;
     cases.run("answers about members", Box::pin(answers::of_members(&bench))).await;

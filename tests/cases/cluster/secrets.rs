@@ -2,9 +2,13 @@
 //! detailed log level.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, certificates::Authority, cluster::Options};
+use dm_tests::{ServerKind, certificates::Authority, cluster::Options, wait};
 
-use super::{fixture::Bench, runner::Cases, tls};
+use super::{
+    fixture::{Bench, SOON, refused, says},
+    runner::Cases,
+    tls,
+};
 
 const SECRET: &str = "open-sesame-4711";
 const WRONG: &str = "wrong-sesame-0815";
@@ -24,21 +28,36 @@ async fn secrets() {
         Ok(Options { n_workers: 1, worker_args: talkative, master_args, ..Options::default() })
     });
     let mut bench = started.await.expect("start a cluster");
-    cases.run("the key of passwords stays with the masters", key_is_kept(&bench)).await;
+    cases.run("the key of passwords stays with the masters", key_is_kept(&mut bench)).await;
     cases.run("no secret in logs, answers and errors", nowhere(&mut bench)).await;
     cases.end();
 }
 
-/// Without TLS, anybody could request the key. So a worker that needs it and has no key file reports an error.
-async fn key_is_kept(bench: &Bench) -> Result<()> {
-    let encrypted = bench.dmctl().run(&["encrypt", "dm"]).await?.stdout;
+/// Without TLS, anybody could request the key. So encrypted passwords are refused while a worker has no key file.
+/// A worker that comes later without it reports an error.
+async fn key_is_kept(bench: &mut Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let encrypted = dmctl.run(&["encrypt", "dm"]).await?.stdout;
     let with = |text: String| text.replace("password: \"dm\"", &format!("password: \"{}\"", encrypted.trim()));
     let source = bench.file("locked.yaml", &with(bench.source_text("locked")))?;
-    bench.dmctl().ok(&["operate-source", "create", &source]).await?;
-    bench.make_rows("locked", 5).await?;
     let task = bench.file("task-locked.yaml", &with(bench.task("locked", "all", &["locked"], "locked")))?;
-    // the answer already contains the error
-    bench.dmctl().run(&["start-task", &task]).await?;
+    let answer = dmctl.json(&["operate-source", "create", &source]).await?;
+    refused(&answer, 60661)?;
+    says(&answer, &["worker1", "secret-key-path"])?;
+    bench.create_source("locked").await?;
+    refused(&dmctl.json(&["start-task", &task]).await?, 60661)?;
+
+    let restart = |bench: &mut Bench, flag: String| {
+        bench.cluster.process("worker1")?.kill()?;
+        bench.cluster.worker_args(vec![flag]);
+        bench.cluster.start_worker("worker1")
+    };
+    restart(bench, format!("--secret-key-path={}", bench.folder().join("secret.key").display()))?;
+    bench.make_rows("locked", 5).await?;
+    wait::until("a start", SOON, || async { dmctl.ok(&["start-task", &task]).await.map(Some) }).await?;
+    dmctl.ok(&["operate-source", "update", &source]).await?;
+    bench.same_rows("locked").await?;
+    restart(bench, "--log-level=debug".to_owned())?;
     let error = bench.wait_error("locked").await?.to_string();
     ensure!(error.contains("60015") && error.contains("secret-key-path"), "{error}");
     bench.dmctl().ok(&["stop-task", "locked"]).await?;

@@ -5,7 +5,7 @@
 
 pub(super) mod charsets;
 pub mod file_identity;
-pub mod gtid_check;
+pub mod gtids_at;
 pub mod log;
 pub mod log_end;
 pub mod log_error;
@@ -17,6 +17,7 @@ use dm_model::{
     BinlogPosition, ClusterId, Flavor, GtidSet, Location, SubtaskId,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
+pub use dm_mysql::gtid_check;
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
 use dm_sync_core::engine::SourceCharsets;
 use mysql_async::Conn;

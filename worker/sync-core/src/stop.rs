@@ -332,7 +332,7 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "point the source back to the old server, or use `enable-gtid`, or start anew with `--start-time`",
+                "point the source back to the old server, and switch `enable-gtid` on there before you change servers; or start anew with `--start-time`",
             ),
             Self::NoPosition => Code::new(
                 60031,

@@ -1,7 +1,7 @@
 //! Each state in which DM can leave a subtask, and what a start does with it.
 
 use dm_ddl::{SqlMode, table::parse_create};
-use dm_model::{BinlogPosition, Epoch};
+use dm_model::{BinlogPosition, Epoch, Flavor};
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn outcome(stored: &StoredCheckpoint, change: impl Fn(&mut Situation)) -> String
     change(&mut situation);
     match decide(stored, &situation) {
         Ok(None) => "nothing".to_owned(),
-        Ok(Some(ImportPlan::CopyAnew)) => "copy".to_owned(),
+        Ok(Some(ImportPlan::CopyAnew { emptied })) => format!("copy {}", list(emptied)).trim_end().to_owned(),
         Ok(Some(ImportPlan::Accept { .. })) => "accept".to_owned(),
         Ok(Some(ImportPlan::Import(import))) => {
             import.replay.map_or("exact".to_owned(), |replay| format!("until {}", replay.until.position.offset))
@@ -61,8 +61,24 @@ fn nothing_is_copied_over_rows_that_dm_has_loaded() {
         let stored = StoredCheckpoint { load: Some(load), ..StoredCheckpoint::default() };
         assert_eq!(outcome(&stored, |it| it.filled = [TableName::new("s", "t")].into()), "60564");
         assert_eq!(outcome(&stored, |_| {}), "copy");
+        let discarding = |shared: &str| {
+            outcome(&stored, |it| {
+                it.discards_load = true;
+                (it.filled, it.shared) = ([TableName::new("s", "t")].into(), [TableName::new("s", shared)].into());
+            })
+        };
+        assert_eq!([discarding("other"), discarding("t")], ["copy `s`.`t`", "60564"]);
         assert_eq!(outcome(&stored, |it| it.own = Some(at(5))), "nothing");
     }
+}
+
+#[test]
+fn a_gtid_set_that_lacks_earlier_transactions_is_refused() {
+    let set = |text| GtidSet::parse(Flavor::MariaDb, text).ok();
+    let mut stored = left(Some(100));
+    stored.global.as_mut().unwrap().location.gtid = set("0-1-5");
+    assert_eq!(outcome(&stored, |it| it.gtids_before = set("0-1-5")), "exact");
+    assert_eq!(outcome(&stored, |it| it.gtids_before = set("0-1-5,7-1-2")), "60566");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     choices::{ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
+    extra_args::ExtraArgs,
     raw,
 };
 use crate::{Error, duration::GoDuration, size};
@@ -27,6 +28,14 @@ pub struct DumpOptions {
     pub extra_args: String,
     /// Not executed; empty is refused when the task dumps.
     pub mydumper_path: String,
+}
+
+impl DumpOptions {
+    /// The condition for the rows that are copied: `--where` of `extra-args`, else `where`.
+    pub fn row_condition(&self) -> Option<String> {
+        let given = ExtraArgs::parse(&self.extra_args).ok().and_then(|extra| extra.filter);
+        Some(given.as_deref().unwrap_or(&self.condition).trim().to_owned()).filter(|text| !text.is_empty())
+    }
 }
 
 /// How the full copy writes the target.

@@ -1,5 +1,7 @@
 //! Makes a subtask's progress from DM's checkpoint, before the subtask has an owner.
 
+use std::collections::BTreeSet;
+
 use dm_checkpoint::{plan::Import, replay::Replay, stored::LastWriter};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};
 use dm_model::{Location, TableName};
@@ -7,15 +9,15 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     replay,
-    tables::{GLOBAL_ROW, SYNCER, execute, exists, global_point, select},
+    tables::{GLOBAL_ROW, SYNCER, execute, global_point, select},
 };
 use crate::{
     Error, Result,
     fence::{
         FenceTarget,
         row::{self, Lock, RowColumns, Which},
+        source_position,
         structure::{self, StructureRow},
-        tables::PROGRESS,
     },
     text::literal,
 };
@@ -30,11 +32,7 @@ pub enum ImportOutcome {
 
 /// The location in the subtask's progress rows, and what is left to replay. Creates nothing.
 pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Option<Location>, Option<Replay>)> {
-    if !exists(conn, &TableName::new(target.meta_schema.clone(), PROGRESS)).await? {
-        return Ok((None, None));
-    }
-    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
-    match dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()) {
+    match source_position::resume(conn, target).await? {
         Some(resume) => Ok((Some(resume.location), replay::load(conn, target).await?)),
         None => Ok((None, None)),
     }
@@ -42,6 +40,17 @@ pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Opti
 
 pub async fn has_rows(conn: &mut Conn, table: &TableName) -> Result<bool> {
     Ok(!select(conn, format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
+}
+
+/// Deletes all rows of the tables into which DM has loaded.
+pub async fn discard_load(target: &FenceTarget, tables: &BTreeSet<TableName>) -> Result<()> {
+    let mut conn = target.connector().connect().await?;
+    execute(&mut conn, "SET SESSION foreign_key_checks = 0").await?;
+    for table in tables {
+        execute(&mut conn, &format!("TRUNCATE TABLE {table}")).await?;
+    }
+    let _closed = conn.disconnect().await;
+    Ok(())
 }
 
 /// The subtask must have nothing but a first progress row with the epoch of `target`. DM can still go on afterwards: its checkpoint
@@ -57,6 +66,7 @@ pub async fn write(target: &FenceTarget, import: &Import) -> Result<ImportOutcom
     }
     let first = ProgressRow {
         low_watermark_location: import.global.location.clone(),
+        source_uuid: import.server.clone(),
         ..ProgressRow::first(StreamId::MAIN, 0, target.cluster_id.clone(), target.epoch, Slicing::FIRST)
     };
     execute(&mut conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;

@@ -54,7 +54,7 @@ impl DmTable {
 }
 
 /// Asked before a table is used, because the client library logs an error for every missing table.
-pub(super) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
+pub(crate) async fn exists(conn: &mut Conn, table: &TableName) -> Result<bool> {
     let same = |column: &str, name: &str| {
         let name = literal(name);
         format!(

@@ -49,6 +49,33 @@ pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
+/// The servers' password has the encrypted form itself. It is given as it is, and encrypted.
+pub(super) async fn password_that_looks_encrypted(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let encrypt = |key: u8, plain: &str| secret::encrypt(&SecretKey::new([key; 32]), [1; 16], plain);
+    let password = encrypt(8, "some other password");
+    for server in [&bench.source, &bench.target] {
+        let user = format!("CREATE USER odd@'127.0.0.1' IDENTIFIED BY '{password}'");
+        server.execute_as_root(&[&user, "GRANT ALL ON *.* TO odd@'127.0.0.1'"]).await?;
+    }
+    let with = |text: String, password: &str| {
+        let text =
+            text.replace("user: \"dm\"", "user: odd").replace("password: \"dm\"", &format!("password: '{password}'"));
+        bench.file("odd.yaml", &text)
+    };
+    let task = bench.task("odd", "all", &["odd"], "odd");
+    for written in [password.clone(), encrypt(7, &password)] {
+        dmctl.ok(&["operate-source", "create", &with(bench.source_text("odd"), &written)?]).await?;
+        dmctl.ok(&["check-task", &with(task.clone(), &written)?]).await?;
+        refused(
+            &dmctl.json(&["start-task", &with(task.clone(), &encrypt(8, "a third, wrong password"))?]).await?,
+            60567,
+        )?;
+        dmctl.ok(&["operate-source", "stop", "odd"]).await?;
+    }
+    Ok(())
+}
+
 pub(super) async fn keys_without_effect(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();
     let source = |more: &str| bench.file("keys.yaml", &(bench.source_text("keys") + more));
@@ -86,7 +113,7 @@ pub(super) async fn safe_mode_duration(bench: &Bench) -> Result<()> {
         dmctl.run(&["stop-task", "early"]).await?;
         dmctl.json(&["start-task", &bench.file("early.yaml", &text.replace("batch: 100", key))?]).await
     };
-    start("batch: 100").await?;
+    says(&start("batch: 100").await?["checkResult"], &["without `safe-mode-duration`", "1062"])?;
     says(&bench.wait_error("early").await?, &["1062", "safe-mode-duration"])?;
     let answer = start("safe-mode-duration: 1h").await?;
     ensure!(!answer.to_string().contains("safe-mode-duration"), "{answer}");

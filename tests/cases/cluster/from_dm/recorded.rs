@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use dm_mysql::fence::ensure_meta_tables;
 use dm_tests::{Server, ServerKind, ServerOptions, contents, wait};
 use serde_json::Value;
 
@@ -82,8 +83,17 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
 /// DM stands at an error, and has written later rows of another table.
 async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     let (task, dmctl) = (harbour.restore("exit").await?, harbour.bench.dmctl());
-    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["000001, 3503", "000001, 9177"])?;
-    says(&harbour.error("north").await?, &["1054", "`free`", "berths"])?;
+    // what an aborted gh-ost has left
+    let ghost = "INSERT INTO dm_meta.harbour_onlineddl (id, ghost_schema, ghost_table, ddls) \
+                 VALUES ('harbour-north', 'port_north', '_ships_gho', '[]')";
+    harbour.target.execute(&[ghost]).await?;
+    says(&harbour.refusal(&task, 60563).await?, &["port_north._ships_gho", "delete the rows", "_onlineddl"])?;
+    harbour.target.execute(&["DELETE FROM dm_meta.harbour_onlineddl WHERE ghost_table = '_ships_gho'"]).await?;
+    says(&dmctl.ok(&["check-task", &task]).await?["msg"], &["000001, 3503", "000001, 9177"])?;
+    end_half_way(harbour, &task).await?;
+    dmctl.json(&["start-task", &task]).await?;
+    // DM's place, from its `query-status.json`
+    says(&harbour.error("north").await?, &["1054", "`free`", "berths", "000001, 6393", "000001, 6436"])?;
     harbour.target.execute(&["ALTER TABLE port_north.berths ADD free BOOL DEFAULT TRUE"]).await?;
     dmctl.ok(&["resume-task", "harbour"]).await?;
     harbour.sources[0].execute(&["INSERT INTO port_north.tides VALUES (NULL, 9)"]).await?;
@@ -95,12 +105,35 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     says(&harbour.error("north").await?, &["1062"])
 }
 
+/// The start imports the north's checkpoint, and fails at the south. All that DM reads stays as it was.
+async fn end_half_way(harbour: &Harbour<'_>, task: &str) -> Result<()> {
+    let of_dm = format!(
+        "SELECT id, cp_schema, cp_table, binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, exit_safe_binlog_pos, \
+         exit_safe_binlog_gtid, IF(is_global, NULL, table_info) FROM {CHECKPOINT} ORDER BY 1, 2, 3"
+    );
+    let before = rows(harbour.target, &of_dm).await?;
+    ensure_meta_tables(&mut harbour.target.connect().await?, "dm_meta").await?;
+    let foreign = "INSERT INTO dm_meta.dm_applier_progress (task, source, stream, applier, cluster_id, epoch, row_version, \
+                   low_watermark, committed_above) VALUES ('harbour', 'harbour-south', 0, 0, 'another', 1, 1, 0, '')";
+    harbour.target.execute(&[foreign]).await?;
+    refused(&harbour.bench.dmctl().json(&["start-task", task]).await?, 60001)?;
+    let imported = "SELECT MAX(low_watermark_off) FROM dm_meta.dm_applier_progress WHERE source = 'harbour-north'";
+    ensure!(harbour.target.number(imported).await? == 3503);
+    ensure!(rows(harbour.target, &of_dm).await? == before, "DM's checkpoint has changed");
+    harbour.target.execute(&["DELETE FROM dm_meta.dm_applier_progress WHERE cluster_id = 'another'"]).await
+}
+
 /// One source is half loaded, the other replicates.
 async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
     let (task, dmctl) = (harbour.restore("load").await?, harbour.bench.dmctl());
-    says(&harbour.refusal(&task, 60564).await?, &["harbour-north", "half done", "`visits`"])?;
-    harbour.target.execute(&["DROP DATABASE port_north"]).await?;
-    says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["unit Load", "copied anew", "000001, 3503"])?;
+    says(&harbour.refusal(&task, 60564).await?, &["harbour-north", "half done", "`visits`", "--discard-load"])?;
+    // a row that the source has deleted since DM's dump
+    harbour.target.execute(&["INSERT INTO port_north.ships (id, name) VALUES (9999, 'gone')"]).await?;
+    for command in ["check-task", "start-task"] {
+        ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 602);
+        let answer = dmctl.ok(&[command, "--discard-load", &task]).await?;
+        says(&answer["msg"], &["unit Load", "copied anew", "EMPTIED", "`port_north`.`visits`", "000001, 3503"])?;
+    }
     harbour.same().await?;
     ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 1002);
     ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.tides").await? == 2);
@@ -108,7 +141,11 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
     ensure!(
         harbour.target.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE source LIKE '%south'").await? == 0
     );
-    Ok(())
+    // DM went by position, and the task goes on by GTIDs.
+    let south = fs::read_to_string(harbour.bench.folder().join("harbour-source.yaml"))?;
+    let south = harbour.bench.file("harbour-source.yaml", &south.replace("enable-gtid: false", "enable-gtid: true"))?;
+    dmctl.ok(&["operate-source", "update", &south]).await?;
+    super::updates::until_all_gtids(&harbour.sources[1], harbour.target, "harbour", "harbour-south").await
 }
 
 /// Two of three shards have a DDL for which DM holds a lock.

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{contents, pair::end_of_log, wait};
+use mysql_async::prelude::Queryable;
 
 use crate::fixture::{Bench, SOON, refused, rows, says};
 
@@ -101,4 +102,64 @@ pub(super) async fn killed_dm(bench: &Bench) -> Result<()> {
     contents::same((&bench.source, "killed"), (&bench.target, "killed")).await?;
     ensure!(bench.target.number("SELECT COUNT(replay) FROM dm_meta.dm_task_fact").await? == 0);
     dmctl.ok(&["stop-task", "killed"]).await.map(drop)
+}
+
+/// Waits until the task has caught up, pauses it, and makes the check of the page "Coming from DM". Then it resumes the task.
+async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
+    bench.add_rows(name, row, 1).await?;
+    let arrived = format!("SELECT COUNT(*) FROM {name}.t WHERE id = {row}");
+    wait::until("the last row", SOON, || async { Ok((bench.target.number(&arrived).await? == 1).then_some(())) })
+        .await?;
+    bench.dmctl().ok(&["pause-task", name]).await?;
+    let sql = format!("SELECT exit_safe_binlog_pos = binlog_pos FROM dm_meta.{name}_syncer_checkpoint WHERE is_global");
+    let is_exact = bench.target.number(&sql).await? == 1;
+    bench.dmctl().ok(&["resume-task", name]).await?;
+    Ok(is_exact)
+}
+
+/// DM would not read the rows of a prepared XA transaction again, nor the ALTER of a ghost table.
+pub(super) async fn waiting_changes(bench: &Bench) -> Result<()> {
+    start(bench, "waits").await?;
+    let position = "SELECT binlog_pos FROM dm_meta.waits_syncer_checkpoint WHERE is_global";
+    let before = bench.target.number(position).await?;
+    let mut xa = bench.source.connect().await?;
+    for sql in ["XA START 'w'", "INSERT INTO waits.t VALUES (10, 'xa')", "XA END 'w'", "XA PREPARE 'w'"] {
+        xa.query_drop(sql).await?;
+    }
+    ensure!(!may_go_back(bench, "waits", 11).await?, "an XA transaction is undecided");
+    ensure!(bench.target.number(position).await? == before, "the copy has passed the prepared rows");
+    xa.query_drop("XA COMMIT 'w'").await?;
+    ensure!(may_go_back(bench, "waits", 12).await?, "the XA transaction is committed");
+
+    let ghost = ["CREATE TABLE waits._t_gho LIKE waits.t", "ALTER TABLE waits._t_gho ADD INDEX (v)"];
+    bench.at_source(&ghost).await?;
+    ensure!(!may_go_back(bench, "waits", 13).await?, "the ALTER is only saved");
+    bench.at_source(&["DROP TABLE waits._t_gho"]).await?;
+    ensure!(may_go_back(bench, "waits", 14).await?, "the tool has given up");
+    bench.at_source(&ghost).await?;
+    bench.at_source(&["RENAME TABLE waits.t TO waits._t_del, waits._t_gho TO waits.t"]).await?;
+    ensure!(may_go_back(bench, "waits", 15).await?, "only the trash table is left");
+    bench.dmctl().ok(&["stop-task", "waits"]).await.map(drop)
+}
+
+/// DM went by position and has collected only the last GTID. The source file has `enable-gtid` now.
+pub(super) async fn incomplete_gtids(bench: &Bench) -> Result<()> {
+    let (task, dmctl) = (start(bench, "partial").await?, bench.dmctl());
+    dmctl.ok(&["stop-task", "partial"]).await?;
+    let last = "CONCAT(SUBSTRING_INDEX(binlog_gtid, ':', 1), ':', SUBSTRING_INDEX(binlog_gtid, '-', -1))";
+    write_as_dm(bench, "partial", &format!(", binlog_gtid = {last}")).await?;
+    let answer = dmctl.json(&["start-task", &task]).await?;
+    refused(&answer, 60566)?;
+    says(&answer, &["lacks transactions", "operate-source update"])?;
+    let by_position =
+        bench.file("partial-source.yaml", &bench.source_text("src").replace("gtid: true", "gtid: false"))?;
+    dmctl.ok(&["operate-source", "update", &by_position]).await?;
+    dmctl.ok(&["start-task", &task]).await?;
+    let server = "SELECT MAX(source_uuid) FROM dm_meta.dm_applier_progress WHERE task = 'partial'";
+    ensure!(bench.target.text(server).await? == bench.source.text("SELECT @@server_uuid").await?);
+    dmctl.ok(&["operate-source", "update", &bench.file("partial-source.yaml", &bench.source_text("src"))?]).await?;
+    bench.add_rows("partial", 10, 1).await?;
+    bench.same_rows("partial").await?;
+    super::updates::until_all_gtids(&bench.source, &bench.target, "partial", "src").await?;
+    dmctl.ok(&["stop-task", "partial"]).await.map(drop)
 }

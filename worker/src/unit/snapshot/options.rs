@@ -39,10 +39,7 @@ impl CopyOptions {
             n_pairs: usize::try_from(n_pairs).unwrap_or(Self::MAX_PAIRS).clamp(1, Self::MAX_PAIRS),
             chunk_bytes: config.dump.chunk_filesize_bytes.max(1 << 16),
             chunk_rows: extra.rows.unwrap_or(config.dump.rows).max(1),
-            filter: extra
-                .filter
-                .or_else(|| Some(config.dump.condition.trim().to_owned()))
-                .filter(|text| !text.is_empty()),
+            filter: config.dump.row_condition(),
             consistency: extra.consistency,
             on_duplicate: config.load.on_duplicate_logical,
             ignored: extra.ignored,

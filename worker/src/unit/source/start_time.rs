@@ -87,20 +87,20 @@ fn too_late(message: impl Into<String>) -> Report {
 }
 
 /// Opens the stream at the beginning of a file.
-fn open(source: &Source, file: &str) -> mpsc::Receiver<FromSource> {
+pub(super) fn open(source: &Source, file: &str) -> mpsc::Receiver<FromSource> {
     let (events_tx, events) = mpsc::channel(QUEUE);
     // the stream ends when the receiver is dropped
     drop(tokio::spawn(log::read(source.read_file(file), events_tx)));
     events
 }
 
-enum NextEvent {
+pub(super) enum NextEvent {
     Event(Vec<u8>),
     /// The end of what the source has at present.
     End,
 }
 
-async fn next(events: &mut mpsc::Receiver<FromSource>) -> Result<NextEvent, Report> {
+pub(super) async fn next(events: &mut mpsc::Receiver<FromSource>) -> Result<NextEvent, Report> {
     loop {
         match timeout(IDLE_LIMIT, events.recv()).await {
             Ok(Some(FromSource::Started { .. })) => {}
@@ -111,7 +111,7 @@ async fn next(events: &mut mpsc::Receiver<FromSource>) -> Result<NextEvent, Repo
     }
 }
 
-fn undecodable(error: dm_binlog::Error) -> Report {
+pub(super) fn undecodable(error: dm_binlog::Error) -> Report {
     Report::of(&error as &dyn Coded, Retry::Never)
 }
 
@@ -164,17 +164,17 @@ fn end(place: TransactionBoundary, wanted: Option<UnixMillis>) -> Result<Locatio
 }
 
 /// Up to where transactions are complete.
-struct TransactionBoundary {
-    end: Location,
-    offset: u64,
-    current: Option<Gtid>,
+pub(super) struct TransactionBoundary {
+    pub(super) end: Location,
+    pub(super) offset: u64,
+    pub(super) current: Option<Gtid>,
     standalone: bool,
     /// Between BEGIN and XID.
     in_rows: bool,
 }
 
 impl TransactionBoundary {
-    fn new(flavor: Flavor, file: &str) -> Self {
+    pub(super) fn new(flavor: Flavor, file: &str) -> Self {
         Self {
             end: Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), Some(GtidSet::empty(flavor))),
             offset: BinlogPosition::FIRST_OFFSET,
@@ -184,7 +184,7 @@ impl TransactionBoundary {
         }
     }
 
-    fn begins_transaction(&self, body: &Body<'_>) -> bool {
+    pub(super) fn begins_transaction(&self, body: &Body<'_>) -> bool {
         match body {
             Body::Gtid(_) | Body::MariaDbGtid(_) => true,
             Body::Query(_) => self.current.is_none() && !self.in_rows,
@@ -192,7 +192,7 @@ impl TransactionBoundary {
         }
     }
 
-    fn pass(&mut self, event: &dm_binlog::Event<'_>) {
+    pub(super) fn pass(&mut self, event: &dm_binlog::Event<'_>) {
         if event.moves_position() {
             self.offset = event.header.end_offset(self.offset);
         }

@@ -17,7 +17,7 @@ use dm_mysql::{
     fence::{
         SqlWrite,
         outcome::OWNERSHIP_ENDED,
-        prepared_xa, stream, structure, table_stream,
+        prepared_xa, source_position, stream, structure, table_stream,
         task_fact::{self, Fact},
     },
     foreign_keys,
@@ -41,7 +41,7 @@ use crate::{
     unit::{
         end::{Failure, Leave},
         ownership::{FullCopy, Ownership},
-        source::{file_identity, start_time},
+        source::{file_identity, gtids_at, start_time},
         target::{no_appliers, triggers, writer::WriteRefusal},
     },
 };
@@ -82,8 +82,8 @@ pub(super) struct EngineStart {
 enum First {
     /// What is there already.
     AsStored,
-    /// The first location of a new subtask.
-    Fresh(Location),
+    /// The first location of a new subtask. `server` is empty if the full copy has stored it.
+    Fresh { location: Location, server: String },
     /// Begin again at another place: the committed-above sets belong to the old one and are emptied. So do the stored
     /// structures, unless a copy has just been made with them.
     Reset { location: Location, leaves_copy: bool, forgets_structures: bool },
@@ -147,6 +147,9 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Leave
         let progress = unchanged(row);
         write(ownership, row, progress, &[task_fact::put(target, &Fact::BinlogFile(identity))]).await?;
     }
+    if ownership.config.enable_gtid && resume.location.gtid.is_none() {
+        add_gtids(ownership, &mut rows, &mut resume).await?;
+    }
     let n_appliers = u16::try_from(rows.len()).unwrap_or(u16::MAX);
     if facts.n_appliers < n_appliers
         && let Some(row) = rows.first_mut()
@@ -193,6 +196,37 @@ fn unseen_tables(ownership: &Ownership, replicated: &[TableName], structures: &[
         .map(|table| spelling.of_table(table))
         .filter(|table| is_stored.get(table) != Some(&true))
         .collect()
+}
+
+/// Gives a stored position its GTID set, so that replication can go on from another server.
+async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut Resume) -> Result<(), Leave> {
+    let (source, location) = (&ownership.source, resume.location.clone());
+    let server = &source.facts.server_uuid;
+    let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
+    let is_all = source_position::is_all_progress(&mut conn, &ownership.target, resume).await;
+    let _closed = conn.disconnect().await;
+    if !is_all? || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
+        warn!(%location, "replication goes on by position: a later start with nothing committed ahead finds its GTIDs");
+        return Ok(());
+    }
+    let gtid = match gtids_at::find(source, &location.position).await {
+        // Replication meets the same error, and tells its place.
+        Err(report) if report.retry == Retry::Never => None,
+        found => found?,
+    };
+    if gtid.is_none() {
+        warn!(%location, "replication goes on by position: the binlog does not tell its GTIDs");
+        return Ok(());
+    }
+    resume.location.gtid = gtid;
+    resume.source_uuid.clone_from(server);
+    for row in rows.iter_mut().filter(|row| row.low_watermark == resume.low_watermark) {
+        let progress =
+            Progress { low_watermark_location: resume.location.clone(), source_uuid: server.clone(), ..unchanged(row) };
+        write(ownership, row, progress, &[]).await?;
+    }
+    info!(location = %resume.location, "replication goes on by GTIDs");
+    Ok(())
 }
 
 /// The rows of the control stream. They are created when a table may first leave the main stream.
@@ -243,7 +277,7 @@ async fn choose(ownership: &Ownership, copy: Option<&FullCopy>, used_start_time:
         return Ok(First::AsStored);
     }
     if let Some(copy) = copy {
-        return Ok(First::Fresh(copy.location.clone()));
+        return Ok(First::Fresh { location: copy.location.clone(), server: String::new() });
     }
     let location = match &ownership.config.meta {
         Some(meta) => of_meta(ownership, meta).await?,
@@ -253,7 +287,7 @@ async fn choose(ownership: &Ownership, copy: Option<&FullCopy>, used_start_time:
             location
         }
     };
-    Ok(First::Fresh(location))
+    Ok(First::Fresh { location, server: ownership.source.facts.server_uuid.clone() })
 }
 
 async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<Location, Leave> {
@@ -273,10 +307,9 @@ async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<
     Ok(Location::new(position, gtid))
 }
 
-/// The GTID set at a position. Only MariaDB can tell it. Without an answer the stream is read by position.
+/// The GTID set at a position. Only MariaDB can tell it; otherwise [`add_gtids`] reads the binlog.
 async fn gtid_at(ownership: &Ownership, position: &BinlogPosition) -> Result<Option<GtidSet>, Leave> {
     if ownership.source.flavor != dm_model::Flavor::MariaDb {
-        warn!(%position, "`meta` has no binlog-gtid: replication goes on by position");
         return Ok(None);
     }
     let mut conn = ownership.source.check_connection().await?;
@@ -308,9 +341,10 @@ async fn persist(
             }
             Ok(())
         }
-        First::Fresh(location) => {
+        First::Fresh { location, server } => {
             if let Some(row) = rows.first_mut() {
-                let progress = Progress { low_watermark_location: location, ..unchanged(row) };
+                let source_uuid = if server.is_empty() { row.source_uuid.clone() } else { server };
+                let progress = Progress { low_watermark_location: location, source_uuid, ..unchanged(row) };
                 write(ownership, row, progress, &[]).await?;
             }
             Ok(())

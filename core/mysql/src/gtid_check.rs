@@ -1,7 +1,7 @@
 //! The GTID check: whether a source has at least all transactions that are in the target.
 //!
 //! If it lacks some, it must not be read: its next transactions were made without them. Tasks that read by positions
-//! use [`file_identity`](super::file_identity) instead. This module decides; it does not read the binlog.
+//! compare the server and its binlog file instead. This module decides; it does not read the binlog.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -10,8 +10,9 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
     gtid::{mariadb, mysql},
 };
-use dm_mysql::ServerFacts;
 use mysql_async::{Conn, prelude::Queryable};
+
+use crate::{Error, ServerFacts, error::QUERY_FAILED};
 
 pub const MISSING: Code = Code::new(
     60032,
@@ -113,14 +114,14 @@ fn refusal(retry: Retry, missing: &str, server: &str) -> Report {
 }
 
 fn unreadable(error: &dyn fmt::Display) -> Report {
-    super::log_error::failed("cannot read the source's GTIDs", error.to_string(), Retry::Never)
+    Report::new(QUERY_FAILED, Retry::Never, "cannot read the source's GTIDs").with_cause(error.to_string())
 }
 
 async fn variable(conn: &mut Conn, name: &str) -> Result<String, Report> {
     let asked: mysql_async::Result<Option<Option<String>>> = conn.query_first(format!("SELECT @@GLOBAL.{name}")).await;
-    match asked {
+    match asked.map_err(Error::query("read the source's GTIDs")) {
         Ok(text) => Ok(text.flatten().unwrap_or_default().replace('\n', "")),
-        Err(error) => Err(super::log_error::of_library(&error)),
+        Err(error) => Err(Report::of(&error, error.retry())),
     }
 }
 

@@ -1,0 +1,66 @@
+//! Where a subtask stands in its source, according to the meta tables. Only reads, and needs no ownership.
+
+use dm_fence::{Resume, StreamId};
+use dm_model::{GtidSet, TableName};
+use mysql_async::Conn;
+
+use super::{
+    FenceTarget, chunk,
+    row::{self, Lock, RowColumns, Which},
+    table_stream,
+    tables::PROGRESS,
+};
+use crate::{
+    Result,
+    checkpoint::{replay, tables::exists},
+};
+
+/// A place in the source's history up to which the target has changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourcePosition {
+    /// The server that was read. Empty when it is not known.
+    pub server: String,
+    /// Empty when only file and offset are known.
+    pub gtids: Vec<GtidSet>,
+}
+
+/// The position of replication, or else the snapshot positions of an unfinished full copy.
+pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SourcePosition>> {
+    if !has_meta_tables(conn, target).await? {
+        return Ok(Vec::new());
+    }
+    if let Some(Resume { source_uuid, location, committed_above_gtid, .. }) = resume(conn, target).await? {
+        let gtids = location.gtid.map(|set| [vec![set], committed_above_gtid].concat());
+        return Ok(vec![SourcePosition { server: source_uuid, gtids: gtids.unwrap_or_default() }]);
+    }
+    let mut positions = Vec::new();
+    for chunk in chunk::load(conn, target).await? {
+        let Some(snapshot) = chunk.snapshot else { continue };
+        let position = SourcePosition { server: chunk.server, gtids: snapshot.gtid.into_iter().collect() };
+        if !positions.contains(&position) {
+            positions.push(position);
+        }
+    }
+    Ok(positions)
+}
+
+/// Where the main stream goes on. `None` until it has a location.
+pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resume>> {
+    if !has_meta_tables(conn, target).await? {
+        return Ok(None);
+    }
+    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
+    Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
+}
+
+/// Whether the location alone says what is committed. Only then can its GTID set stand for the progress: transactions above the
+/// watermark, tables that are away, and changes that DM may have written are known by numbers and offsets of one server.
+pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
+    Ok(resume.committed_above.is_empty()
+        && table_stream::is_empty(conn, target).await?
+        && replay::load(conn, target).await?.is_none_or(|replay| replay.is_passed(&resume.location)))
+}
+
+async fn has_meta_tables(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    exists(conn, &TableName::new(target.meta_schema.clone(), PROGRESS)).await
+}

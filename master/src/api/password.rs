@@ -1,0 +1,36 @@
+//! Refuses an encrypted password that the masters or a worker cannot decrypt, before a subtask pauses because of it.
+
+use dm_config::{SourceConfig, TaskConfig, db::DbConfig, secret};
+use dm_mysql::{Connector, Purpose};
+
+use crate::{context::Context, error::Error, leader_state::LeaderState};
+
+const ACCESS_DENIED: u16 = 1045;
+
+pub(super) async fn check_source(context: &Context, leading: &LeaderState, source: &SourceConfig) -> Result<(), Error> {
+    check(leading, "from", source.database(None)?, source.database(context.secret_key.as_ref())?).await
+}
+
+pub(super) async fn check_target(context: &Context, leading: &LeaderState, task: &TaskConfig) -> Result<(), Error> {
+    let (written, used) = (task.target_database(None)?, task.target_database(context.secret_key.as_ref())?);
+    check(leading, "target-database", written, used).await
+}
+
+async fn check(leading: &LeaderState, key: &'static str, written: DbConfig, used: DbConfig) -> Result<(), Error> {
+    if !secret::is_encrypted(&written.password.0) {
+        return Ok(());
+    }
+    // A plain password may have the encrypted form by chance, so the server decides. Other checks report its other errors.
+    if used.password == written.password {
+        match Connector::new(&used, Purpose::Check).connect().await {
+            Ok(conn) => drop(conn.disconnect().await),
+            Err(error) if error.number() == Some(ACCESS_DENIED) => return Err(Error::PasswordKey { key }),
+            Err(_) => {}
+        }
+    }
+    // Any worker may get the source one day.
+    let state = leading.cluster.local();
+    let lacking = state.sessions().filter(|session| leading.sessions.lacks_key(session.id));
+    let workers: Vec<String> = lacking.map(|session| session.worker.to_string()).collect();
+    if workers.is_empty() { Ok(()) } else { Err(Error::WorkerKey { key, workers: workers.join(", ") }) }
+}

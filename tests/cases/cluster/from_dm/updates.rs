@@ -1,0 +1,140 @@
+//! `config task update` and `operate-source update`: what they refuse before anything stops, and what takes effect.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Server, ServerKind, ServerOptions, gate::Gate, pair::end_of_log, wait};
+
+use crate::fixture::{Bench, SOON, refused, rows, says, source_text};
+
+const INSTANCE: &str = "loader-config-name";
+
+async fn until_target_has(bench: &Bench, sql: &str, wanted: &[&str]) -> Result<()> {
+    wait::until(sql, SOON, || async { Ok((rows(&bench.target, sql).await? == wanted).then_some(())) }).await
+}
+
+/// Waits until the subtask's progress has the GTID set of the source's end.
+pub(super) async fn until_all_gtids(source: &Server, target: &Server, task: &str, id: &str) -> Result<()> {
+    let wanted = end_of_log(source).await?.gtid.map(|set| set.to_string()).unwrap_or_default();
+    let sql =
+        format!("SELECT low_watermark_gtid FROM dm_meta.dm_applier_progress WHERE task = '{task}' AND source = '{id}'");
+    wait::until(&format!("the GTIDs {wanted}"), SOON, || async {
+        let stored = rows(target, &sql).await?;
+        ensure!(stored.contains(&wanted), "{stored:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+pub(super) async fn of_task(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let update = async |text: &str, flags: &[&str]| {
+        dmctl.json(&[&["config", "task", "update", &bench.file("changed.yaml", text)?], flags].concat()).await
+    };
+    bench.create_source("changed").await?;
+    bench.make_rows("changed", 3).await?;
+    let text = bench.task("changed", "all", &["changed"], "changed");
+    let filter = "filters: [{schema-pattern: changed, table-pattern: t, events: [delete], action: Ignore}]";
+    let filtered = bench.file("changed-source.yaml", &(bench.source_text("changed") + filter))?;
+
+    let gate = Gate::close_to_table(&bench.target, "changed", "t").await?;
+    dmctl.ok(&["start-task", &bench.file("changed.yaml", &text)?]).await?;
+    refused(&update(&text.replace("threads: 2", "where: 'id > 1'"), &[]).await?, 60321)?;
+    refused(&dmctl.json(&["operate-source", "update", &filtered]).await?, 60321)?;
+    gate.open().await?;
+    wait::until("the end of the copy", SOON, || async {
+        dmctl.ok(&["operate-source", "update", &filtered]).await.map(Some)
+    })
+    .await?;
+    bench.at_source(&["DELETE FROM changed.t WHERE id = 1", "INSERT INTO changed.t VALUES (4, 'after')"]).await?;
+    until_target_has(bench, "SELECT id FROM changed.t ORDER BY id", &["1", "2", "3", "4"]).await?;
+
+    let epochs = bench.epochs("changed").await?;
+    let mistyped = text.replace(INSTANCE, &format!("expression-filters: [e]\n    {INSTANCE}"))
+        + "expression-filter: {e: {schema: changed, table: t, insert-value-expr: 'v > \"a\"'}}";
+    for flags in [&["--dry-run"][..], &[]] {
+        refused(&update(&text.replace("password: \"dm\"", "password: wrong"), flags).await?, 10001)?;
+        refused(&update(&mistyped, flags).await?, 26005)?;
+    }
+    ensure!(bench.epochs("changed").await? == epochs, "a refused update has restarted the task");
+
+    let routed =
+        text.replace(INSTANCE, &format!("route-rules: [r]\n    {INSTANCE}")).replace("batch: 100", "safe-mode: true")
+            + "routes: {r: {schema-pattern: changed, table-pattern: t, target-schema: changed, target-table: u}}";
+    refused(&update(&routed, &[]).await?, 60321)?;
+    dmctl.ok(&["pause-task", "changed"]).await?;
+    bench.at_target(&["RENAME TABLE changed.t TO changed.u", "INSERT INTO changed.u VALUES (5, 'in the way')"]).await?;
+    says(&update(&routed, &[]).await?, &[r#""result":true"#])?;
+    dmctl.ok(&["resume-task", "changed"]).await?;
+    bench.add_rows("changed", 5, 1).await?;
+    until_target_has(bench, "SELECT v FROM changed.u WHERE id = 5", &["row 5"]).await?;
+
+    // A second source starts with another text, and the first keeps its own.
+    let both = routed.replace("safe-mode: true", "batch: 7").replace(
+        "block-allow-list:\n",
+        "  - {source-id: src, block-allow-list: none}\nblock-allow-list:\n  none: {do-dbs: [none]}\n",
+    );
+    dmctl.ok(&["start-task", "-s", "src", &bench.file("changed.yaml", &both)?]).await?;
+    says(&update(&both, &[]).await?["changes"], &["on changed:", "batch: 7"])?;
+    says(&update(&both, &[]).await?["msg"], &["nothing changes"])?;
+
+    for command in [&["pause-task"][..], &["config", "task"]] {
+        let out = dmctl.run(&[command, &["chnaged"]].concat()).await?;
+        ensure!(out.stderr == "Did you mean `changed`?\n", "{out:?}");
+    }
+    dmctl.ok(&["stop-task", "changed"]).await?;
+    dmctl.ok(&["operate-source", "stop", "changed"]).await.map(drop)
+}
+
+/// A task that goes by position moves to another server.
+pub(super) async fn of_address(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let other = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
+    let update =
+        async |text: String| dmctl.json(&["operate-source", "update", &bench.file("moving.yaml", &text)?]).await;
+    let by_gtid = |server| source_text("moving", server);
+    let by_position = |server| by_gtid(server).replace("gtid: true", "gtid: false");
+    let is_done = [r#""result":true"#, r#""source":"moving""#];
+    dmctl.ok(&["operate-source", "create", &bench.file("moving.yaml", &by_position(&bench.source))?]).await?;
+    bench.make_rows("moving", 1).await?;
+    bench.start_task("moving", "all", &["moving"], "moving").await?;
+    bench.same_rows("moving").await?;
+    bench.add_rows("moving", 2, 1).await?;
+    bench.same_rows("moving").await?;
+    says(&update(by_position(&bench.source).replace("127.0.0.1", "localhost")).await?, &is_done)?;
+
+    // The position of the copy has GTIDs. The pause stores a later one.
+    dmctl.ok(&["pause-task", "moving"]).await?;
+    refused(&update(by_position(&other)).await?, 60662)?;
+    refused(&update(by_gtid(&other)).await?, 60662)?;
+    // The set must be that of the position, not of the source's end.
+    bench.add_rows("moving", 3, 1).await?;
+    says(&update(by_gtid(&bench.source)).await?, &["still goes by position", "resume-task"])?;
+    dmctl.ok(&["resume-task", "moving"]).await?;
+    bench.same_rows("moving").await?;
+    until_all_gtids(&bench.source, &bench.target, "moving", "moving").await?;
+
+    refused(&update(by_gtid(&other)).await?, 60663)?;
+    // as a replica that was restored from a backup
+    other.execute(&["CREATE DATABASE moving", "CREATE TABLE moving.t (id INT PRIMARY KEY, v VARCHAR(64))"]).await?;
+    let executed = bench.source.text("SELECT @@gtid_executed").await?;
+    other.execute(&["RESET BINARY LOGS AND GTIDS", &format!("SET GLOBAL gtid_purged = '{executed}'")]).await?;
+    says(&update(by_gtid(&other)).await?, &is_done)?;
+    other.execute(&["INSERT INTO moving.t VALUES (4, 'other')"]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["4"]).await?;
+
+    // Asked by GTIDs, MySQL would leave out the file with the anonymous transaction.
+    says(&update(by_position(&other)).await?, &is_done)?;
+    other.execute(&["INSERT INTO moving.t VALUES (5, 'by position')"]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["5"]).await?;
+    dmctl.ok(&["pause-task", "moving"]).await?;
+    let mode = |mode| format!("SET GLOBAL gtid_mode = {mode}");
+    other.execute(&[&mode("ON_PERMISSIVE"), &mode("OFF_PERMISSIVE")]).await?;
+    other.execute(&["INSERT INTO moving.t VALUES (6, 'anonymous')", &mode("ON_PERMISSIVE"), &mode("ON")]).await?;
+    says(&update(by_gtid(&other)).await?, &is_done)?;
+    dmctl.ok(&["resume-task", "moving"]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["6"]).await?;
+    dmctl.ok(&["pause-task", "moving"]).await?;
+    dmctl.ok(&["resume-task", "moving"]).await?;
+    until_all_gtids(&other, &bench.target, "moving", "moving").await?;
+    dmctl.ok(&["stop-task", "moving"]).await?;
+    dmctl.ok(&["operate-source", "stop", "moving"]).await.map(drop)
+}

@@ -1,0 +1,48 @@
+//! Finds the GTID set of a binlog position, by reading its file from the beginning.
+
+use dm_binlog::{Body, Decoder};
+use dm_model::{BinlogPosition, GtidSet, error::Report};
+use dm_mysql::schema;
+
+use super::{
+    Source, of_ours,
+    start_time::{NextEvent, TransactionBoundary, next, open, undecodable},
+};
+
+/// `None` if a stream that is opened by GTIDs would not begin exactly at the position: it is inside a transaction, or transactions
+/// without GTIDs are before it in its file or right after it. MySQL would silently leave out whole files of those.
+pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<GtidSet>, Report> {
+    // Asked first: as long as the file can be read, everything that is purged is before it.
+    let mut conn = source.check_connection().await.map_err(of_ours)?;
+    let purged = schema::gtid_purged(&mut conn, source.flavor).await;
+    let _closed = conn.disconnect().await;
+    let (purged, end) = (purged.map_err(of_ours)?, source.end_of_log().await?.position);
+    if *position > end || !source.facts.has_gtid() {
+        return Ok(None);
+    }
+    let (mut events, mut decoder) = (open(source, &position.file), Decoder::new(source.flavor));
+    let mut place = TransactionBoundary::new(source.flavor, &position.file);
+    loop {
+        let here = BinlogPosition::new(place.end.position.file.clone(), place.offset);
+        if here >= *position && place.current.is_some() {
+            return Ok(None);
+        }
+        if here == end {
+            break;
+        }
+        let NextEvent::Event(raw) = next(&mut events).await? else { return Ok(None) };
+        let event = decoder.decode(&raw).map_err(undecodable)?;
+        match &event.body {
+            // everything was read
+            Body::Heartbeat { .. } => break,
+            Body::Gtid(gtid) if gtid.id.is_none() => return Ok(None),
+            Body::Query(_) if place.begins_transaction(&event.body) => return Ok(None),
+            Body::Gtid(_) | Body::MariaDbGtid(_) if here >= *position => break,
+            _ => place.pass(&event),
+        }
+    }
+    Ok(place.end.gtid.map(|mut set| {
+        set.union(&purged);
+        set
+    }))
+}
