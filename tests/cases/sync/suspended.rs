@@ -134,10 +134,13 @@ async fn a_table_waits_alone_for_its_running_ddl(bench: Bench) -> Result<()> {
     script(&bench, "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT)").await?;
     bench.settle(&run).await?;
     let mut reader = reader(&bench, "app.a").await?;
-    script(&bench, "ALTER TABLE a ADD UNIQUE (v)").await?;
-    let megabyte = |id| format!("INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20))");
-    script(&bench, &(1..=50).map(megabyte).collect::<Vec<_>>().join("; ")).await?;
-    script(&bench, "UPDATE a SET big = '' WHERE id = 1; INSERT INTO other VALUES (1)").await?;
+    // `script` begins with a DDL of the schema, which would wait for the reader, too.
+    let mut source = bench.source.connect().await?;
+    source.query_drop("USE app; ALTER TABLE a ADD UNIQUE (v)").await?;
+    for id in 1..=50 {
+        source.query_drop(format!("INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20))")).await?;
+    }
+    source.query_drop("UPDATE a SET big = '' WHERE id = 1; INSERT INTO other VALUES (1)").await?;
     until_blocked(&run, "(ALTER TABLE a ADD UNIQUE (v))").await?;
     until_blocked(&run, "`dmctl table suspend t app.a -s one` and then `dmctl table resume t app.a -s one`").await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.other").await? == 0, "the source did not wait");
@@ -145,7 +148,7 @@ async fn a_table_waits_alone_for_its_running_ddl(bench: Bench) -> Result<()> {
         command(&run, "a", action).await?;
     }
     run.until("a catch-up stream has the DDL", |view| !view.away.is_empty() && !view.running_ddls.is_empty()).await?;
-    script(&bench, "INSERT INTO other VALUES (2)").await?;
+    source.query_drop("INSERT INTO other VALUES (2)").await?;
     until_rows(&bench, "other", 2).await?;
     reader.query_drop("ROLLBACK").await?;
     bench.settle(&run).await?;

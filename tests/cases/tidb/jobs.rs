@@ -1,7 +1,9 @@
 //! DDL jobs that wait, fail, or lose their client or their server.
 
 use anyhow::{Result, ensure};
+use dm_model::TableName;
 use dm_tests::{Version, require_tidb};
+use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 
 use super::setup::{blocker, job, n_finished, nonzero, pair, shows, stops_with};
@@ -27,6 +29,10 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     shows(&run, &format!("job {ours} is queued behind job {theirs}")).await?;
     shows(&run, &kill).await?;
     nonzero(&pair.target, "SELECT COUNT(w) FROM app.other").await?;
+    // From here on a catch-up stream follows the same job.
+    for action in [TableAction::Suspend, TableAction::Resume] {
+        run.command(TableName::new("app", "t"), action).await?;
+    }
 
     pair.on_target(&[&format!("ADMIN PAUSE DDL JOBS {ours}")]).await?;
     let resume = format!("ADMIN RESUME DDL JOBS {ours}");
@@ -36,6 +42,7 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.ddl_jobs WHERE state = 'paused'").await?;
     pair.on_target(&[&resume]).await?;
     pair.settle_same(&run, &["app"]).await?;
+    assert_eq!(n_finished(&pair.target, "COLUMN ours").await?, 1);
     run.drain().await
 }
 
