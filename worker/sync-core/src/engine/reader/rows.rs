@@ -421,9 +421,14 @@ impl Reader {
                 return Ok(self.ask_source(&routed.source));
             }
         };
-        let structure = answer
-            .structure(&routed.source, map, target, self.config.flavor)
-            .map_err(|why| self.error(&Error::NoStructure { table: routed.source.clone(), why }))?;
+        let structure = answer.structure(&routed.source, map, target, self.config.flavor).map_err(|why| {
+            let table = routed.source.clone();
+            // Such a table has hidden columns, so no structure fits its rows.
+            self.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
+                true => Error::Map { table: table.clone(), source: crate::mapping::Error::SystemVersioned { table } },
+                false => Error::NoStructure { table, why },
+            })
+        })?;
         let structure = self.with_foreign_keys(routed, &structure, &answer, target)?;
         self.structures.learn(&routed.source, Arc::clone(&structure), self.intake.current());
         Ok(Need::Here(structure))
