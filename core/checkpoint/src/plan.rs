@@ -257,12 +257,6 @@ fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) 
     if !situation.unequal.is_empty() && !situation.accepts_replay {
         return Err(ImportRefusal::ShardLock { tables: list(&situation.unequal) });
     }
-    if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own)) {
-        return Err(ImportRefusal::Behind { dm: location.to_string(), own: own.to_string() });
-    }
-    if location.is_empty() || !has_reached(&situation.source_end, location) {
-        return Err(ImportRefusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
-    }
     // Without `enable-gtid` DM may collect only the GTIDs that it has read. The source would send all others again.
     if let Some((set, before)) = location.gtid.as_ref().zip(situation.gtids_before.as_ref())
         && !set.contains_set(before)
@@ -271,6 +265,12 @@ fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) 
             dm: location.to_string(),
             missing: before.minus(set).to_string(),
         });
+    }
+    if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own)) {
+        return Err(ImportRefusal::Behind { dm: location.to_string(), own: own.to_string() });
+    }
+    if location.is_empty() || !has_reached(&situation.source_end, location) {
+        return Err(ImportRefusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
     }
     Ok(())
 }
