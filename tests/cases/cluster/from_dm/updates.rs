@@ -97,7 +97,9 @@ pub(super) async fn of_address(bench: &Bench) -> Result<()> {
     bench.make_rows("moving", 1).await?;
     bench.start_task("moving", "all", &["moving"], "moving").await?;
     bench.same_rows("moving").await?;
-    bench.add_rows("moving", 2, 1).await?;
+    bench
+        .at_source(&["XA START 'm'", "INSERT INTO moving.t VALUES (2, 'xa')", "XA END 'm'", "XA COMMIT 'm' ONE PHASE"])
+        .await?;
     bench.same_rows("moving").await?;
     says(&update(by_position(&bench.source).replace("127.0.0.1", "localhost")).await?, &is_done)?;
 

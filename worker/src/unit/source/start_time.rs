@@ -216,7 +216,7 @@ impl TransactionBoundary {
             }
             Body::Xid(_) | Body::XaPrepare(_) | Body::TransactionPayload(_) => self.complete(),
             Body::Query(query) if query.is_commit() || query.is_rollback() => self.complete(),
-            Body::Query(query) if query.is_begin() => self.in_rows = true,
+            Body::Query(query) if query.is_begin() || query.sql.starts_with(b"XA START") => self.in_rows = true,
             // outside of BEGIN … XID a query is a transaction by itself; MariaDB says so in the GTID event
             Body::Query(_) if self.standalone || !self.in_rows => self.complete(),
             Body::FormatDescription(_) if self.current.is_none() => self.end.position.offset = self.offset,
