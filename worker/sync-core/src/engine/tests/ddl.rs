@@ -124,6 +124,7 @@ fn a_merged_target_is_created_and_never_dropped_and_other_ddl_stops() {
         report 0
         applier 0 idle low_watermark 0 at 4, 0 structures
         applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] structures [`s`.`t`]
+        left out: TRUNCATE of `s`.`t`: its rows stay in `s`.`t`, which other tables share
         applier 0 idle low_watermark 2 at 221, 0 structures
         stop [code=60021:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 259), gtid-set: 0-1-2], endLocation: [position: (mysql-bin.000001, 323), gtid-set: 0-1-3], origin SQL: [ALTER TABLE t ADD COLUMN w INT]: table `s`.`t` shares its target `s`.`t` with other tables, Workaround: change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source. A task with `shard-mode` does this by itself
     "#]],
@@ -236,7 +237,10 @@ fn a_shard_that_is_emptied_between_the_snapshot_positions_of_a_copy_leaves_its_r
     // the result does not depend on whether the other shard still exists in the source
     let (end, log) = changed_between_snapshot_positions("TRUNCATE TABLE s1", &["s1", "s2"]);
     end.expect("nothing to stop for");
-    assert!(!log.contains("TRUNCATE") && log.contains(r#"["2", "NULL"]"#), "{log}");
+    assert!(
+        !log.contains("`TRUNCATE") && log.contains("left out: TRUNCATE") && log.contains(r#"["2", "NULL"]"#),
+        "{log}"
+    );
 }
 
 #[test]
