@@ -76,8 +76,7 @@ impl LookAhead {
     }
 }
 
-/// Reads one transaction from its first event on. A compressed one has no rollbacks: MySQL only logs them beside changes that it
-/// cannot undo, and does not compress such a transaction.
+/// Reads one transaction from its first event on. It must not be compressed.
 #[derive(Debug)]
 pub struct RollbackSearch {
     config: Arc<Config>,

@@ -108,7 +108,11 @@ impl Reader {
                 Ok(Flow::Done)
             }
             Body::Rows(rows) if self.is_xa() => self.keep_rows(rows, raw).map(|()| Flow::Done),
-            Body::Rows(rows) => self.rows(rows, src_ts),
+            Body::Rows(rows) => {
+                // MySQL logs a rollback only beside changes that it cannot undo, and does not compress such a transaction.
+                let blocked = matches!(raw, Raw::Outer(_)).then(|| self.look_for_rollbacks(rows)).flatten();
+                blocked.map_or_else(|| self.rows(rows, src_ts), |blocked| Ok(Flow::Wait(blocked)))
+            }
             Body::TransactionPayload(payload) => {
                 let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = raw;
                 let place = payload.place(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });

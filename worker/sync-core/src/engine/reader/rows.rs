@@ -70,9 +70,6 @@ impl Reader {
             self.tables.statement_end();
             return Ok(Flow::Done);
         }
-        if let Some(blocked) = self.look_for_rollbacks(rows) {
-            return Ok(Flow::Wait(blocked));
-        }
         let table = self.tables.get(rows.table_id).map(Arc::clone);
         let flow = match table {
             Ok(table) => {
