@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::TableName;
 
-use crate::route::Router;
+use crate::{OtherSources, route::Router};
 
 /// The extracted columns of a route, with their values as a target may compare them.
 type ShardMark = BTreeMap<String, String>;
@@ -18,28 +18,37 @@ pub struct ShardMarks(BTreeMap<TableName, BTreeMap<ShardMark, BTreeSet<TableName
 
 /// Who else writes to a target table, beside the tables that were added.
 #[derive(Debug, Clone, Copy)]
-pub struct OtherWriters {
+pub struct OtherWriters<'a> {
     pub in_this_source: bool,
-    pub in_other_sources: bool,
+    /// The rules of the other sources, if one of them writes there.
+    pub in_other_sources: Option<&'a OtherSources>,
 }
 
 impl ShardMarks {
     /// Repeating it has no effect.
     pub fn add(&mut self, table: &TableName, target: &TableName, mark: &[(String, String)]) {
-        let mark = mark.iter().map(|(column, value)| (column.to_lowercase(), comparable(value))).collect();
-        self.0.entry(target.clone()).or_default().entry(mark).or_default().insert(table.clone());
+        self.0.entry(target.clone()).or_default().entry(mark_of(mark)).or_default().insert(table.clone());
     }
 
     /// True when the table's mark, which may be empty, selects only its own rows.
-    pub fn tell_apart(&self, router: &Router, table: &TableName, target: &TableName, others: OtherWriters) -> bool {
+    pub fn tell_apart(&self, router: &Router, table: &TableName, target: &TableName, others: OtherWriters<'_>) -> bool {
         let Some(marks) = self.0.get(target) else { return false };
         let Some((mark, alike)) = marks.iter().find(|(_, tables)| tables.contains(table)) else { return false };
         let is_alone_here = marks.len() == 1 && !others.in_this_source;
+        // `source-regexp` may take the same text from two source ids.
+        let differs_from = |sources: &OtherSources| {
+            let routes = sources.rules().iter().filter_map(|it| it.router.route_table(table, it.source.as_str()).ok());
+            routes.filter(|routed| routed.table == *target).all(|routed| !selects(mark, &mark_of(&routed.extracted)))
+        };
         alike.len() == 1
             && (is_alone_here || !mark.is_empty())
             && marks.keys().all(|other| other == mark || !selects(mark, other))
-            && (!others.in_other_sources || router.extracts_source(table))
+            && others.in_other_sources.is_none_or(|sources| router.extracts_source(table) && differs_from(sources))
     }
+}
+
+fn mark_of(extracted: &[(String, String)]) -> ShardMark {
+    extracted.iter().map(|(column, value)| (column.to_lowercase(), comparable(value))).collect()
 }
 
 /// A collation may ignore case. In a column of numbers `01` is 1, and an empty text is 0.
@@ -56,7 +65,10 @@ fn selects(mark: &ShardMark, other: &ShardMark) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dm_model::SourceId;
+
     use super::*;
+    use crate::{CaseSensitivity, block_allow, route};
 
     /// Which of two shards can be told from the other. A mark is written as `column=value …`.
     fn apart(shards: [&str; 2]) -> [bool; 2] {
@@ -66,7 +78,7 @@ mod tests {
             let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
             marks.add(table, &target, &pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>());
         }
-        let others = OtherWriters { in_this_source: true, in_other_sources: false };
+        let others = OtherWriters { in_this_source: true, in_other_sources: None };
         tables.map(|table| marks.tell_apart(&Router::default(), &table, &target, others))
     }
 
@@ -86,6 +98,26 @@ mod tests {
             (["t=", "s=x"], [false, true]),
         ] {
             assert_eq!(apart(shards), expected, "{shards:?}");
+        }
+    }
+
+    #[test]
+    fn sources_must_get_different_values() {
+        let extract = route::ExtractSource { source_regexp: "mysql-(.)".into(), target_column: "c".into() };
+        let routes = [route::Rule {
+            schema_pattern: "s".into(),
+            target_schema: "s".into(),
+            extract_source: Some(extract),
+            ..route::Rule::default()
+        }];
+        let (router, table) = (Router::compile(&routes, CaseSensitivity::Sensitive).unwrap(), TableName::new("s", "t"));
+        let mut marks = ShardMarks::default();
+        marks.add(&table, &table, &router.route_table(&table, "mysql-10").unwrap().extracted);
+        for (other, is_apart) in [("mysql-20", true), ("mysql-11", false)] {
+            let (id, allowed) = (SourceId::parse(other).unwrap(), block_allow::Rule::default());
+            let sources = OtherSources::compile([(&id, &allowed, &routes[..])], None).unwrap();
+            let others = OtherWriters { in_this_source: false, in_other_sources: Some(&sources) };
+            assert_eq!(marks.tell_apart(&router, &table, &table, others), is_apart, "{other}");
         }
     }
 }

@@ -99,6 +99,7 @@ impl CascadeSource<'_> {
             let (target, extracted) = &route;
             let in_other_sources =
                 self.targets_of_others.contains(target) || self.others.way_to(target) == Reachability::Route;
+            let in_other_sources = in_other_sources.then_some(self.others);
             if !marks.tell_apart(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
                 problems.push((name.clone(), MERGED));
             }

@@ -106,9 +106,11 @@ impl DueTable {
             marks.add(shard, target, &routed.extracted);
             in_this_source |= shard != table;
         }
+        let others =
+            OtherWriters { in_this_source, in_other_sources: in_other_sources.then_some(&config.merges.others) };
         if !in_this_source && !in_other_sources {
             TargetKind::Own
-        } else if marks.tell_apart(&config.router, table, target, OtherWriters { in_this_source, in_other_sources }) {
+        } else if marks.tell_apart(&config.router, table, target, others) {
             TargetKind::Marked
         } else {
             TargetKind::Unmarked

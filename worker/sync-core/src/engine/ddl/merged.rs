@@ -141,7 +141,8 @@ impl Judge<'_> {
         {
             marks.add(shard, &target, &mark);
         }
-        let in_other_sources = self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
+        let in_other_sources =
+            self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
         let is_own = marks.tell_apart(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
         let Some(own) = mark(table).filter(|_| is_own) else {
             decision

@@ -264,7 +264,10 @@ impl Reader {
         links.retain(|link| {
             let others = OtherWriters {
                 in_this_source: merges.targets.contains(&link.target),
-                in_other_sources: self.sharing.with_others(&merges.others, &TargetObject::Table(link.target.clone())),
+                in_other_sources: self
+                    .sharing
+                    .with_others(&merges.others, &TargetObject::Table(link.target.clone()))
+                    .then_some(&merges.others),
             };
             marks.tell_apart(&self.config.router, &link.child, &link.target, others)
         });
