@@ -16,6 +16,8 @@ pub(crate) enum Class {
     Date,
     Time,
     DateTime,
+    /// Times that the TIMESTAMP of every server holds.
+    CommonTimestamp,
     Text,
     Binary,
     Member,
@@ -128,7 +130,11 @@ pub(crate) fn any(dice: &mut StdRng, servers: Servers) -> Type {
         5 => (pick(dice, &["YEAR", "DATE"]).to_owned(), Class::Date),
         6 => (format!("TIME({})", dice.random_range(0..=6)), Class::Time),
         7 => (format!("DATETIME({})", dice.random_range(0..=6)), Class::DateTime),
-        8 => (format!("TIMESTAMP({}) NULL", dice.random_range(0..=6)), Class::DateTime),
+        8 => {
+            // Otherwise most histories would end early, with a refusal.
+            let class = if servers.has_shorter_timestamps() { Class::CommonTimestamp } else { Class::DateTime };
+            (format!("TIMESTAMP({}) NULL", dice.random_range(0..=6)), class)
+        }
         9 => (pick(dice, &["BINARY(5)", "VARBINARY(40)", "BLOB", "TINYBLOB", "LONGBLOB"]).to_owned(), Class::Binary),
         10 => {
             let kind = pick(dice, &["ENUM", "SET"]);
@@ -274,6 +280,10 @@ pub(crate) fn value(dice: &mut StdRng, class: Class) -> String {
         )
         .to_owned(),
         Class::DateTime => format!("'{} {}'", pick(dice, DATES), pick(dice, CLOCKS)),
+        Class::CommonTimestamp => {
+            let dates = ["2021-02-30", "0000-00-00", "2020-02-29", "2021-03-28", "1970-01-02", "2038-01-17"];
+            format!("'{} {}'", pick(dice, &dates), pick(dice, CLOCKS))
+        }
         Class::Text => format!("'{}'", text_value(dice)),
         Class::Binary => {
             pick(dice, &["''", "x'00'", "x'6100'", "x'61'", "x'ff00fe27'", "x'5c'", "x'20'", "'a '"]).to_owned()

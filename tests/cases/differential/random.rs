@@ -55,12 +55,12 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// Executes the histories of these seeds. Returns the seeds that failed.
-async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> Result<Vec<u64>> {
+/// Executes the histories of these seeds. Returns what failed.
+async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> Result<Vec<String>> {
     println!("seeds {seeds:?}, {} to {}", servers.source, servers.target);
     let mut pair = start(servers).await?;
     let begun = Instant::now();
-    let (mut failures, mut seen): (Vec<u64>, Vec<Outcome>) = (Vec::new(), Vec::new());
+    let (mut failures, mut seen): (Vec<String>, Vec<Outcome>) = (Vec::new(), Vec::new());
     let (mut n_equal, n_histories) = (0, seeds.end - seeds.start);
     for seed in seeds {
         let history = History::new(seed, servers, switches);
@@ -69,7 +69,7 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
         if is_fine(&outcome, &history) {
             continue;
         }
-        failures.push(seed);
+        failures.push(seed.to_string());
         println!("seed {seed}: {outcome:#?}");
         if !seen.iter().any(|other| outcome.is_certainly_like(other)) {
             let history = shrink(&mut pair, history, &outcome).await?;
@@ -79,13 +79,9 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
     }
     println!("{n_equal} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
     // A task that refuses everything must not pass. The share says nothing of a few histories, or of chosen kinds of DDL.
-    let is_judged = failures.is_empty() && n_histories >= N_HISTORIES && switches.has_all_kinds();
-    ensure!(
-        !is_judged || n_equal * 2 >= n_histories,
-        "{} to {}: only {n_equal} of {n_histories} histories ended equal, and the others were refused",
-        servers.source,
-        servers.target
-    );
+    if failures.is_empty() && n_histories >= N_HISTORIES && switches.has_all_kinds() && n_equal * 2 < n_histories {
+        failures.push(format!("only {n_equal} of {n_histories} histories ended equal, and the others were refused"));
+    }
     Ok(failures)
 }
 

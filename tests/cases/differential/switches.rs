@@ -18,10 +18,7 @@ type Between = fn(Servers) -> bool;
 const REFUSED: &[(&str, Between, &str)] = &[
     (
         "the target's TIMESTAMP has no room for it",
-        |servers| {
-            servers.source.kind != servers.target.kind
-                || (servers.source == Version::MARIADB_11_8 && servers.target != servers.source)
-        },
+        Servers::has_shorter_timestamps,
         "MariaDB has the first second of 1970, MySQL does not; only newer MariaDBs go beyond 2038",
     ),
     (

@@ -18,6 +18,12 @@ impl Servers {
         self.source.kind == ServerKind::MariaDb && self.target.kind == ServerKind::MariaDb
     }
 
+    /// The target's TIMESTAMP may lack moments that the source's has.
+    pub(crate) fn has_shorter_timestamps(self) -> bool {
+        (self.source.kind == ServerKind::MariaDb && self.target.kind != ServerKind::MariaDb)
+            || (self.source == Version::MARIADB_11_8 && self.target != self.source)
+    }
+
     pub(crate) fn both_mysql_8(self) -> bool {
         [self.source, self.target].iter().all(|of| of.kind == ServerKind::MySql && *of != Version::MYSQL_5_7)
     }
