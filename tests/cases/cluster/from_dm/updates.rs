@@ -123,17 +123,29 @@ pub(super) async fn of_address(bench: &Bench) -> Result<()> {
     other.execute(&["INSERT INTO moving.t VALUES (4, 'other')"]).await?;
     until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["4"]).await?;
 
-    // Asked by GTIDs, MySQL would leave out the file with the anonymous transaction.
+    // Asked by GTIDs, MySQL would leave out the file with an anonymous transaction. By position it reports an error.
+    dmctl.ok(&["stop-task", "moving"]).await?;
     says(&update(by_position(&other)).await?, &is_done)?;
+    bench.at_target(&["DROP DATABASE moving"]).await?;
+    let task = bench.file("moving-task.yaml", &bench.task("moving", "all", &["moving"], "moving"))?;
+    dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
+    bench.wait_stage("moving", "Running", "Sync").await?;
     other.execute(&["INSERT INTO moving.t VALUES (5, 'by position')"]).await?;
-    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["5"]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["2"]).await?;
     dmctl.ok(&["pause-task", "moving"]).await?;
     let mode = |mode| format!("SET GLOBAL gtid_mode = {mode}");
     other.execute(&[&mode("ON_PERMISSIVE"), &mode("OFF_PERMISSIVE")]).await?;
     other.execute(&["INSERT INTO moving.t VALUES (6, 'anonymous')", &mode("ON_PERMISSIVE"), &mode("ON")]).await?;
     says(&update(by_gtid(&other)).await?, &is_done)?;
+    dmctl.json(&["resume-task", "moving"]).await?;
+    says(&bench.wait_error("moving").await?, &["36069", "anonymous transaction"])?;
+    other.execute(&[&mode("ON_PERMISSIVE")]).await?;
     dmctl.ok(&["resume-task", "moving"]).await?;
-    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["6"]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["3"]).await?;
+    other.execute(&[&mode("ON")]).await?;
+    // A position in the newest file has no anonymous transaction near it.
+    other.execute(&["INSERT INTO moving.t VALUES (7, 'with a GTID')"]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM moving.t", &["4"]).await?;
     dmctl.ok(&["pause-task", "moving"]).await?;
     dmctl.ok(&["resume-task", "moving"]).await?;
     until_all_gtids(&other, &bench.target, "moving", "moving").await?;
