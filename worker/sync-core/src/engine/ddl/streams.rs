@@ -114,6 +114,7 @@ impl Reader {
         if own.is_empty() || (is_committed && own.len() < named.tables.len()) {
             // Nothing of it is left for this stream.
         } else if let Some(table) = copied {
+            self.check_passed(&table)?;
             // The tables of a tool and mere parents lose nothing if the statement is left out.
             if own.iter().any(|it| is_replicated(&self.config, it) && !named.parents.contains(it)) {
                 return Err(self.error(&Error::CopiedLater { table }).about(own));

@@ -197,6 +197,18 @@ impl Reader {
         }
     }
 
+    /// By its number, a table of any stream has this transaction behind it. After a failover its GTIDs must say so, too.
+    pub(in crate::engine) fn check_passed(&self, table: &TableName) -> Result<(), RunError> {
+        let transaction = self.intake.current();
+        let row = self.away.rows.get(table).filter(|row| row.progress.may_disagree_with(self.stream.server_uuid()));
+        match row.zip(self.stream.place().gtid) {
+            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
+                Err(self.error(&Error::OtherOrder { transaction }))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// The table leaves this stream before transaction `since`: the DDL that is being read, or the one after it.
     pub(in crate::engine) fn suspend(
         &mut self,

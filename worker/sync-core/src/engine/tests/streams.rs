@@ -118,3 +118,21 @@ fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
     assert_eq!(outcome(["t", "u"]), Ok(()));
     assert_eq!(outcome(["u", "t"]), Err(60027));
 }
+
+#[test]
+fn a_joint_ddl_that_a_replica_has_logged_earlier_is_not_taken_for_one_before_a_copy() {
+    let mut binlog = Binlog::new(SHAPE);
+    one_insert(&mut binlog, &TableName::new("s", "other"), 1);
+    let before = binlog.end;
+    binlog.statement("s", "RENAME TABLE t TO u");
+    for (end, code) in [(before, 60027), (binlog.end, 60701)] {
+        let mut start = start(SHAPE, &config(SHAPE));
+        let mut progress = TableProgress::of_stream(&start.resume);
+        (progress.since, progress.gtids) = (SequenceNumber(3), binlog.gtids(end));
+        progress.start.source_uuid = "primary".to_owned();
+        start.role.tables =
+            vec![TableStream::new(TableName::new("s", "u"), progress, TableState::Ready, UnixMillis(0))];
+        let mut script = Script::new(config(SHAPE), start, CREATE);
+        assert_eq!(script.run(&binlog).unwrap_err().report.code, code, "{}", script.log);
+    }
+}
