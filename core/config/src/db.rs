@@ -23,14 +23,6 @@ pub struct DbConfig {
 #[serde(transparent)]
 pub struct Password(pub String);
 
-/// The value of `foreign_key_checks` in a `session`; `None` when it is certainly off, which is the default. Servers accept
-/// several words for on, and `default` means their own setting.
-pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> Option<&str> {
-    let value = session.get("foreign_key_checks")?.trim();
-    let is_off = value.parse::<i64>() == Ok(0) || ["off", "false"].iter().any(|off| value.eq_ignore_ascii_case(off));
-    (!is_off).then_some(value)
-}
-
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("******")
@@ -58,4 +50,12 @@ pub struct TlsConfig {
     pub cert_allowed_cn: Vec<String>,
     /// The server's certificate must be valid for the host that is connected to.
     pub verify_identity: bool,
+}
+
+/// The value of `foreign_key_checks` in a `session`; `None` when it is certainly off, which is the default. Servers accept
+/// several words for on, and `default` means their own setting.
+pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> Option<&str> {
+    let value = session.get("foreign_key_checks")?.trim();
+    let is_off = value.parse::<i64>() == Ok(0) || ["off", "false"].iter().any(|off| value.eq_ignore_ascii_case(off));
+    (!is_off).then_some(value)
 }
