@@ -306,6 +306,6 @@ mod tests {
         assert_eq!(difference("a", "a\nb"), ["+ b"]);
         assert_eq!(differences(&[("s1", "a"), ("s2", "a")], "b"), ["- a", "+ b"]);
         assert_eq!(differences(&[("s1", "a"), ("s2", "b")], "b"), ["on s1:", "- a", "+ b"]);
-        assert_eq!(differences(&[("s1", "password: a")], "password: b").len(), 1);
+        assert_eq!(differences(&[("s1", "from: {password: a}")], "from: {password: b}").len(), 1);
     }
 }
