@@ -22,7 +22,6 @@ pub mod resolve_commit;
 pub mod row;
 mod running_ddl;
 pub mod session;
-pub mod source_position;
 mod sql_mode_hint;
 pub mod stream;
 pub mod structure;

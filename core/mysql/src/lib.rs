@@ -25,6 +25,7 @@ pub mod schema;
 pub mod scratch_schema;
 pub mod script;
 pub mod session_setup;
+pub mod source_position;
 pub mod text;
 pub mod time_zone;
 pub mod tls;

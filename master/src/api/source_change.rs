@@ -5,7 +5,7 @@ use dm_model::{
     SourceId,
     error::{Report, Scope},
 };
-use dm_mysql::{Connector, Purpose, facts, fence::source_position, gtid_check};
+use dm_mysql::{Connector, Purpose, facts, gtid_check, source_position};
 use dm_state::{State, record::DesiredStage};
 use tokio::time::timeout;
 

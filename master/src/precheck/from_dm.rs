@@ -13,7 +13,7 @@ use dm_model::{SubtaskId, TableName, error::Scope};
 use dm_mysql::{
     Connector, Purpose,
     checkpoint::{import, tables},
-    facts, probe, schema,
+    facts, probe, schema, source_position,
 };
 use futures::future::try_join_all;
 use tokio::time::timeout;
@@ -136,7 +136,7 @@ async fn read(subtask: &SubtaskConfig, flags: StartFlags) -> Result<Option<(Stor
     let mut situation =
         Situation { flush_interval_secs, accepts_replay, discards_load, has_start_time, ..Situation::default() };
     if accepts_replay || plan::is_needed(&stored, &situation) {
-        (situation.own, situation.replay) = import::own_progress(&mut conn, &target).await?;
+        (situation.own, situation.replay) = source_position::own_progress(&mut conn, &target).await?;
     }
     let _closed = conn.disconnect().await;
     Ok(plan::is_needed(&stored, &situation).then_some((stored, situation)))

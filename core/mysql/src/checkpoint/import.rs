@@ -16,7 +16,6 @@ use crate::{
     fence::{
         FenceTarget,
         row::{self, Lock, RowColumns, Which},
-        source_position,
         structure::{self, StructureRow},
     },
     text::literal,
@@ -28,14 +27,6 @@ pub enum ImportOutcome {
     Imported,
     /// DM has changed the checkpoint since it was read. Nothing was written.
     DmRuns,
-}
-
-/// The location in the subtask's progress rows, and what is left to replay. Creates nothing.
-pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Option<Location>, Option<Replay>)> {
-    match source_position::resume(conn, target).await? {
-        Some(resume) => Ok((Some(resume.location), replay::load(conn, target).await?)),
-        None => Ok((None, None)),
-    }
 }
 
 pub async fn has_rows(conn: &mut Conn, table: &TableName) -> Result<bool> {

@@ -17,11 +17,12 @@ use dm_mysql::{
     fence::{
         SqlWrite,
         outcome::OWNERSHIP_ENDED,
-        prepared_xa, source_position, stream, structure, table_stream,
+        prepared_xa, stream, structure, table_stream,
         task_fact::{self, Fact},
     },
     foreign_keys,
     schema::{self, TableEntry},
+    source_position,
     time_zone::system_time_zone,
 };
 use dm_sync_core::{

@@ -1,18 +1,19 @@
 //! Where a subtask stands in its source, according to the meta tables. Only reads, and needs no ownership.
 
+use dm_checkpoint::replay::Replay;
 use dm_fence::{Resume, StreamId};
-use dm_model::{GtidSet, TableName};
+use dm_model::{GtidSet, Location, TableName};
 use mysql_async::Conn;
 
-use super::{
-    FenceTarget, chunk,
-    row::{self, Lock, RowColumns, Which},
-    table_stream,
-    tables::PROGRESS,
-};
 use crate::{
     Result,
     checkpoint::{replay, tables::exists},
+    fence::{
+        FenceTarget, chunk,
+        row::{self, Lock, RowColumns, Which},
+        table_stream,
+        tables::PROGRESS,
+    },
 };
 
 /// A place in the source's history up to which the target has changes.
@@ -51,6 +52,14 @@ pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resu
     }
     let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
+}
+
+/// The location in the subtask's progress rows, and what is left to replay. Creates nothing.
+pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Option<Location>, Option<Replay>)> {
+    match resume(conn, target).await? {
+        Some(resume) => Ok((Some(resume.location), replay::load(conn, target).await?)),
+        None => Ok((None, None)),
+    }
 }
 
 /// Whether the location alone says what is committed. Only then can its GTID set stand for the progress: transactions above the
