@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -544,24 +544,24 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
     bench.on_source(&FAMILY).await?;
     // if the target does not check foreign keys, replication makes these changes
     a_family_quarrels(&bench, 0, 400, ALL_KINDS).await?;
-    bench.settle_same(&run, &["app"]).await?;
+    bench.settle_same(&run, &["app"]).await.context("without checks")?;
     run.drain().await?;
     bench.session = "foreign_key_checks: 1".to_owned();
     let run = bench.begin().await?;
     a_family_quarrels(&bench, 1, 400, ALL_KINDS).await?;
-    bench.settle_same(&run, &["app"]).await?;
+    bench.settle_same(&run, &["app"]).await.context("with checks")?;
     run.drain().await?;
     // a backlog, so that many changes share a transaction
     a_family_quarrels(&bench, 2, 2000, ALL_KINDS).await?;
     let run = bench.begin().await?;
-    bench.settle_same(&run, &["app"]).await?;
+    bench.settle_same(&run, &["app"]).await.context("a backlog")?;
     run.drain().await?;
     // in safe mode, a parent is replaced without deleting its children, and a new value of its own key does not change
     // them
     bench.syncer = "worker-count: 8, safe-mode: true".to_owned();
     a_family_quarrels(&bench, 3, 1000, WITHOUT_NEW_KEYS).await?;
     let run = bench.begin().await?;
-    bench.settle_same(&run, &["app"]).await?;
+    bench.settle_same(&run, &["app"]).await.context("safe mode")?;
     run.drain().await
 }
 

@@ -161,6 +161,26 @@ async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
     run.drain().await
 }
 
+/// Safe mode replaces the parent, in a lenient statement because of its ENUM.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lenient_replace_spares_the_children() -> Result<()> {
+    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    (bench.session, bench.syncer) = ("foreign_key_checks: 1".to_owned(), "safe-mode: true".to_owned());
+    let run = bench.begin().await?;
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT PRIMARY KEY, e ENUM('a', 'b'))",
+            "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES app.t (id) ON DELETE CASCADE)",
+            "INSERT INTO app.t VALUES (1, 'a')",
+            "INSERT INTO app.child VALUES (1)",
+            "UPDATE app.t SET e = 'b'",
+        ])
+        .await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
 /// MariaDB's TIMESTAMP has a second more than MySQL's, which would make it the zero date where nobody is strict: beside an ENUM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_that_only_mariadb_has_is_an_error_and_fits_a_datetime() -> Result<()> {

@@ -18,6 +18,7 @@ use dm_model::{TableName, name::quote_identifier};
 
 pub use self::error::{Error, USE_DATETIME};
 use self::non_strict::Strictness;
+pub(crate) use self::non_strict::from_verb;
 pub use crate::mapping_spec::Spec;
 pub(crate) use crate::mapping_spec::index_columns;
 use crate::{

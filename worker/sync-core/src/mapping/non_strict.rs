@@ -93,6 +93,11 @@ impl Strictness {
     }
 }
 
+/// A statement from its verb on: MariaDB's option stands before it.
+pub(crate) fn from_verb(sql: &[u8]) -> &[u8] {
+    sql.strip_prefix(option(Dialect::MariaDb).as_bytes()).unwrap_or(sql).trim_ascii_start()
+}
+
 fn option(dialect: Dialect) -> String {
     match dialect {
         Dialect::MariaDb => format!("SET STATEMENT sql_mode='{SQL_MODE}' FOR"),
@@ -248,7 +253,9 @@ mod tests {
             let lenient = Strictness::Lenient { dialect, narrow: Vec::new() };
             assert_eq!(lenient.verb("REPLACE"), expected);
             let mut sql = expected.into_bytes();
+            assert!(from_verb(&sql).starts_with(b"REPLACE"));
             lenient.make_strict(&mut sql);
+            assert!(from_verb(&sql).starts_with(b"REPLACE"));
             assert_eq!(sql.trim_ascii(), b"REPLACE");
         }
     }

@@ -17,7 +17,8 @@ pub fn of_walk(walk: &Walk) -> Vec<Dml> {
 /// try may have left them off.
 pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
     // a DELETE that counts no change is the first half of an update, whose REPLACE counts it
-    let comes_back = |statement: &Dml| statement.sql.starts_with(b"REPLACE") || statement.n_rows == 0;
+    let comes_back =
+        |statement: &Dml| crate::mapping::from_verb(&statement.sql).starts_with(b"REPLACE") || statement.n_rows == 0;
     if !statements.iter().any(comes_back) {
         return statements;
     }
