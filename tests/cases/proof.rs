@@ -6,7 +6,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -16,9 +16,9 @@ use dm_tests::{
     Pair, ServerKind,
     binlog_text::{self, ProofResult, Tail},
     wait,
+    writer::Writer,
 };
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use tokio::task::JoinHandle;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -68,57 +68,29 @@ async fn fill(opts: Opts) -> Result<()> {
     Ok(())
 }
 
-/// A client that writes until it is told to stop.
-struct Load {
-    stop: Arc<AtomicBool>,
-    /// From now on, the client also changes table structures.
-    alters: Arc<AtomicBool>,
-    n_done: Arc<AtomicU64>,
-    task: JoinHandle<Result<()>>,
-}
-
-impl Load {
-    fn start(opts: Opts) -> Self {
-        let (stop, n_done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let alters = Arc::new(AtomicBool::new(false));
-        let (told, counted, may_alter) = (Arc::clone(&stop), Arc::clone(&n_done), Arc::clone(&alters));
-        let task = tokio::spawn(async move {
-            let mut conn = Conn::new(opts).await?;
-            let (mut n, mut n_alters) = (1_000_u64, 0_u64);
-            while !told.load(Ordering::Relaxed) {
-                n += 1;
-                for sql in transaction(n) {
-                    conn.query_drop(&sql).await.with_context(|| sql.clone())?;
-                }
-                if may_alter.load(Ordering::Relaxed) {
-                    n_alters += 1;
-                    for sql in ddl(n_alters) {
-                        conn.query_drop(sql).await.context(sql)?;
-                    }
-                }
-                counted.fetch_add(1, Ordering::Relaxed);
-                // the two cores are also used by both servers and the worker
-                tokio::time::sleep(Duration::from_millis(2)).await;
+/// Starts a client. It also changes table structures once `may_alter` is set.
+fn start_writer(opts: Opts, may_alter: Arc<AtomicBool>) -> Writer {
+    Writer::spawn(|control| async move {
+        let mut conn = Conn::new(opts).await?;
+        let (mut n, mut n_alters) = (1_000_u64, 0_u64);
+        while !control.is_stopped() {
+            n += 1;
+            for sql in transaction(n) {
+                conn.query_drop(&sql).await.with_context(|| sql.clone())?;
             }
-            conn.disconnect().await?;
-            Ok(())
-        });
-        Self { stop, alters, n_done, task }
-    }
-
-    async fn more(&self, n: u64) -> Result<()> {
-        let wanted = self.n_done.load(Ordering::Relaxed) + n;
-        wait::until("the source's load", LIMIT, || async {
-            ensure!(!self.task.is_finished(), "the load ended");
-            Ok((self.n_done.load(Ordering::Relaxed) >= wanted).then_some(()))
-        })
-        .await
-    }
-
-    async fn end(self) -> Result<()> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.task.await?
-    }
+            if may_alter.load(Ordering::Relaxed) {
+                n_alters += 1;
+                for sql in ddl(n_alters) {
+                    conn.query_drop(sql).await.context(sql)?;
+                }
+            }
+            control.count_change();
+            // the two cores are also used by both servers and the worker
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        conn.disconnect().await?;
+        Ok(())
+    })
 }
 
 fn transaction(n: u64) -> Vec<String> {
@@ -153,8 +125,9 @@ fn ddl(n: u64) -> Vec<&'static str> {
 async fn an_interrupted_copy_and_killed_owners_are_proven(source: ServerKind, target: ServerKind) -> Result<()> {
     let pair = start(source, target).await?;
     fill(pair.source.root_opts()).await?;
-    let load = Load::start(pair.source.root_opts());
-    load.more(20).await?;
+    let may_alter = Arc::new(AtomicBool::new(false));
+    let load = start_writer(pair.source.root_opts(), Arc::clone(&may_alter));
+    load.go_on(20).await?;
     let run = pair.spawn().await?;
     wait::until("a chunk in the target", LIMIT, || async {
         ensure!(!run.ended.is_finished(), "the run ended: {:#?}", run.cell.read());
@@ -163,15 +136,15 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(source: ServerKind, ta
     })
     .await?;
     run.kill().await?;
-    load.more(30).await?;
+    load.go_on(30).await?;
     let run = pair.spawn().await?;
     pair.catch_up(&run).await?;
-    load.alters.store(true, Ordering::Relaxed);
-    load.more(150).await?;
+    may_alter.store(true, Ordering::Relaxed);
+    load.go_on(150).await?;
     run.kill().await?;
     let run = pair.spawn().await?;
-    load.more(150).await?;
-    load.end().await?;
+    load.go_on(150).await?;
+    load.stop().await?;
     pair.catch_up(&run).await?;
     run.drain().await?;
     let verdict = prove(&pair).await?;

@@ -6,6 +6,8 @@
 //! | TiDB as the target | [`require_tidb!`], then [`Version::TIDB`] |
 //! | a task between two servers, without masters | [`Pair`], [`subtask`] |
 //! | masters, workers and dmctl | [`cluster`] |
+//! | source and task files | [`config_text`] |
+//! | clients that write in the background | [`writer`] |
 //! | what the target says about a task's progress | [`progress_rows`] |
 //! | how long a cluster takes no writes | [`probe`] |
 //! | the same rows on both sides | [`contents`]; [`rows`] for tables larger than memory |
@@ -18,6 +20,7 @@
 pub mod binlog_text;
 pub mod certificates;
 pub mod cluster;
+pub mod config_text;
 pub mod contents;
 pub mod gate;
 pub mod http;
@@ -33,6 +36,7 @@ pub mod server;
 pub mod shard_state;
 pub mod subtask;
 pub mod wait;
+pub mod writer;
 
 pub use pair::Pair;
 pub use server::{MariaDb, MySql, Server, ServerKind, ServerOptions, Version};

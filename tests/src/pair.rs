@@ -9,7 +9,7 @@ use dm_worker::assignment::Operator;
 use tokio::sync::OnceCell;
 
 use crate::{
-    Server, ServerOptions, Version, contents,
+    Server, ServerOptions, Version, config_text, contents,
     subtask::{Run, Subtask},
 };
 
@@ -114,11 +114,8 @@ impl Pair {
     }
 
     pub fn source_yaml(&self) -> String {
-        format!(
-            "source-id: one\nenable-gtid: {}\nfrom: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n",
-            self.gtid,
-            self.source_port.unwrap_or_else(|| self.source.port())
-        )
+        let port = self.source_port.unwrap_or_else(|| self.source.port());
+        config_text::source("one", &config_text::database(port), self.gtid)
     }
 
     /// Runs the subtask under the next epoch; it reads the source already.

@@ -15,6 +15,7 @@ use dm_tests::{
     Server, ServerKind, ServerOptions,
     binlog_text::{self, ProofResult, Tail},
     cluster::{Cluster, Options},
+    config_text,
     probe::{self, Prober},
     progress_rows::{self, Appliers},
     rows::{Differences, read::TableAt},
@@ -292,10 +293,7 @@ async fn write(mut conn: Conn, table: String, stop: watch::Receiver<bool>) -> Re
 }
 
 fn source_yaml(id: &str, server: &Server) -> String {
-    format!(
-        "source-id: \"{id}\"\nenable-gtid: true\nfrom:\n  host: \"127.0.0.1\"\n  port: {}\n  user: \"dm\"\n  password: \"dm\"\n",
-        server.port()
-    )
+    config_text::source(id, &config_text::database(server.port()), true)
 }
 
 fn task_yaml(target: &Server) -> String {
@@ -303,10 +301,9 @@ fn task_yaml(target: &Server) -> String {
         .iter()
         .map(|id| format!("  - source-id: \"{id}\"\n    block-allow-list: \"all\"\n    syncer-config-name: \"s\"\n"))
         .collect();
+    let head = config_text::task_head(TASK, "all", &config_text::database(target.port()));
     format!(
-        "name: \"{TASK}\"\ntask-mode: all\nmeta-schema: \"dm_meta\"\ntarget-database:\n  host: \"127.0.0.1\"\n  port: {}\n  \
-         user: \"dm\"\n  password: \"dm\"\nmysql-instances:\n{instances}block-allow-list:\n  all:\n    do-dbs: [\"ha\"]\n\
-         syncers:\n  s: {{worker-count: 2, batch: 100}}\n",
-        target.port()
+        "{head}mysql-instances:\n{instances}block-allow-list:\n  all:\n    do-dbs: [\"ha\"]\n\
+         syncers:\n  s: {{worker-count: 2, batch: 100}}\n"
     )
 }

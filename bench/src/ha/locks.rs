@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     cluster::{Cluster, Dmctl, Options},
-    wait,
+    config_text, wait,
 };
 use dm_worker::lock_client::{self, LockClient};
 use futures::future::try_join_all;
@@ -42,10 +42,10 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     let mut cluster = Cluster::start(&folder.join("locks"), Options { n_workers: 0, ..Options::default() }).await?;
     let (worker, dmctl) = (IdleWorker::start("idle", cluster.master_addrs()), cluster.dmctl());
     wait::until("the worker's session", RECOVERY_LIMIT, || async { Ok(worker.is_welcome().then_some(())) }).await?;
-    let db = format!("{{host: 127.0.0.1, port: {}, user: dm, password: dm}}", server.port());
+    let db = config_text::database(server.port());
     let file = folder.join("locks.yaml").display().to_string();
     for source in SOURCES {
-        fs::write(&file, format!("source-id: {source}\nfrom: {db}\n"))?;
+        fs::write(&file, config_text::source(source, &db, false))?;
         dmctl.ok(&["operate-source", "create", &file]).await?;
     }
     let leader = cluster.wait_leader(RECOVERY_LIMIT).await?;
@@ -56,8 +56,9 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     for n_locks in [1, N_TABLES] {
         let (task, instances) =
             (format!("locks-{n_locks}"), SOURCES.map(|id| format!("{{source-id: {id}}}")).join(", "));
-        let settings = "task-mode: all\nshard-mode: optimistic\nignore-checking-items: [all]";
-        fs::write(&file, format!("name: {task}\n{settings}\ntarget-database: {db}\nmysql-instances: [{instances}]\n"))?;
+        let head = config_text::task_head(&task, "all", &db);
+        let settings = "shard-mode: optimistic\nignore-checking-items: [all]";
+        fs::write(&file, format!("{head}{settings}\nmysql-instances: [{instances}]\n"))?;
         dmctl.ok(&["start-task", &file]).await?;
         let assigned = worker.assignments().into_iter().filter(|it| it.task == task);
         let sources = assigned.map(|it| Shards::new(client.clone(), it, N_TABLES, n_locks)).collect::<Result<_>>()?;

@@ -17,7 +17,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     cluster::{Cluster, Dmctl, Options},
-    wait,
+    config_text, wait,
 };
 use mysql_async::prelude::Queryable;
 
@@ -94,26 +94,20 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
 }
 
 async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
+    let db = config_text::database(server.port());
     for at in 0..N_SOURCES {
         let file = folder.join("many.yaml");
-        fs::write(
-            &file,
-            format!(
-                "source-id: \"many-{at:03}\"\nenable-gtid: true\nfrom:\n  host: \"127.0.0.1\"\n  port: {}\n  user: \"dm\"\n  password: \"dm\"\n",
-                server.port()
-            ),
-        )?;
+        fs::write(&file, config_text::source(&format!("many-{at:03}"), &db, true))?;
         dmctl.ok(&["operate-source", "create", &file.display().to_string()]).await?;
     }
     for at in 0..N_TASKS {
         let instances: String = (0..N_SOURCES)
             .map(|source| format!("  - source-id: \"many-{source:03}\"\n    block-allow-list: \"all\"\n"))
             .collect();
+        let head = config_text::task_head(&format!("many-{at}"), "incremental", &db);
         let text = format!(
-            "name: \"many-{at}\"\ntask-mode: incremental\nmeta-schema: \"dm_meta\"\nignore-checking-items: [\"all\"]\n\
-             target-database:\n  host: \"127.0.0.1\"\n  port: {}\n  user: \"dm\"\n  password: \"dm\"\n\
-             mysql-instances:\n{instances}block-allow-list:\n  all:\n    do-dbs: [\"many\"]\n",
-            server.port()
+            "{head}ignore-checking-items: [\"all\"]\n\
+             mysql-instances:\n{instances}block-allow-list:\n  all:\n    do-dbs: [\"many\"]\n"
         );
         let file = folder.join("many-task.yaml");
         fs::write(&file, text)?;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use dm_tests::{Server, subtask};
+use dm_tests::{Server, config_text, subtask};
 use dm_worker::unit::UnitEnd;
 
 use super::data::SCHEMA;
@@ -29,17 +29,12 @@ impl Subtask {
     /// The process cannot be started.
     pub fn start(source: &Server, target: &Server, mode: &str, instance: &str, sections: &str) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
+        let head = config_text::task_head("bench", mode, &config_text::database(target.port()));
         let task = format!(
-            "name: bench\ntask-mode: {mode}\nmeta-schema: dm_meta\n\
-             target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
-             block-allow-list: {{only: {{do-dbs: [{SCHEMA}]}}}}\n\
+            "{head}block-allow-list: {{only: {{do-dbs: [{SCHEMA}]}}}}\n\
              mysql-instances:\n  - {{source-id: one, block-allow-list: only{instance}}}\n{sections}",
-            target.port(),
         );
-        let from = format!(
-            "source-id: one\nenable-gtid: false\nfrom: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n",
-            source.port()
-        );
+        let from = config_text::source("one", &config_text::database(source.port()), false);
         fs::write(folder.path().join("task.yaml"), task).context("write the task")?;
         fs::write(folder.path().join("source.yaml"), from).context("write the source")?;
         let log = fs::File::create(folder.path().join("log")).context("make a log file")?;

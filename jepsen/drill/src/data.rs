@@ -5,6 +5,7 @@
 //! interruptions are measured). For each shard mode it has a schema such as `optimistic_k` with four shards, which are
 //! merged into `optimistic.items`. It does no I/O.
 
+use dm_tests::config_text;
 use std::net::Ipv4Addr;
 
 pub const TASK: &str = "drill";
@@ -87,10 +88,7 @@ pub fn statements(k: u64) -> Vec<String> {
 }
 
 pub fn source_yaml(k: u64, host: Ipv4Addr, port: u16) -> String {
-    format!(
-        "source-id: {}\nenable-gtid: true\nfrom: {{host: {host}, port: {port}, user: dm, password: dm}}\n",
-        source_id(k)
-    )
+    config_text::source(&source_id(k), &config_text::database_at(host, port, "dm"), true)
 }
 
 pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
@@ -104,9 +102,10 @@ pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
             )
         })
         .collect();
+    let target = config_text::database_at(host, port, "dm");
     format!(
         "name: {task}\nshard-mode: {mode}\ntask-mode: all\nmeta-schema: {META}\nignore-checking-items: [\"all\"]\n\
-         target-database: {{host: {host}, port: {port}, user: dm, password: dm}}\nmysql-instances:\n{instances}\
+         target-database: {target}\nmysql-instances:\n{instances}\
          routes:\n  accounts: {{schema-pattern: \"bank_*\", table-pattern: accounts, target-schema: bank, target-table: accounts}}\n  \
          items: {{schema-pattern: \"{mode}_*\", table-pattern: \"items_*\", target-schema: {mode}, target-table: items}}\n\
          block-allow-list: {{bank: {{do-dbs: [\"~^{schemas}_[12]$\"]}}}}\nmydumpers: {{few: {{threads: 2}}}}\n\

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use super::{
     fixture::{Bench, SOON, rows},
     gauges::total,
-    load::Load,
+    load,
     runner::Cases,
 };
 
@@ -72,7 +72,7 @@ async fn any_master(bench: &Bench) -> Result<()> {
 }
 
 async fn transfer_leader(bench: &mut Bench) -> Result<()> {
-    let load = Load::start(&bench.source, "ha", 1_000_000);
+    let load = load::start(&bench.source, "ha", 1_000_000);
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
     for _ in 0..3 {
@@ -98,7 +98,7 @@ async fn transfer_leader(bench: &mut Bench) -> Result<()> {
 }
 
 async fn leader_killed(bench: &mut Bench) -> Result<()> {
-    let load = Load::start(&bench.source, "ha", 2_000_000);
+    let load = load::start(&bench.source, "ha", 2_000_000);
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
@@ -124,7 +124,7 @@ async fn leader_killed(bench: &mut Bench) -> Result<()> {
 }
 
 async fn leader_frozen(bench: &mut Bench) -> Result<()> {
-    let load = Load::start(&bench.source, "ha", 2_500_000);
+    let load = load::start(&bench.source, "ha", 2_500_000);
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
@@ -158,7 +158,7 @@ async fn no_masters(bench: &mut Bench) -> Result<()> {
     }
     let out = bench.dmctl().run(&["query-status"]).await?;
     ensure!(out.code == Some(1) && out.stderr.contains("can't connect"), "{out:?}");
-    let load = Load::start(&bench.source, "ha", 3_000_000);
+    let load = load::start(&bench.source, "ha", 3_000_000);
     load.go_on(100).await?;
     // the pause is longer than the lease of a worker
     let before = bench.count_at_target("ha").await?;
@@ -226,7 +226,7 @@ async fn wait_worker_stage(bench: &Bench, worker: &str, stage: &str) -> Result<(
 
 async fn worker_killed(bench: &mut Bench) -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
-    let load = Load::start(&bench.source, "ha", 4_000_000);
+    let load = load::start(&bench.source, "ha", 4_000_000);
     load.go_on(30).await?;
     let epochs = bench.epochs("ha").await?;
     bench.cluster.process(&worker)?.kill()?;
@@ -255,7 +255,7 @@ async fn worker_killed(bench: &mut Bench) -> Result<()> {
 
 async fn worker_leaves(bench: &mut Bench) -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
-    let load = Load::start(&bench.source, "ha", 5_000_000);
+    let load = load::start(&bench.source, "ha", 5_000_000);
     load.go_on(30).await?;
     let begun = Instant::now();
     let code = bench.cluster.process(&worker)?.terminate(END_LIMIT)?;
@@ -272,7 +272,7 @@ async fn worker_leaves(bench: &mut Bench) -> Result<()> {
 
 async fn worker_frozen(bench: &mut Bench) -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
-    let load = Load::start(&bench.source, "ha", 6_000_000);
+    let load = load::start(&bench.source, "ha", 6_000_000);
     load.go_on(30).await?;
     bench.cluster.process(&worker)?.signal(Signal::SIGSTOP)?;
     let begun = Instant::now();
@@ -322,7 +322,7 @@ async fn stop_with_frozen_worker(bench: &mut Bench) -> Result<()> {
 async fn leader_and_worker(bench: &mut Bench) -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
-    let load = Load::start(&bench.source, "ha", 8_000_000);
+    let load = load::start(&bench.source, "ha", 8_000_000);
     load.go_on(30).await?;
     bench.cluster.process(&leader)?.kill()?;
     bench.cluster.process(&worker)?.kill()?;
@@ -342,7 +342,7 @@ async fn leader_and_worker(bench: &mut Bench) -> Result<()> {
 async fn leader_dies_worker_frozen(bench: &mut Bench) -> Result<()> {
     let (worker, other) = worker_and_other(bench).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
-    let load = Load::start(&bench.source, "ha", 8_500_000);
+    let load = load::start(&bench.source, "ha", 8_500_000);
     load.go_on(30).await?;
     bench.cluster.process(&worker)?.signal(Signal::SIGSTOP)?;
     bench.cluster.process(&leader)?.kill()?;

@@ -4,13 +4,13 @@
 use std::{fs, os::unix::fs::PermissionsExt, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, cluster::Options, wait};
+use dm_tests::{ServerKind, cluster::Options, wait, writer::Writer};
 use nix::sys::signal::Signal;
 
 use super::{
     fixture::{Bench, SOON, has_code, rows},
     gauges::wait_gauge,
-    load::Load,
+    load,
     runner::Cases,
 };
 
@@ -47,9 +47,9 @@ async fn backup() {
 }
 
 impl Drill {
-    fn load(&mut self) -> Load {
+    fn load(&mut self) -> Writer {
         self.next_id += 1_000_000;
-        Load::start(&self.bench.source, "flow", self.next_id)
+        load::start(&self.bench.source, "flow", self.next_id)
     }
 
     fn kill_and_wipe(&mut self, names: &[String]) -> Result<()> {

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
     cluster::{Cluster, Options},
-    wait,
+    config_text, wait,
 };
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -53,9 +53,8 @@ impl Place {
         let instances: Vec<String> =
             sources.iter().map(|id| format!("{{source-id: {id}, block-allow-list: b, {instance}}}")).collect();
         let text = format!(
-            "name: {name}\ntask-mode: all\ntarget-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
-             mysql-instances: [{}]\nblock-allow-list: {{b: {{do-dbs: [{name}]}}}}\n{sections}",
-            self.target.port(),
+            "{}mysql-instances: [{}]\nblock-allow-list: {{b: {{do-dbs: [{name}]}}}}\n{sections}",
+            config_text::task_head(name, "all", &config_text::database(self.target.port())),
             instances.join(", ")
         );
         self.with_file(&["start-task"], &text).await?;

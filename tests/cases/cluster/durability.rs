@@ -20,7 +20,7 @@ use dm_tests::{
 
 use super::{
     fixture::{Bench, SOON},
-    load::Load,
+    load,
     runner::Cases,
     writes::{Writes, nothing_lost},
 };
@@ -68,7 +68,7 @@ async fn durability() {
 /// Kills each master this many times.
 async fn kills(bench: &mut Bench, n_each: u64) -> Result<()> {
     let epochs = bench.epochs("flow").await?;
-    let load = Load::start(&bench.source, "flow", 1_000_000);
+    let load = load::start(&bench.source, "flow", 1_000_000);
     let mut writes = Writes::start(bench, 0);
     let begun = Instant::now();
     let mut left: BTreeMap<String, u64> = bench.cluster.master_names().into_iter().map(|name| (name, n_each)).collect();

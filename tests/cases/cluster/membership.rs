@@ -12,7 +12,7 @@ use dm_tests::{ServerKind, cluster::Options, wait};
 use super::{
     fixture::{Bench, SOON, refused},
     gauges::wait_gauge,
-    load::Load,
+    load,
     runner::Cases,
     writes::{Writes, nothing_lost},
 };
@@ -111,7 +111,7 @@ async fn ends_as_removed(bench: &mut Bench, name: &str) -> Result<()> {
 async fn grow_and_shrink(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
     seen.expect(bench, &["master1"]).await?;
     let epochs = bench.epochs("flow").await?;
-    let load = Load::start(&bench.source, "flow", 1_000_000);
+    let load = load::start(&bench.source, "flow", 1_000_000);
     let writes = Writes::start(bench, 0);
     writes.go_on(20).await?;
     let mut members = vec!["master1"];

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use super::{
     fixture::{Bench, SOON, refused},
-    load::Load,
+    load,
     runner::Cases,
 };
 
@@ -86,7 +86,7 @@ async fn longest_gap(target: Opts, schema: String, stop: Arc<AtomicBool>) -> Res
 async fn rolling_restart(bench: &mut Bench) -> Result<()> {
     let mut loads = Vec::new();
     for name in NAMES {
-        let load = Load::start(&bench.source, name, 1_000_000);
+        let load = load::start(&bench.source, name, 1_000_000);
         load.go_on(20).await?;
         loads.push(load);
     }
@@ -157,7 +157,7 @@ async fn worker(bench: &Bench, name: &str) -> Result<Value> {
 }
 
 async fn drain(bench: &mut Bench) -> Result<()> {
-    let load = Load::start(&bench.source, "roll1", 2_000_000);
+    let load = load::start(&bench.source, "roll1", 2_000_000);
     load.go_on(20).await?;
     let drained = bench.worker_of("roll1").await?;
     let ordered = bench.dmctl().json(&["drain-worker", &drained]).await?;
@@ -238,7 +238,7 @@ async fn join(bench: &mut Bench) -> Result<()> {
 
 async fn transfer(bench: &mut Bench) -> Result<()> {
     bench.dmctl().ok(&["rebalance", "off"]).await?;
-    let load = Load::start(&bench.source, "roll2", 3_000_000);
+    let load = load::start(&bench.source, "roll2", 3_000_000);
     load.go_on(20).await?;
     let arrivals = Arrivals::start(bench, "roll2");
     for _ in 0..3 {

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::Server;
+use dm_tests::config_text;
 
 use crate::environment::Stream;
 
@@ -24,10 +25,7 @@ pub(crate) struct Task<'a> {
 }
 
 pub(crate) fn source(id: &str, by_gtid: bool, server: &Server) -> String {
-    let port = server.port();
-    format!(
-        "source-id: {id}\nenable-gtid: {by_gtid}\nfrom: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n"
-    )
+    config_text::source(id, &config_text::database(server.port()), by_gtid)
 }
 
 /// The text of the task, which has the same name as its schema.
@@ -38,9 +36,10 @@ pub(crate) fn task(task: &Task<'_>) -> String {
         let gtid = if task.by_gtid { gtid.replace('\n', "") } else { String::new() };
         format!("    meta: {{binlog-name: {file}, binlog-pos: {offset}, binlog-gtid: \"{gtid}\"}}\n")
     });
+    let target = config_text::database(*target_port);
     format!(
         "name: {schema}\ntask-mode: {mode}\nmeta-schema: {meta}\nignore-checking-items: [\"all\"]\n\
-         target-database: {{host: 127.0.0.1, port: {target_port}, user: dm, password: dm}}\n\
+         target-database: {target}\n\
          mysql-instances:\n  - source-id: {source_id}\n    block-allow-list: one\n    mydumper-config-name: d\n    \
          loader-config-name: l\n    syncer-config-name: s\n{begin}block-allow-list: {{one: {{do-dbs: [{schema}]}}}}\n\
          mydumpers: {{d: {{threads: 2, rows: {chunk_rows}}}}}\nloaders: {{l: {{pool-size: 2}}}}\n\

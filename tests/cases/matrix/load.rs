@@ -4,18 +4,13 @@
 //! It writes until it is told to finish, and then a fixed number of further transactions. It is slow enough to keep the
 //! binlogs readable.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dm_tests::writer::Writer;
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::{task::JoinHandle, time::sleep};
+use tokio::time::sleep;
 
 /// The pause between two transactions of a client.
 const PACE: Duration = Duration::from_millis(4);
@@ -24,12 +19,6 @@ const N_WRITERS: u32 = 2;
 /// The number of transactions of each client after it was told to finish.
 const N_LAST: u32 = 25;
 const N_LAST_DDLS: u32 = 4;
-
-pub(crate) struct Load {
-    told: Arc<AtomicBool>,
-    n_done: Arc<AtomicU64>,
-    tasks: Vec<JoinHandle<Result<()>>>,
-}
 
 /// Creates the schema and its tables. With `big`, there is also a table that is copied in several chunks with several
 /// transactions each.
@@ -63,63 +52,45 @@ pub(crate) async fn create(opts: &Opts, schema: &str, big: bool) -> Result<()> {
     Ok(())
 }
 
-impl Load {
-    /// With `ddls_from_start`, DDLs run from the beginning. Otherwise they run only after the clients were told to
-    /// finish.
-    pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool) -> Self {
-        let told = Arc::new(AtomicBool::new(false));
-        let n_done = Arc::new(AtomicU64::new(0));
-        let mut tasks = Vec::new();
-        for writer in 0..N_WRITERS {
-            let (opts, schema, told, n_done) =
-                (opts.clone(), schema.to_owned(), Arc::clone(&told), Arc::clone(&n_done));
-            tasks.push(tokio::spawn(async move {
-                let mut rng = StdRng::seed_from_u64(seed ^ u64::from(writer + 1));
-                let mut conn = in_schema(opts, &schema).await?;
-                let (mut n, mut n_left) = (0, N_LAST);
-                while n_left > 0 {
-                    n_left -= u32::from(told.load(Ordering::Relaxed));
-                    n += 1;
-                    if transaction(&mut conn, &mut rng, n * N_WRITERS + writer).await.is_err() {
-                        // there was a deadlock with the other client
-                        conn.query_drop("ROLLBACK").await?;
-                    }
-                    n_done.fetch_add(1, Ordering::Relaxed);
-                    sleep(PACE).await;
-                }
-                conn.disconnect().await.context("a writer ends")
-            }));
-        }
-        let (opts, schema, until) = (opts.clone(), schema.to_owned(), Arc::clone(&told));
-        tasks.push(tokio::spawn(async move {
+/// With `ddls_from_start`, DDLs run from the beginning. Otherwise they run only after the clients were told to
+/// finish.
+pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool) -> Writer {
+    let mut clients = Writer::default();
+    for writer in 0..N_WRITERS {
+        let (opts, schema) = (opts.clone(), schema.to_owned());
+        clients.add(|control| async move {
+            let mut rng = StdRng::seed_from_u64(seed ^ u64::from(writer + 1));
             let mut conn = in_schema(opts, &schema).await?;
-            let (mut n, mut n_left) = (0, N_LAST_DDLS);
+            let (mut n, mut n_left) = (0, N_LAST);
             while n_left > 0 {
-                let is_told = until.load(Ordering::Relaxed);
-                if is_told || ddls_from_start {
-                    n_left -= u32::from(is_told);
-                    ddl(&mut conn, n).await?;
-                    n += 1;
+                n_left -= u32::from(control.is_stopped());
+                n += 1;
+                if transaction(&mut conn, &mut rng, n * N_WRITERS + writer).await.is_err() {
+                    // there was a deadlock with the other client
+                    conn.query_drop("ROLLBACK").await?;
                 }
-                sleep(DDL_PACE).await;
+                control.count_change();
+                sleep(PACE).await;
             }
-            conn.disconnect().await.context("the writer of DDLs ends")
-        }));
-        Self { told, n_done, tasks }
+            conn.disconnect().await.context("a writer ends")
+        });
     }
-
-    pub(crate) fn n_done(&self) -> u64 {
-        self.n_done.load(Ordering::Relaxed)
-    }
-
-    /// Executes the last transactions and ends.
-    pub(crate) async fn finish(self) -> Result<()> {
-        self.told.store(true, Ordering::Relaxed);
-        for task in self.tasks {
-            task.await.context("a writer panicked")??;
+    let (opts, schema) = (opts.clone(), schema.to_owned());
+    clients.add(|control| async move {
+        let mut conn = in_schema(opts, &schema).await?;
+        let (mut n, mut n_left) = (0, N_LAST_DDLS);
+        while n_left > 0 {
+            let is_told = control.is_stopped();
+            if is_told || ddls_from_start {
+                n_left -= u32::from(is_told);
+                ddl(&mut conn, n).await?;
+                n += 1;
+            }
+            sleep(DDL_PACE).await;
         }
-        Ok(())
-    }
+        conn.disconnect().await.context("the writer of DDLs ends")
+    });
+    clients
 }
 
 async fn in_schema(opts: Opts, schema: &str) -> Result<Conn> {

@@ -10,6 +10,7 @@ use dm_tests::{
     cluster::Dmctl,
     server::{Loss, LossyProxy},
     wait,
+    writer::Writer,
 };
 use nix::sys::signal::Signal;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -18,7 +19,7 @@ use crate::{
     cell::{Action, Cell, Scenario, Trap},
     config::{self, Texts},
     environment::{self, Stream},
-    load::{self, Load},
+    load,
     worker_process::Life,
 };
 
@@ -88,7 +89,7 @@ impl<'a> Run<'a> {
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }
-        let load = Load::start(&opts, &self.schema, self.cell.seed, !is_copy);
+        let load = load::start(&opts, &self.schema, self.cell.seed, !is_copy);
         let armed = self.cell.lives();
         self.begin_life(armed[0].clone())?;
         self.begin_task(&from).await?;
@@ -102,7 +103,7 @@ impl<'a> Run<'a> {
             // `snapshot.rs` tests tables that change their structure during the copy
             self.wait_sync().await?;
         }
-        load.finish().await.context("the application")?;
+        load.stop().await.context("the application")?;
         environment::settle(self.source, self.target, &self.schema).await?;
         self.end_former().await?;
         if let Some(difference) = environment::difference_of(self.source, self.target, &self.schema).await? {
@@ -142,7 +143,7 @@ impl<'a> Run<'a> {
     }
 
     /// Does what the situation needs in addition to fail points: loses packets, or tells the owner to shut down.
-    async fn provoke(&mut self, load: &Load) -> Result<()> {
+    async fn provoke(&mut self, load: &Writer) -> Result<()> {
         let mut rng = StdRng::seed_from_u64(self.cell.seed);
         match self.cell.row.scenario {
             Scenario::LostCommit | Scenario::LostDdl => {

@@ -6,13 +6,14 @@ use dm_tests::{
     ServerKind,
     gate::{Gate, TRANSACTION_ROWS},
     subtask::Run,
+    writer::Writer,
 };
 use mysql_async::prelude::Queryable;
 
 use super::{
     cluster_fixture::Whole,
     pair::Pair,
-    writers::{Kind, Writer},
+    writers::{self, Kind},
 };
 
 const N_ROWS: u64 = 60_000;
@@ -24,7 +25,7 @@ async fn begin(pair: &Pair, schema: &str) -> Result<Writer> {
     statements.push(format!("CREATE TABLE {schema}.z LIKE {schema}.t"));
     statements.push(format!("INSERT INTO {schema}.z SELECT * FROM {schema}.t"));
     pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let writer = Writer::start(&pair.source, Kind::Integer, schema, N_ROWS);
+    let writer = writers::start(&pair.source, Kind::Integer, schema, N_ROWS);
     writer.go_on(10).await?;
     Ok(writer)
 }

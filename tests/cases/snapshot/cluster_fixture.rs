@@ -8,6 +8,7 @@ use dm_tests::{
     ServerKind,
     binlog_text::{self, Since, Tail},
     cluster::{Cluster, Dmctl, Options},
+    config_text,
     gate::{Gate, TRANSACTION_ROWS},
     wait,
 };
@@ -41,10 +42,8 @@ impl Whole {
         pair.on_source(&[&format!("CREATE USER {READER} IDENTIFIED BY 'dm'")]).await?;
         grant_as_documented(&pair, "shop").await?;
         let dmctl = cluster.dmctl();
-        let source_yaml = format!(
-            "source-id: one\nenable-gtid: true\nfrom: {{host: 127.0.0.1, port: {}, user: {READER}, password: dm}}\n",
-            pair.source.port()
-        );
+        let source_yaml =
+            config_text::source("one", &config_text::database_at("127.0.0.1", pair.source.port(), READER), true);
         let whole = Self { pair, cluster, dmctl, killed: None, source_yaml, begun: None, folder };
         whole.dmctl.ok(&["operate-source", "create", &whole.file("one.yaml", &whole.source_yaml)?]).await?;
         Ok(whole)

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{
     pair::Pair,
-    writers::{Kind, Writer},
+    writers::{self, Kind},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,7 +93,7 @@ async fn commits_without_an_answer_neither_double_nor_lose_rows() -> Result<()> 
         let schema = format!("by_{kind:?}").to_lowercase();
         let statements = kind.create(&schema, 60_000);
         pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        let writer = Writer::start(&pair.source, kind, &schema, 60_000);
+        let writer = writers::start(&pair.source, kind, &schema, 60_000);
         let run = pair.run(&schema, 1, "threads: 2, rows: 20000")?;
         pair.until_copied(&run, &schema, "t", 1).await?;
         proxy.play("COMMIT", [Loss::Answer, Loss::Pass, Loss::Statement, Loss::Answer]);

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dm_fence::ProgressRow;
 use dm_model::{ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TaskName};
 use dm_sync_core::overlap_filter::Copied;
-use dm_tests::{Server, ServerKind, ServerOptions};
+use dm_tests::{Server, ServerKind, ServerOptions, config_text};
 use dm_worker::{
     assignment::{Assignment, PasswordKey},
     status::Board,
@@ -77,17 +77,15 @@ impl Bench {
 
     pub(crate) fn context(&self, epoch: u64) -> Result<(UnitContext, ResolvedSubtask)> {
         let port = self.server.port();
+        let head = config_text::task_head("copy", "all", &config_text::database(port));
         let task_yaml = format!(
-            "name: copy\ntask-mode: all\nmeta-schema: dm_meta\n\
-             target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
-             mysql-instances:\n  - {{source-id: one, block-allow-list: ba, route-rules: [r], mydumper-config-name: d}}\n\
+            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, route-rules: [r], mydumper-config-name: d}}\n\
              block-allow-list: {{ba: {{do-dbs: [src]}}}}\n\
              routes: {{r: {{schema-pattern: src, target-schema: dst}}}}\n\
              mydumpers: {{d: {{{}}}}}\n",
             self.dump
         );
-        let source_yaml =
-            format!("source-id: one\nfrom: {{host: 127.0.0.1, port: {port}, user: {}, password: dm}}\n", self.reader);
+        let source_yaml = config_text::source("one", &config_text::database_at("127.0.0.1", port, &self.reader), false);
         let assignment = Assignment {
             epoch: Epoch(epoch),
             desired_stage: Stage::Running,

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 pub(crate) use dm_tests::subtask::LIMIT;
 use dm_tests::{
-    Server, ServerKind, ServerOptions,
+    Server, ServerKind, ServerOptions, config_text,
     pair::end_of_log,
     subtask::{Run, Subtask},
     wait,
@@ -44,10 +44,9 @@ impl Pair {
     pub(crate) fn task_yaml(&self, schema: &str, dump: &str) -> String {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
         let instance = if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
+        let head = config_text::task_head(schema, "all", &config_text::database(port));
         format!(
-            "name: {schema}\ntask-mode: all\nmeta-schema: dm_meta\n\
-             target-database: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n\
-             mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d{instance}}}\n\
+            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d{instance}}}\n\
              block-allow-list: {{ba: {{do-dbs: [{schema}]}}}}\n\
              mydumpers: {{d: {{{dump}}}}}\n{}",
             self.lines,
@@ -57,10 +56,8 @@ impl Pair {
     /// Runs the task in this process.
     pub(crate) fn run(&self, schema: &str, epoch: u64, dump: &str) -> Result<Run> {
         let task_yaml = self.task_yaml(schema, dump);
-        let source_yaml = format!(
-            "source-id: one\nenable-gtid: true\nfrom: {{host: 127.0.0.1, port: {}, user: reader{epoch}, password: dm}}\n",
-            self.source.port()
-        );
+        let from = config_text::database_at("127.0.0.1", self.source.port(), &format!("reader{epoch}"));
+        let source_yaml = config_text::source("one", &from, true);
         Subtask::new(task_yaml, source_yaml).run(epoch)
     }
 

@@ -8,6 +8,7 @@ use dm_tests::{
     Server, ServerKind, ServerOptions,
     binlog_text::{self, Tail},
     cluster::{Cluster, Options},
+    config_text,
     gate::{Gate, TRANSACTION_ROWS},
     rows::read::{TableAt, keyed},
     wait,
@@ -16,7 +17,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{
     pair::LIMIT,
-    writers::{Kind, Writer},
+    writers::{self, Kind},
 };
 
 const N_ROWS: u64 = 2_000_000;
@@ -57,19 +58,14 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
         std::fs::write(&path, text)?;
         Ok(path.display().to_string())
     };
-    let source_yaml = format!(
-        "source-id: one\nenable-gtid: true\nfrom: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n",
-        source.port()
-    );
+    let source_yaml = config_text::source("one", &config_text::database(source.port()), true);
     let task_yaml = format!(
-        "name: half\ntask-mode: all\nmeta-schema: dm_meta\n\
-         target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
-         mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d}}\n\
+        "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d}}\n\
          block-allow-list: {{ba: {{do-dbs: [half]}}}}\nmydumpers: {{d: {{threads: 4}}}}\n",
-        target.port()
+        config_text::task_head("half", "all", &config_text::database(target.port()))
     );
     dmctl.ok(&["operate-source", "create", &file("one.yaml", &source_yaml)?]).await?;
-    let writer = Writer::start(&source, Kind::Integer, "half", N_ROWS);
+    let writer = writers::start(&source, Kind::Integer, "half", N_ROWS);
     // there are four readers, and each may have a transaction that is not committed yet; rows of the meta tables are
     // counted, too
     let gate = Gate::close(&target, "half", N_ROWS / 2 + 5 * TRANSACTION_ROWS).await?;

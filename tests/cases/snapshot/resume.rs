@@ -10,7 +10,7 @@ use dm_tests::{
 use super::{
     cluster_fixture::{READER, Whole},
     pair::Pair,
-    writers::{Kind, Writer},
+    writers::{self, Kind},
 };
 
 /// Kills the first owner's process when half of the table is copied. Returns the part of the table that the second
@@ -19,7 +19,7 @@ async fn share_of_the_successor(whole: &mut Whole, kind: Kind, n_rows: u64, dump
     let schema = format!("by_{kind:?}").to_lowercase();
     let statements = kind.create(&schema, n_rows);
     whole.pair.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let writer = Writer::start(&whole.pair.source, kind, &schema, n_rows);
+    let writer = writers::start(&whole.pair.source, kind, &schema, n_rows);
     writer.go_on(20).await?;
     whole.run_until_killed(&schema, dump, n_rows / 2).await?;
     let n_copied = whole.pair.copied(&schema, "t").await?;

@@ -1,17 +1,12 @@
 //! Sources with tables that have every kind of key, and clients that change them all the time.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering},
-};
-
 use anyhow::{Context as _, Result};
-use dm_tests::{Server, wait};
+use dm_tests::{
+    Server,
+    writer::{Writer, WriterControl},
+};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::task::JoinHandle;
-
-use super::pair::LIMIT;
 
 /// A kind of key. Table `t` of a schema has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,59 +119,12 @@ impl Kind {
     }
 }
 
-/// A client that writes. Dropping it ends the client.
-pub(crate) struct Writer {
-    stop: Arc<AtomicBool>,
-    n_done: Arc<AtomicU64>,
-    task: Option<JoinHandle<Result<()>>>,
+/// Starts a client that changes the table `t` of the schema.
+pub(crate) fn start(server: &Server, kind: Kind, schema: &str, n_rows: u64) -> Writer {
+    Writer::spawn(|control| write(server.root_opts(), kind, schema.to_owned(), n_rows, control))
 }
 
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-impl Writer {
-    pub(crate) fn start(server: &Server, kind: Kind, schema: &str, n_rows: u64) -> Self {
-        let (stop, n_done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let task = tokio::spawn(write(
-            server.root_opts(),
-            kind,
-            schema.to_owned(),
-            n_rows,
-            Arc::clone(&stop),
-            Arc::clone(&n_done),
-        ));
-        Self { stop, n_done, task: Some(task) }
-    }
-
-    /// Waits until the client has made this many further changes.
-    pub(crate) async fn go_on(&self, n_more: u64) -> Result<()> {
-        let goal = self.n_done.load(Ordering::Relaxed) + n_more;
-        wait::until("the writer", LIMIT, || async {
-            assert!(!self.task.as_ref().is_some_and(JoinHandle::is_finished), "the writer ended");
-            Ok((self.n_done.load(Ordering::Relaxed) >= goal).then_some(()))
-        })
-        .await
-    }
-
-    /// Stops the client. Then everything that it wrote is committed.
-    pub(crate) async fn stop(mut self) -> Result<u64> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.task.take().context("a writer")?.await??;
-        Ok(self.n_done.load(Ordering::Relaxed))
-    }
-}
-
-async fn write(
-    opts: Opts,
-    kind: Kind,
-    schema: String,
-    n_rows: u64,
-    stop: Arc<AtomicBool>,
-    n_done: Arc<AtomicU64>,
-) -> Result<()> {
+async fn write(opts: Opts, kind: Kind, schema: String, n_rows: u64, control: WriterControl) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(7);
     let mut conn = Conn::new(opts).await?;
     conn.query_drop("SET NAMES utf8mb4").await?;
@@ -184,7 +132,7 @@ async fn write(
     // Without a limit, the client takes the processors from the copy that it is meant to disturb.
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(5));
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while !stop.load(Ordering::Relaxed) {
+    while !control.is_stopped() {
         pace.tick().await;
         for sql in kind.change(&schema, n_rows, &mut rng) {
             match conn.query_drop(&sql).await {
@@ -193,7 +141,7 @@ async fn write(
                 Err(error) => return Err(error).context(sql),
             }
         }
-        n_done.fetch_add(1, Ordering::Relaxed);
+        control.count_change();
     }
     conn.disconnect().await?;
     Ok(())

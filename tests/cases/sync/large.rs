@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     cluster::{Cluster, Options},
-    wait,
+    config_text, wait,
 };
 use mysql_async::prelude::Queryable;
 
@@ -50,18 +50,12 @@ impl Process {
             fs::write(&path, text)?;
             Ok(path.display().to_string())
         };
-        let source = file(
-            "source.yaml",
-            format!(
-                "source-id: one\nenable-gtid: true\nfrom: {{host: 127.0.0.1, port: {from}, user: dm, password: dm}}\n"
-            ),
-        )?;
+        let source = file("source.yaml", config_text::source("one", &config_text::database(from), true))?;
+        let head = config_text::task_head("t", "incremental", &config_text::database(to));
         let task = file(
             "task.yaml",
             format!(
-                "name: t\ntask-mode: incremental\nmeta-schema: dm_meta\n\
-                 target-database: {{host: 127.0.0.1, port: {to}, user: dm, password: dm}}\n\
-                 mysql-instances:\n  - {{source-id: one, syncer-config-name: s}}\nsyncers: {{s: {{worker-count: 4}}}}\n"
+                "{head}mysql-instances:\n  - {{source-id: one, syncer-config-name: s}}\nsyncers: {{s: {{worker-count: 4}}}}\n"
             ),
         )?;
         let dmctl = self.cluster.dmctl();

@@ -1,23 +1,17 @@
 //! Nothing is lost or duplicated, whichever process or connection fails while clients write.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     ServerKind,
     server::{Loss, LossyProxy},
     wait,
+    writer::Writer,
 };
 use dm_worker::unit::UnitEnd;
 use mysql_async::{Conn, prelude::Queryable};
 use rand::Rng;
-use tokio::task::JoinHandle;
 
 use crate::{fixture::Bench, on_pairs};
 
@@ -29,57 +23,32 @@ const TABLES: [&str; 4] = [
 ];
 
 /// A client that writes to the source until it is told to stop.
-struct Load {
-    stop: Arc<AtomicBool>,
-    n_done: Arc<AtomicU64>,
-    task: JoinHandle<Result<()>>,
-}
-
-impl Load {
-    fn start(bench: &Bench) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let n_done = Arc::new(AtomicU64::new(0));
-        let (told, counted, opts) = (Arc::clone(&stop), Arc::clone(&n_done), bench.source.root_opts());
-        let task = tokio::spawn(async move {
-            let mut conn: Option<Conn> = None;
-            let mut n = 0;
-            while !told.load(Ordering::Relaxed) {
-                // a source that restarts is not available for a while; if it lost a part of a transaction, the target
-                // must not have it either
-                let mut writer = match conn.take() {
-                    Some(writer) => writer,
-                    None => match Conn::new(opts.clone()).await {
-                        Ok(writer) => writer,
-                        Err(_) => {
-                            tokio::time::sleep(Duration::from_millis(50)).await;
-                            continue;
-                        }
-                    },
-                };
-                n += 1;
-                if transaction(&mut writer, n).await.is_ok() {
-                    conn = Some(writer);
-                    counted.fetch_add(1, Ordering::Relaxed);
-                }
+fn start_writer(bench: &Bench) -> Writer {
+    let opts = bench.source.root_opts();
+    Writer::spawn(|control| async move {
+        let mut conn: Option<Conn> = None;
+        let mut n = 0;
+        while !control.is_stopped() {
+            // a source that restarts is not available for a while; if it lost a part of a transaction, the target
+            // must not have it either
+            let mut writer = match conn.take() {
+                Some(writer) => writer,
+                None => match Conn::new(opts.clone()).await {
+                    Ok(writer) => writer,
+                    Err(_) => {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                        continue;
+                    }
+                },
+            };
+            n += 1;
+            if transaction(&mut writer, n).await.is_ok() {
+                conn = Some(writer);
+                control.count_change();
             }
-            Ok(())
-        });
-        Self { stop, n_done, task }
-    }
-
-    /// Waits until the source has this many more transactions.
-    async fn more(&self, n: u64) -> Result<()> {
-        let wanted = self.n_done.load(Ordering::Relaxed) + n;
-        wait::until("the source's load", Duration::from_secs(60), || async {
-            Ok((self.n_done.load(Ordering::Relaxed) >= wanted).then_some(()))
-        })
-        .await
-    }
-
-    async fn end(self) -> Result<()> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.task.await?
-    }
+        }
+        Ok(())
+    })
 }
 
 async fn transaction(conn: &mut Conn, n: u32) -> Result<()> {
@@ -115,7 +84,7 @@ async fn owners_come_and_go_under_load(bench: Bench) -> Result<()> {
     bench.on_source(&TABLES).await?;
     bench.settle(&run).await?;
     run.drain().await?;
-    let load = Load::start(&bench);
+    let load = start_writer(&bench);
     for round in 0..10 {
         let run = bench.begin().await?;
         // the test needs a random time for the end, so it sleeps
@@ -127,13 +96,13 @@ async fn owners_come_and_go_under_load(bench: Bench) -> Result<()> {
             }
             _ => {
                 let successor = bench.begin().await?;
-                load.more(20).await?;
+                load.go_on(20).await?;
                 ensure!(matches!(run.end().await?, UnitEnd::Fenced), "the old owner is fenced");
                 successor.kill().await?;
             }
         }
     }
-    load.end().await?;
+    load.stop().await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
@@ -183,21 +152,21 @@ async fn servers_come_and_go_under_load(mut bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.on_source(&TABLES).await?;
     bench.settle(&run).await?;
-    let load = Load::start(&bench);
-    load.more(50).await?;
+    let load = start_writer(&bench);
+    load.go_on(50).await?;
     proxy.play("COMMIT", [Loss::Answer, Loss::Pass, Loss::Pass, Loss::Statement, Loss::Pass, Loss::Answer]);
-    load.more(100).await?;
+    load.go_on(100).await?;
     bench.catch_up(&run).await?;
     kill_appliers(&bench).await?;
-    load.more(100).await?;
+    load.go_on(100).await?;
     bench.catch_up(&run).await?;
     bench.target.kill();
     bench.target.start_again().await?;
-    load.more(100).await?;
+    load.go_on(100).await?;
     bench.catch_up(&run).await?;
     bench.source.restart().await?;
-    load.more(50).await?;
-    load.end().await?;
+    load.go_on(50).await?;
+    load.stop().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await?;
     bench.same(&["app"]).await

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    Server, ServerKind, ServerOptions, Version, contents,
+    Server, ServerKind, ServerOptions, Version, config_text, contents,
     pair::end_of_log,
     subtask::{Run, Subtask},
 };
@@ -62,20 +62,20 @@ impl Group {
         };
         let instance = |n| format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log]}}");
         let task = format!(
-            "name: t\ntask-mode: all\nshard-mode: {}\nonline-ddl: true\n\
-             target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
+            "{}shard-mode: {}\nonline-ddl: true\n\
              mysql-instances: [{}, {}]\nblock-allow-list: {{b: {{do-dbs: [app]}}}}\nroutes: {{{}, {}}}\n",
+            config_text::task_head("t", "all", &config_text::database(self.target.port())),
             self.mode,
-            self.target.port(),
             instance(0),
             instance(1),
             route("orders"),
             route("log"),
         );
         // One source is read by GTID, the other by position.
-        let (port, has_gtid) = (self.sources[source].port(), source == 0);
-        let from = format!(
-            "source-id: s{source}\nenable-gtid: {has_gtid}\nfrom: {{host: 127.0.0.1, port: {port}, user: dm, password: dm}}\n"
+        let from = config_text::source(
+            &format!("s{source}"),
+            &config_text::database(self.sources[source].port()),
+            source == 0,
         );
         Subtask::new(task, from).run(self.next_number())
     }
