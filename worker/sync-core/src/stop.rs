@@ -5,7 +5,7 @@
 use dm_ddl::translate::Refusal;
 use dm_fence::SequenceNumber;
 use dm_model::{
-    Location, TableName,
+    BinlogPosition, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 
@@ -353,6 +353,11 @@ impl Coded for Error {
 }
 
 impl RunError {
+    /// Where the DDL begins that `binlog skip` and `binlog replace` can resolve.
+    pub fn ddl_position(&self) -> Option<BinlogPosition> {
+        self.ddl.as_ref().and(self.start.as_ref()).map(|start| start.position.clone())
+    }
+
     /// An error of the event at `span`.
     pub fn at(error: &Error, span: EventSpan) -> Self {
         Self::of_report(Report::of(error, Retry::Never), span)

@@ -2,6 +2,7 @@
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 use dm_mysql::error_number;
+use dm_sync_core::reconnect::DisconnectCause;
 
 const GET_EVENT: Code = Code::new(
     36069,
@@ -14,6 +15,15 @@ const GET_EVENT: Code = Code::new(
 /// An error about the log itself.
 pub fn failed(message: &str, cause: String, retry: Retry) -> Report {
     Report::new(GET_EVENT, retry, message).with_cause(cause)
+}
+
+/// What the error with which the reader of the log has ended is about.
+pub fn disconnect_cause(report: &Report) -> DisconnectCause {
+    if report.code == dm_mysql::gtid_check::MISSING.number {
+        DisconnectCause::Contents
+    } else {
+        DisconnectCause::Connection
+    }
 }
 
 /// An error of the connection on which the log is read.

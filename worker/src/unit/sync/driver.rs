@@ -53,7 +53,7 @@ use crate::unit::{
     end::{Failure, Leave, Stop, UnitEnd},
     ownership::Ownership,
     source::{
-        Source, gtid_check,
+        Source,
         log::{self, FromSource},
         log_error,
     },
@@ -317,12 +317,8 @@ impl Driver {
         }
         self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
         handled.map_err(|stop| {
-            if !stop.tables.is_empty() {
-                self.refused =
-                    Some((stop.tables, if stop.ddl.is_some() { RefusalKind::Ddl } else { RefusalKind::Row }));
-            }
-            let ddl_at = stop.ddl.is_some().then(|| stop.start.map(|start| start.position)).flatten();
-            Failure { report: stop.report, ddl_at }.into()
+            self.refused = stop.refusal().or(self.refused.take());
+            Failure { ddl_at: stop.ddl_position(), report: stop.report }.into()
         })
     }
 
@@ -397,8 +393,8 @@ impl Driver {
                 fed
             }
             FromSource::Ended(report) => {
-                let lacks = report.code == gtid_check::MISSING.number;
-                self.on_broken(report, if lacks { DisconnectCause::Contents } else { DisconnectCause::Connection })
+                let cause = log_error::disconnect_cause(&report);
+                self.on_broken(report, cause)
             }
         }
     }

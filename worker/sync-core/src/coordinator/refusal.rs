@@ -6,7 +6,7 @@ use dm_fence::StreamId;
 use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
-use crate::table_stream::TableState;
+use crate::{stop::RunError, table_stream::TableState};
 
 /// How often a stream begins again for one table, to read the structure of a target that others change.
 const MAX_RESTARTS: u32 = 3;
@@ -56,6 +56,14 @@ impl Retries {
     /// A clock that was set back ends the wait.
     pub(super) fn is_due(&self, now: UnixMillis) -> bool {
         !(self.wait.0..self.wait.1).contains(&now)
+    }
+}
+
+impl RunError {
+    /// The tables without which the stream could go on, and what of them was refused.
+    pub fn refusal(&self) -> Option<(Vec<TableName>, RefusalKind)> {
+        let kind = if self.ddl.is_some() { RefusalKind::Ddl } else { RefusalKind::Row };
+        (!self.tables.is_empty()).then(|| (self.tables.clone(), kind))
     }
 }
 
