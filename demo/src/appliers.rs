@@ -42,7 +42,7 @@ pub async fn wait_flow(place: &Place, calm: Duration) -> Result<()> {
     let mut conn = shop::connect(place.target().root_opts()).await?;
     let mut before = Vec::new();
     for shop in &SHOPS {
-        before.push(read(&mut conn, shop.source_id).await?.map_or(0, |appliers| appliers.low));
+        before.push(read(&mut conn, shop.source_id).await?.map_or(0, |appliers| appliers.low_watermark));
     }
     let begun = std::time::Instant::now();
     let conn = tokio::sync::Mutex::new(conn);
@@ -50,7 +50,7 @@ pub async fn wait_flow(place: &Place, calm: Duration) -> Result<()> {
         let mut conn = conn.lock().await;
         let mut flows = begun.elapsed() >= calm;
         for (shop, before) in SHOPS.iter().zip(&before) {
-            flows &= read(&mut conn, shop.source_id).await?.is_some_and(|appliers| appliers.low > *before);
+            flows &= read(&mut conn, shop.source_id).await?.is_some_and(|appliers| appliers.low_watermark > *before);
         }
         Ok(flows.then_some(()))
     })

@@ -42,7 +42,7 @@ async fn put_task(masters: &Masters, source_id: &str) {
         task: TaskName::parse("t").unwrap(),
         config: ConfigText::new("name: t\n"),
         subtasks: vec![NewSubtask::new(source(source_id))],
-        wanted: DesiredStage::Running,
+        desired_stage: DesiredStage::Running,
         sharding: None,
     };
     masters.propose(Command::CreateTask(create)).await;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Call it when the target has all that the sources have ([`Tail::Settled`]) or at any moment when nothing is being written to any
-//! of the servers ([`Tail::Open`]: units may still be missing at the end). The servers may run or be stopped, but the target has to
+//! of the servers ([`Tail::Open`]: transactions may still be missing at the end). The servers may run or be stopped, but the target has to
 //! answer: its keys are asked for. It needs the target's binlog from before the task's first takeover, and each source's from where
 //! replication began, or from the beginning to have copied rows confirmed. It does not follow a source that moved to another server.
 //! Nothing here decodes a binlog.

@@ -14,13 +14,13 @@ pub struct Appliers {
     pub epoch: u64,
     /// Transactions of all appliers.
     pub n_transactions: u64,
-    /// Units that are committed up to here.
-    pub low: u64,
+    /// All transactions up to this sequence number are committed.
+    pub low_watermark: u64,
     pub low_watermark_file: String,
     pub low_watermark_offset: u64,
 }
 
-/// Epoch, transactions, low, and where low is; NULL without a row.
+/// Epoch, transactions, the low watermark and its place; NULL without a row.
 type Columns = (Option<u64>, Option<f64>, Option<u64>, Option<String>, Option<u64>);
 
 /// `None`: the subtask has not come to the target yet.
@@ -43,13 +43,13 @@ pub async fn read(conn: &mut Conn, task: &str, source: &str) -> Result<Option<Ap
         answer => answer?,
     };
     let Some(row) = row else { return Ok(None) };
-    let (epoch, seq, low, low_watermark_file, low_watermark_offset) =
+    let (epoch, row_versions, low_watermark, low_watermark_file, low_watermark_offset) =
         mysql_async::from_row_opt::<Columns>(row).ok().context("read progress rows")?;
     let Some(epoch) = epoch else { return Ok(None) };
     Ok(Some(Appliers {
         epoch,
-        n_transactions: seq.unwrap_or_default() as u64,
-        low: low.unwrap_or_default(),
+        n_transactions: row_versions.unwrap_or_default() as u64,
+        low_watermark: low_watermark.unwrap_or_default(),
         low_watermark_file: low_watermark_file.unwrap_or_default(),
         low_watermark_offset: low_watermark_offset.unwrap_or_default(),
     }))

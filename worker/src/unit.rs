@@ -24,7 +24,7 @@ use dm_model::{ClusterId, Stage, SubtaskId};
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
-pub use self::end::{Failure, Leave, Stop, UnitEnd};
+pub use self::end::{EarlyEnd, Failure, Stop, UnitEnd};
 use self::{config::ResolvedSubtask, ownership::Ownership};
 use crate::{
     assignment::{Assignment, PasswordKey},
@@ -75,8 +75,8 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
     loop {
         let begun = Instant::now();
         match run_ownership(&context, &resolved, &stop).await {
-            Ok(end) | Err(Leave::End(end)) => return end,
-            Err(Leave::TakeOverAgain(report)) => {
+            Ok(end) | Err(EarlyEnd::End(end)) => return end,
+            Err(EarlyEnd::TakeOverAgain(report)) => {
                 n_lost = lost_in_a_row(n_lost, begun.elapsed());
                 if n_lost >= MAX_LOST {
                     return UnitEnd::Failed(Failure::new(report));
@@ -96,7 +96,7 @@ fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
     if lived >= STEADY { 1 } else { n_before + 1 }
 }
 
-async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, Leave> {
+async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
     let ownership = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
@@ -118,7 +118,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     ended
 }
 
-async fn run_units(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, Leave> {
+async fn run_units(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
     for unit in units(ownership.config.mode) {
         match unit {
             Unit::Copy => Box::pin(snapshot::run(&mut ownership, stop)).await?,

@@ -129,13 +129,16 @@ impl Deployment {
         let conn = tokio::sync::Mutex::new(self.target().await?);
         let mut before = BTreeMap::new();
         for id in SOURCES {
-            before.insert(id, self.appliers(&mut *conn.lock().await, id).await?.map_or(0, |appliers| appliers.low));
+            before.insert(
+                id,
+                self.appliers(&mut *conn.lock().await, id).await?.map_or(0, |appliers| appliers.low_watermark),
+            );
         }
         wait::until("changes of both sources in the target", RECOVERY_LIMIT, || async {
             let mut conn = conn.lock().await;
             let mut flows = true;
             for (id, before) in &before {
-                flows &= self.appliers(&mut conn, id).await?.is_some_and(|appliers| appliers.low > *before);
+                flows &= self.appliers(&mut conn, id).await?.is_some_and(|appliers| appliers.low_watermark > *before);
             }
             Ok(flows.then_some(()))
         })

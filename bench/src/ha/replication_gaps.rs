@@ -39,7 +39,9 @@ impl Flow {
             let looking = tokio::spawn(async move {
                 let mut low = 0;
                 while !is_over.load(Ordering::Relaxed) {
-                    let now = progress_rows::read(&mut conn, TASK, source).await?.map_or(0, |appliers| appliers.low);
+                    let now = progress_rows::read(&mut conn, TASK, source)
+                        .await?
+                        .map_or(0, |appliers| appliers.low_watermark);
                     if now > low
                         && let Ok(mut seen) = seen.lock()
                     {

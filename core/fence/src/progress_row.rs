@@ -131,7 +131,7 @@ pub struct FenceUpdate {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum AdvanceError {
     #[error("watermark {wanted} is below the row's {held}")]
-    LowRegressed { held: SequenceNumber, wanted: SequenceNumber },
+    WatermarkRegressed { held: SequenceNumber, wanted: SequenceNumber },
     #[error("transaction {transaction} is committed already")]
     AlreadyDone { transaction: SequenceNumber },
     #[error("the committed-above set takes {n_bytes} bytes, the column holds {}", CommittedAbove::MAX_BYTES)]
@@ -176,7 +176,7 @@ impl ProgressRow {
             src_ts,
         } = progress;
         if low_watermark < self.low_watermark {
-            return Err(AdvanceError::LowRegressed { held: self.low_watermark, wanted: low_watermark });
+            return Err(AdvanceError::WatermarkRegressed { held: self.low_watermark, wanted: low_watermark });
         }
         let mut committed_above = acknowledged;
         committed_above.union(&self.committed_above);

@@ -54,7 +54,7 @@ pub struct LockView {
     /// One sentence that says what the lock waits for.
     pub reason: String,
     /// What ends the wait, if the shards do not.
-    pub way_out: Unlock,
+    pub workaround: Unlock,
 }
 
 /// An operator's decision about a lock.

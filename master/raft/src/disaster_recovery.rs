@@ -240,8 +240,9 @@ fn renewed(
     renewal: &Renewal,
     now: UnixMillis,
 ) -> Result<Renewed, BackupError> {
-    let running =
-        |state: &State| state.subtasks().filter(|one| one.wanted == dm_state::record::DesiredStage::Running).count();
+    let running = |state: &State| {
+        state.subtasks().filter(|one| one.desired_stage == dm_state::record::DesiredStage::Running).count()
+    };
     let n_running = running(&state);
     if renewal.min_incarnation > MAX_INCARNATION.0 {
         return Err(BackupError::Incarnation(dm_state::Rejection::IncarnationsUsedUp));

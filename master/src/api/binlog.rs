@@ -95,8 +95,11 @@ async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogP
     if position.is_some_and(|position| current_error(leading, &state, id).as_ref() != Ok(position)) {
         return Ok(String::new());
     }
-    let command =
-        SetDesiredStage { task: id.task.clone(), sources: vec![id.source.clone()], wanted: DesiredStage::Running };
+    let command = SetDesiredStage {
+        task: id.task.clone(),
+        sources: vec![id.source.clone()],
+        desired_stage: DesiredStage::Running,
+    };
     leading.propose(Command::SetDesiredStage(command)).await.map_err(|error| error.text())?;
     Ok(String::new())
 }

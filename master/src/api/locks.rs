@@ -61,7 +61,7 @@ fn message(task: &TaskName, mode: Mode, lock: &LockView, missing: Vec<pb::Missin
         .map(|owner| lock.arrived.iter().find(|shard| shard.source == *owner).map_or_else(|| owner.to_string(), name));
     let since = lock.since.and_then(|since| Timestamp::from_second(since.0 / 1_000).ok());
     pb::DdlLock {
-        command: unlock::command(&id, &lock.way_out),
+        command: unlock::command(&id, &lock.workaround),
         id,
         task: task.to_string(),
         mode: mode.to_owned(),

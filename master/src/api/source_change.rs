@@ -71,7 +71,7 @@ pub(super) async fn without_gtids(context: &Context, state: &State, source: &Sou
             let mut conn = target.connector().connect().await?;
             let stays = match source_position::resume(&mut conn, &target).await? {
                 Some(resume) if resume.location.gtid.is_none() => {
-                    subtask.wanted != DesiredStage::Running
+                    subtask.desired_stage != DesiredStage::Running
                         || !source_position::is_all_progress(&mut conn, &target, &resume).await?
                 }
                 Some(_) | None => false,

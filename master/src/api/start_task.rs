@@ -182,7 +182,7 @@ async fn try_start(
             .iter()
             .map(|id| NewSubtask { source: id.source.clone(), start: start.clone(), take_over: request.take_over })
             .collect(),
-        wanted: DesiredStage::Running,
+        desired_stage: DesiredStage::Running,
         sharding: sharding(&parsed.task),
     };
     let done = leading.propose(Command::CreateTask(create)).await?;
@@ -356,7 +356,7 @@ mod tests {
             task: TaskName::parse("t").unwrap(),
             config: ConfigText::new(""),
             subtasks: vec![NewSubtask::new(source("a"))],
-            wanted: DesiredStage::Running,
+            desired_stage: DesiredStage::Running,
             sharding: None,
         };
         let commands = [

@@ -175,7 +175,7 @@ pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Repo
     }
     let stage = state.shown_stage(&subtask.id).unwrap_or(dm_model::Stage::New);
     let unit = subtask.progress.as_ref().map_or(pb::UnitType::InvalidUnit, |progress| progress.unit.into());
-    let result = match subtask.wanted {
+    let result = match subtask.desired_stage {
         DesiredStage::Paused => Some(pb::ProcessResult::canceled()),
         DesiredStage::Running | DesiredStage::Stopped => None,
     };
@@ -287,7 +287,7 @@ mod tests {
                 task,
                 config: ConfigText::new("name: t"),
                 subtasks: vec![NewSubtask::new(SourceId::parse("s").unwrap())],
-                wanted: DesiredStage::Running,
+                desired_stage: DesiredStage::Running,
                 sharding: None,
             }),
         ]);

@@ -142,9 +142,9 @@ async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -
         let put = PutTableCommands { subtask: id.clone(), commands: vec![command.clone()] };
         leading.propose(Command::PutTableCommands(put)).await?;
         info!(subtask = %id, table = %command.table, action = ?command.action, "table command stored");
-        let wanted = DesiredStage::Running;
-        if leading.cluster.local().subtask(id).is_some_and(|subtask| subtask.wanted == wanted) {
-            let resume = SetDesiredStage { task: id.task.clone(), sources: vec![id.source.clone()], wanted };
+        let desired_stage = DesiredStage::Running;
+        if leading.cluster.local().subtask(id).is_some_and(|subtask| subtask.desired_stage == desired_stage) {
+            let resume = SetDesiredStage { task: id.task.clone(), sources: vec![id.source.clone()], desired_stage };
             leading.propose(Command::SetDesiredStage(resume)).await?;
             running.push(id);
         }

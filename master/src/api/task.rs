@@ -46,7 +46,7 @@ async fn carry_out(
     task: &TaskName,
     request: &pb::OperateTaskRequest,
 ) -> Result<Option<Vec<pb::CommonWorkerResponse>>, Error> {
-    let wanted = match op {
+    let desired_stage = match op {
         TaskOp::Stop | TaskOp::Delete => DesiredStage::Stopped,
         TaskOp::Pause => DesiredStage::Paused,
         TaskOp::Resume => DesiredStage::Running,
@@ -61,10 +61,10 @@ async fn carry_out(
         .propose(Command::SetDesiredStage(SetDesiredStage {
             task: task.clone(),
             sources: ids.iter().map(|id| id.source.clone()).collect(),
-            wanted,
+            desired_stage,
         }))
         .await?;
-    let elements = match wanted {
+    let elements = match desired_stage {
         DesiredStage::Running => {
             let outcomes = wait::until(leading, &ids, done.revision, Goal::Running).await;
             wait::elements(&leading.cluster.local(), outcomes)

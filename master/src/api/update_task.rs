@@ -143,7 +143,9 @@ async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
 pub(super) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revision: Revision) -> String {
     let state = leading.cluster.local();
     let is_wanted = |id: &&SubtaskId| {
-        state.subtask(id).is_some_and(|subtask| subtask.wanted == DesiredStage::Running && subtask.owner.is_some())
+        state
+            .subtask(id)
+            .is_some_and(|subtask| subtask.desired_stage == DesiredStage::Running && subtask.owner.is_some())
     };
     let wanted: Vec<SubtaskId> = ids.iter().filter(is_wanted).cloned().collect();
     let outcomes = wait::until(leading, &wanted, revision, Goal::Running).await;
@@ -192,7 +194,7 @@ enum SubtaskPhase {
 impl SubtaskPhase {
     fn of(subtask: &Subtask, config: &SubtaskConfig) -> Self {
         let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
-        match (replicates || !config.mode.has_load(), subtask.wanted) {
+        match (replicates || !config.mode.has_load(), subtask.desired_stage) {
             (false, _) => Self::Copying,
             (true, DesiredStage::Running) => Self::Replicating,
             (true, DesiredStage::Paused | DesiredStage::Stopped) => Self::Paused,

@@ -170,7 +170,7 @@ mod tests {
             created: Revision(1),
             config: ConfigText::default(),
             config_revision: Revision(1),
-            wanted: DesiredStage::Paused,
+            desired_stage: DesiredStage::Paused,
             desired_revision: ASKED,
             owner: owner.map(|epoch| OwnershipRecord { epoch: Epoch(epoch), session: SessionId(3) }),
             last_epoch: Epoch(10),

@@ -19,7 +19,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     let (mut subtasks, mut ending) = (Vec::new(), Vec::new());
     for assignment in state.assignment_for(session) {
         for (epoch, subtask) in &assignment.owned {
-            if assignment.draining || subtask.finished || subtask.wanted == DesiredStage::Stopped {
+            if assignment.draining || subtask.finished || subtask.desired_stage == DesiredStage::Stopped {
                 ending.push(wire::Ending {
                     task: subtask.id.task.to_string(),
                     source: subtask.id.source.to_string(),
@@ -31,7 +31,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 task: subtask.id.task.to_string(),
                 source: subtask.id.source.to_string(),
                 epoch: epoch.0,
-                desired_stage: pb::Stage::from(subtask.wanted.stage()).into(),
+                desired_stage: pb::Stage::from(subtask.desired_stage.stage()).into(),
                 desired_revision: subtask.desired_revision.0,
                 task_yaml: subtask.config.as_str().to_owned(),
                 source_yaml: assignment.source.config.as_str().to_owned(),

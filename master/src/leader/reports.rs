@@ -99,7 +99,7 @@ fn releases(
     let mut releases = Vec::new();
     for assignment in state.assignment_for(session) {
         for (epoch, subtask) in &assignment.owned {
-            let told_at = match (assignment.draining, subtask.wanted) {
+            let told_at = match (assignment.draining, subtask.desired_stage) {
                 (true, _) => told_to_drain.get(&assignment.source.id).copied(),
                 (false, DesiredStage::Stopped) => Some(subtask.desired_revision.0),
                 (false, DesiredStage::Running | DesiredStage::Paused) => None,

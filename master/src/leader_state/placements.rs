@@ -100,7 +100,7 @@ pub fn unsettled(state: &State, statuses: &Statuses) -> BTreeSet<SourceId> {
             let latest = statuses.latest(&subtask.id).map(|latest| latest.report);
             let report = latest.filter(|report| subtask.owner.is_some_and(|owner| owner.epoch == report.epoch));
             !subtask.finished
-                && subtask.wanted != DesiredStage::Stopped
+                && subtask.desired_stage != DesiredStage::Stopped
                 && report.is_none_or(|report| !is_settled(&report))
         })
         .map(|subtask| subtask.id.source.clone())

@@ -49,7 +49,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
         Some(_) | None => Epoch(c as u64),
     };
     let id = subtask(a, b);
-    let wanted = DesiredStage::ALL[c % 3];
+    let desired_stage = DesiredStage::ALL[c % 3];
     let at = if c == 0 {
         OperatorAt::CurrentError
     } else {
@@ -95,7 +95,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             task: task(a),
             config: ConfigText::new("y"),
             subtasks: (0..=b).map(|n| NewSubtask::new(source(n))).collect(),
-            wanted,
+            desired_stage,
             sharding: None,
         }),
         18 => Command::UpdateTask(UpdateTask {
@@ -106,7 +106,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             added: [].into(),
         }),
         19 => Command::DeleteSubtasks(DeleteSubtasks { task: task(a), sources: vec![source(b)] }),
-        20 | 21 => Command::SetDesiredStage(SetDesiredStage { task: task(a), sources: vec![], wanted }),
+        20 | 21 => Command::SetDesiredStage(SetDesiredStage { task: task(a), sources: vec![], desired_stage }),
         22 => Command::ClearStartTime(ClearStartTime { epoch: epoch(&id), subtask: id }),
         23..=26 => {
             let placed = state.source(&source(a)).and_then(|source| source.placement.as_ref());
@@ -313,7 +313,7 @@ proptest! {
     }
 
     #[test]
-    fn a_subtask_has_one_owner_and_a_source_one_carrier(seeds in seeds()) {
+    fn a_subtask_has_one_owner_and_a_source_one_worker(seeds in seeds()) {
         run(&seeds, |_, after, _, _| {
             let mut owned = BTreeSet::new();
             for session in after.sessions() {

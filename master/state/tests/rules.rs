@@ -87,19 +87,25 @@ fn put_source(n: usize, expect: Expect) -> Command {
     Command::PutSource(PutSource { source: source(n), config: ConfigText::new("text"), expect })
 }
 
-fn create(t: usize, sources: &[usize], wanted: DesiredStage) -> Command {
+fn create(t: usize, sources: &[usize], desired_stage: DesiredStage) -> Command {
     let start = Some(StartArguments { start_time: Some("2026-01-02 03:04:05".into()), safe_mode_duration: None });
     let subtasks =
         sources.iter().map(|s| NewSubtask { source: source(*s), start: start.clone(), take_over: false }).collect();
-    Command::CreateTask(CreateTask { task: task(t), config: ConfigText::new("task"), subtasks, wanted, sharding: None })
+    Command::CreateTask(CreateTask {
+        task: task(t),
+        config: ConfigText::new("task"),
+        subtasks,
+        desired_stage,
+        sharding: None,
+    })
 }
 
 fn assign(s: usize, session: SessionId, expect: Option<SessionId>) -> Command {
     Command::Assign(Assign { source: source(s), session, expect })
 }
 
-fn wanted(t: usize, wanted: DesiredStage) -> Command {
-    Command::SetDesiredStage(SetDesiredStage { task: task(t), sources: vec![], wanted })
+fn desired_stage(t: usize, desired_stage: DesiredStage) -> Command {
+    Command::SetDesiredStage(SetDesiredStage { task: task(t), sources: vec![], desired_stage })
 }
 
 fn report(s: usize, epoch: u64, unit: u64, finished: bool) -> Command {
@@ -290,7 +296,7 @@ fn a_resume_of_a_running_subtask_is_seen_by_its_revision() {
     let mut world = World::new();
     world.ok(create(1, &[1], DesiredStage::Running));
     let before = world.state.subtask(&subtask(1, 1)).unwrap().desired_revision;
-    let applied = world.apply(wanted(1, DesiredStage::Running));
+    let applied = world.apply(desired_stage(1, DesiredStage::Running));
     assert!(world.state.subtask(&subtask(1, 1)).unwrap().desired_revision > before);
     assert!(applied.touched.subtasks.contains(&subtask(1, 1)));
 }
@@ -301,7 +307,7 @@ fn a_stopped_subtask_gets_no_token_until_it_is_wanted_again() {
     world.ok(create(1, &[1], DesiredStage::Stopped));
     world.ok(assign(1, W1, None));
     assert_eq!(world.epoch(1, 1), None);
-    world.ok(wanted(1, DesiredStage::Paused));
+    world.ok(desired_stage(1, DesiredStage::Paused));
     assert_eq!(world.epoch(1, 1), Some(world.index));
 }
 
@@ -326,7 +332,7 @@ fn a_source_on_the_move_gives_no_new_tokens_where_it_is() {
     world.ok(Command::BeginMove(BeginMove { source: source(1), to: Some(worker(2)) }));
     assert!(world.state.assignment_for(W1)[0].draining);
     world.ok(Command::Release(Release { subtask: subtask(1, 1), epoch }));
-    world.ok(wanted(1, DesiredStage::Running));
+    world.ok(desired_stage(1, DesiredStage::Running));
     assert_eq!(world.epoch(1, 1), None);
     world.ok(assign(1, W2, Some(W1)));
     assert_eq!(world.epoch(1, 1), Some(world.index));
@@ -372,7 +378,7 @@ fn a_restore_pauses_tasks_and_ends_sessions() {
     world.ok(assign(1, W1, None));
     world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: dm_state::apply::member::RestoredTasks::Pause }));
     assert_eq!(world.state.sessions().len(), 0);
-    assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().wanted, DesiredStage::Paused);
+    assert_eq!(world.state.subtask(&subtask(1, 1)).unwrap().desired_stage, DesiredStage::Paused);
 }
 
 #[test]
@@ -439,7 +445,7 @@ fn a_new_text_gives_owners_new_epochs_where_they_are() {
         let subtask = world.state.subtask(&subtask(1, 1)).unwrap();
         assert_eq!(subtask.owner, Some(OwnershipRecord { epoch: Epoch(world.index), session: W1 }));
         assert_eq!((subtask.unfenced, subtask.desired_revision), (Some(Epoch(before)), Revision(world.index)));
-        assert_eq!((subtask.config.as_str(), subtask.wanted), ("new", DesiredStage::Running));
+        assert_eq!((subtask.config.as_str(), subtask.desired_stage), ("new", DesiredStage::Running));
         before = world.index;
     }
 }
@@ -453,7 +459,7 @@ fn a_take_over_is_allowed_until_the_target_is_ours() {
         task: task(1),
         config: ConfigText::default(),
         subtasks: vec![new],
-        wanted: DesiredStage::Running,
+        desired_stage: DesiredStage::Running,
         sharding: None,
     };
     world.ok(Command::CreateTask(create));

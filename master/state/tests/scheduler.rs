@@ -36,7 +36,7 @@ impl Cluster {
                 task: task(0),
                 config: ConfigText::default(),
                 subtasks: vec![NewSubtask::new(source(n))],
-                wanted: DesiredStage::Running,
+                desired_stage: DesiredStage::Running,
                 sharding: None,
             }));
         }

@@ -77,7 +77,7 @@ fn condition(translator: &Translator, create: &str, alter: &str) -> Result<Strin
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_doubtful_value_stops_the_task_and_both_ways_out_work() -> Result<()> {
+async fn a_doubtful_value_stops_the_task_and_both_workarounds_work() -> Result<()> {
     stop_and_go_on(Version::MARIADB_10_11, "TIME_ROUND_FRACTIONAL").await?;
     stop_and_go_on(Version::MYSQL_9_7, "STRICT_TRANS_TABLES").await?;
     dm_tests::require_tidb!();

@@ -6,7 +6,7 @@ use dm_sync_core::chunk::table_filter::TableFilter;
 use dm_tests::ServerKind;
 use dm_worker::{
     status::UnitView,
-    unit::{Leave, UnitEnd},
+    unit::{EarlyEnd, UnitEnd},
 };
 use mysql_async::prelude::Queryable;
 
@@ -112,7 +112,7 @@ async fn goes_on_inside_a_chunk_after_a_kill(kind: ServerKind) -> Result<()> {
     let run = bench.begin(1).await?;
     bench.half_copied().await?;
     run.stop.kill.cancel();
-    ensure!(matches!(run.ended.await?, Err(Leave::End(UnitEnd::Drained))));
+    ensure!(matches!(run.ended.await?, Err(EarlyEnd::End(UnitEnd::Drained))));
     obstacle.disconnect().await?;
     let half = bench.number("SELECT COUNT(*) FROM dst.big").await?;
     ensure!((1..60_000).contains(&half), "{half} rows");
@@ -154,7 +154,7 @@ async fn an_earlier_owner_is_fenced(kind: ServerKind) -> Result<()> {
     let second = bench.begin(2).await?;
     obstacle.disconnect().await?;
     let end = first.ended.await?;
-    ensure!(matches!(end, Err(Leave::End(UnitEnd::Fenced))), "{end:?}");
+    ensure!(matches!(end, Err(EarlyEnd::End(UnitEnd::Fenced))), "{end:?}");
     second.ended.await?.map_err(|leave| anyhow::anyhow!("{leave:?}"))?;
     bench.same(&["big"]).await
 }
@@ -188,7 +188,7 @@ async fn an_interrupted_keyless_table_is_emptied_and_copied_again() -> Result<()
     wait_until(|| async { Ok(bench.number(copying).await? > 0) }).await?;
     run.stop.drain.cancel();
     let end = run.ended.await?;
-    ensure!(matches!(end, Err(Leave::End(UnitEnd::Drained)) | Ok(_)), "{end:?}");
+    ensure!(matches!(end, Err(EarlyEnd::End(UnitEnd::Drained)) | Ok(_)), "{end:?}");
     bench.copy(2).await?;
     let counted = "SELECT COUNT(*) FROM (SELECT a, v, COUNT(*) n FROM src.bag GROUP BY a, v) s \
                    LEFT JOIN (SELECT a, v, COUNT(*) n FROM dst.bag GROUP BY a, v) d USING (a, v, n) WHERE d.n IS NULL";
@@ -225,7 +225,7 @@ async fn refuses_targets_that_cannot_roll_back_and_says_what_the_target_refused(
         ])
         .await?;
     let end = bench.begin(1).await?.ended.await?;
-    let Err(Leave::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
+    let Err(EarlyEnd::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
     ensure!(failure.report.code == 60051, "{failure:?}");
     bench
         .run_sql(&[
@@ -235,7 +235,7 @@ async fn refuses_targets_that_cannot_roll_back_and_says_what_the_target_refused(
         ])
         .await?;
     let end = bench.begin(2).await?.ended.await?;
-    let Err(Leave::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
+    let Err(EarlyEnd::End(UnitEnd::Failed(failure))) = end else { bail!("{end:?}") };
     ensure!(failure.report.code == 60050 && failure.report.message.contains("chunk 0 of `src`.`t`"), "{failure:?}");
     ensure!(!format!("{failure:?}").contains("4711"), "{failure:?}");
     Ok(())

@@ -11,7 +11,7 @@ use dm_worker::{
     assignment::{Assignment, PasswordKey},
     status::Board,
     unit::{
-        Leave, Stop, UnitContext,
+        EarlyEnd, Stop, UnitContext,
         config::ResolvedSubtask,
         ownership::{FullCopy, Ownership},
         snapshot,
@@ -33,7 +33,7 @@ pub(crate) struct Bench {
 /// A run of the copy with its epoch.
 pub(crate) struct Run {
     pub(crate) stop: Stop,
-    pub(crate) ended: JoinHandle<Result<FinishedCopy, Leave>>,
+    pub(crate) ended: JoinHandle<Result<FinishedCopy, EarlyEnd>>,
 }
 
 /// What the copy passes on to replication.

@@ -111,14 +111,14 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     bench.settle_same(&run, &["app"]).await?;
 
     // Both commands end the wait at a DROP DATABASE, also after a failover.
-    for way_out in [TableAction::Resume, TableAction::Copy] {
+    for workaround in [TableAction::Resume, TableAction::Copy] {
         command(&run, "a", TableAction::Suspend).await?;
         script(&bench, "INSERT INTO a VALUES (11); DROP DATABASE app").await?;
         script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
         run.abort().await;
         run = bench.begin().await?;
         until_blocked(&run, "schema is dropped").await?;
-        command(&run, "a", way_out).await?;
+        command(&run, "a", workaround).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
     run.drain().await

@@ -265,14 +265,14 @@ async fn shards_that_were_set_aside_are_copied_when_they_fit() -> Result<()> {
         group.write().await?;
     }
     group.same().await?;
-    Box::pin(refusals_have_a_way_out(&group)).await?;
+    Box::pin(refusals_have_a_workaround(&group)).await?;
     for run in group.runs {
         run.drain().await?;
     }
     Ok(())
 }
 
-async fn refusals_have_a_way_out(group: &Group) -> Result<()> {
+async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
     let (one, two) = (&group.runs[0], &group.runs[1]);
     command(one, "log_0", Copy).await?;
     until_reason(one, "log_0", "no unique key").await?;

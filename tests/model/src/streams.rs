@@ -138,7 +138,7 @@ impl Streams {
                 return self.commit(state, stray, number);
             }
             Action::IdleProgress(stream) => {
-                let run = state.runs[stream].filter(|run| run.low() > state.progress[stream].low)?;
+                let run = state.runs[stream].filter(|run| run.low_watermark() > state.progress[stream].low)?;
                 state.save(stream, &run, 0);
             }
             Action::Tell(stream) => require(state.runs[stream].is_some() && state.tell(stream))?,
@@ -293,7 +293,7 @@ impl Streams {
 
     fn meet(&self, state: &mut State, stream: usize) -> Option<()> {
         let (main, run) = (state.runs[MAIN]?, state.runs[stream].filter(|_| stream != MAIN)?);
-        require(run.low() == run.read || self.is(Mutant::ReturnsUncommitted))?;
+        require(run.low_watermark() == run.read || self.is(Mutant::ReturnsUncommitted))?;
         state.tell(stream);
         let halt = |run: Run, stream| Halt {
             read: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
@@ -440,7 +440,7 @@ impl State {
     /// A commit writes the watermark as it was before it.
     fn save(&mut self, stream: usize, run: &Run, committed: Set) {
         let Progress { low, above } = &mut self.progress[stream];
-        *low = run.low().max(*low);
+        *low = run.low_watermark().max(*low);
         *above = (*above | committed | (up_to(run.read) & !run.uncommitted())) & !up_to(*low);
     }
 }
@@ -465,7 +465,7 @@ impl Run {
         set_of((1..=MAX_NUMBER).filter(|number| self.pending[*number].is_some()))
     }
 
-    fn low(&self) -> u8 {
+    fn low_watermark(&self) -> u8 {
         members(self.uncommitted()).next().map_or(self.read, |first| first as u8 - 1)
     }
 }

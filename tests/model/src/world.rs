@@ -293,7 +293,7 @@ impl Scenario {
     /// exactly-once.md rule 9.
     fn reported_by(&self, running: &Ownership) -> SequenceNumber {
         if self.rules.is(Mutant::ReportsMemory) {
-            running.watermark.low()
+            running.watermark.low_watermark()
         } else {
             running.appliers.reached().low_watermark
         }

@@ -31,8 +31,13 @@ pub async fn run(n_masters: u64) {
     }
     let subtasks = (1..=SOURCES).map(|number| NewSubtask::new(source(number))).collect();
     let task = TaskName::parse("t").expect("invariant: a good name");
-    let create =
-        CreateTask { task, config: ConfigText::new("task"), subtasks, wanted: DesiredStage::Running, sharding: None };
+    let create = CreateTask {
+        task,
+        config: ConfigText::new("task"),
+        subtasks,
+        desired_stage: DesiredStage::Running,
+        sharding: None,
+    };
     insist(n_masters, Command::CreateTask(create)).await;
     while !world::is_calm() {
         sleep(Duration::from_millis(runtime::draw(|rng| rng.between(1_000, 6_000)))).await;

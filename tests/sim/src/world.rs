@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Transactions a source writes in a second.
-const UNITS_PER_SECOND: u64 = 20;
+const TRANSACTIONS_PER_SECOND: u64 = 20;
 /// Runs in a thousand whose target does not let us KILL: only the fence and the server's timeouts stop an old owner.
 const WITHOUT_KILL: u64 = 250;
 
@@ -151,7 +151,7 @@ pub fn key_of(transaction: u64) -> u64 {
 /// How many transactions each source has written by now. It stops when the storm is over, so that everything can come true.
 pub fn transactions_written() -> u64 {
     let time = runtime::world_time().min(with(|world| world.source_ends));
-    u64::try_from(time.as_millis()).unwrap_or(0) * UNITS_PER_SECOND / 1000
+    u64::try_from(time.as_millis()).unwrap_or(0) * TRANSACTIONS_PER_SECOND / 1000
 }
 
 pub fn worker_process(worker: u64) -> Option<ProcessId> {

@@ -63,25 +63,25 @@ impl From<dm_mysql::Error> for Failure {
 
 /// How a unit ends early.
 #[derive(Debug)]
-pub enum Leave {
+pub enum EarlyEnd {
     End(UnitEnd),
     /// What is remembered of the target is not true any more: it has to be taken over again.
     TakeOverAgain(Report),
 }
 
-impl From<Failure> for Leave {
+impl From<Failure> for EarlyEnd {
     fn from(failure: Failure) -> Self {
         Self::End(UnitEnd::Failed(failure))
     }
 }
 
-impl From<Report> for Leave {
+impl From<Report> for EarlyEnd {
     fn from(report: Report) -> Self {
         Failure::new(report).into()
     }
 }
 
-impl From<dm_mysql::Error> for Leave {
+impl From<dm_mysql::Error> for EarlyEnd {
     fn from(error: dm_mysql::Error) -> Self {
         match &error {
             dm_mysql::Error::Takeover(dm_fence::TakeoverError::Superseded { .. }) => Self::End(UnitEnd::Fenced),

@@ -26,7 +26,7 @@ use tracing::info;
 use super::{
     UnitContext,
     config::{ResolvedSubtask, checks_foreign_keys, n_appliers},
-    end::{Failure, Leave},
+    end::{EarlyEnd, Failure},
     source::Source,
     target::{missing_applier, writer::Writer},
 };
@@ -65,7 +65,7 @@ pub struct FullCopy {
 
 impl Ownership {
     /// Connects to both sides and takes the target over. It waits as long as an earlier owner holds its locks.
-    pub async fn begin(context: &UnitContext, resolved: &ResolvedSubtask) -> Result<Self, Leave> {
+    pub async fn begin(context: &UnitContext, resolved: &ResolvedSubtask) -> Result<Self, EarlyEnd> {
         let config = &resolved.config;
         let source = Source::connect(config, &context.cluster_id).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
@@ -133,7 +133,7 @@ impl Ownership {
 }
 /// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
 /// supports.
-async fn inspect_target(target: &FenceTarget) -> Result<Capabilities, Leave> {
+async fn inspect_target(target: &FenceTarget) -> Result<Capabilities, EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     let mut n_tries = 0;

@@ -53,7 +53,7 @@ use self::{
 };
 use super::{
     config::checks_foreign_keys,
-    end::{Failure, Leave, Stop, UnitEnd},
+    end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::{FullCopy, Ownership},
     target::writer::{WriteRefusal, Writer},
 };
@@ -69,10 +69,10 @@ const REPORT_EVERY: Duration = Duration::from_millis(500);
 ///
 /// When it is drained, it ends after the transactions in flight with `UnitEnd::Drained`, and the next run continues.
 /// When it is killed, it drops its connections, and what they had not committed is not in the target.
-pub async fn run(ownership: &mut Ownership, stop: &Stop) -> Result<(), Leave> {
+pub async fn run(ownership: &mut Ownership, stop: &Stop) -> Result<(), EarlyEnd> {
     let (copy, rows) = tokio::select! {
         biased;
-        () = stop.kill.cancelled() => return Err(Leave::End(UnitEnd::Drained)),
+        () = stop.kill.cancelled() => return Err(EarlyEnd::End(UnitEnd::Drained)),
         copy = SnapshotRun::new(ownership, stop)?.run() => copy?,
     };
     ownership.know_rows(&rows);
@@ -110,7 +110,7 @@ struct Estimated {
 }
 
 impl<'a> SnapshotRun<'a> {
-    fn new(ownership: &'a Ownership, stop: &'a Stop) -> Result<Self, Leave> {
+    fn new(ownership: &'a Ownership, stop: &'a Stop) -> Result<Self, EarlyEnd> {
         let options = CopyOptions::of(&ownership.config)?;
         if !options.ignored.is_empty() {
             warn!(options = ?options.ignored, "extra-args that only concern files are ignored: the copy writes none");
@@ -132,7 +132,7 @@ impl<'a> SnapshotRun<'a> {
     }
 
     /// Returns the progress rows as they are in the target now.
-    async fn run(mut self) -> Result<(FullCopy, Vec<ProgressRow>), Leave> {
+    async fn run(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
         if !self.is_replicating() {
             self.ownership.context.cell.announce(|view| {
                 view.stage = Stage::Running;
@@ -165,7 +165,7 @@ impl<'a> SnapshotRun<'a> {
                 }
             }
             if self.stop.is_requested() {
-                return Err(Leave::End(UnitEnd::Drained));
+                return Err(EarlyEnd::End(UnitEnd::Drained));
             }
         }
         drop(reporter);
@@ -173,7 +173,7 @@ impl<'a> SnapshotRun<'a> {
     }
 
     /// Loads what an earlier owner has stored.
-    async fn load_stored(&mut self) -> Result<(), Leave> {
+    async fn load_stored(&mut self) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
         let chunks = chunk::load(&mut conn, target).await?;
@@ -206,7 +206,7 @@ impl<'a> SnapshotRun<'a> {
         !self.ownership.takeover.taken.resume.location.is_empty() || (!ledger.is_empty() && ledger.is_complete())
     }
 
-    async fn finish(mut self) -> Result<(FullCopy, Vec<ProgressRow>), Leave> {
+    async fn finish(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
         let resume = &self.ownership.takeover.taken.resume;
         let timeline = match self.is_left {
             true => Timeline::default(),
@@ -232,7 +232,7 @@ impl<'a> SnapshotRun<'a> {
             };
             let advanced = writer.advance(progress, &[]).await;
             self.park(writer).await;
-            advanced.map_err(WriteRefusal::into_leave)?;
+            advanced.map_err(WriteRefusal::into_early_end)?;
         }
         let is_fresh = resume.location.is_empty();
         let next = ChangePosition {
@@ -249,7 +249,7 @@ impl<'a> SnapshotRun<'a> {
             // The applier's progress row may have a newer version than we counted; a takeover reads it.
             let report =
                 Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy is complete; its appliers are read anew");
-            return Err(Leave::TakeOverAgain(report));
+            return Err(EarlyEnd::TakeOverAgain(report));
         }
         info!(%location, n_filters = filters.len(), "full copy complete");
         let copied = overlap_filter::Copied { timeline, filters };
@@ -297,10 +297,10 @@ impl<'a> SnapshotRun<'a> {
     }
 
     /// An applier to write with. [`park`](Self::park) takes it back when it has nothing to do.
-    fn writer(&self, index: usize) -> Result<Writer, Leave> {
+    fn writer(&self, index: usize) -> Result<Writer, EarlyEnd> {
         let Some(row) = self.rows.get(index).cloned() else {
             let report = Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the subtask has no progress row");
-            return Err(Leave::TakeOverAgain(report));
+            return Err(EarlyEnd::TakeOverAgain(report));
         };
         Ok(self.ownership.writer(row))
     }

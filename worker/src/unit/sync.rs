@@ -28,13 +28,17 @@ use tracing::info;
 
 use self::{streams::Streams, trailing_copy::TrailingCopy};
 use super::{
-    end::{Leave, Stop, UnitEnd},
+    end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
     table_snapshot::Snapshots,
 };
 
 /// Replicates until it is told to end, or until a person or a takeover is needed.
-pub async fn run(mut ownership: Ownership, snapshots: &'static dyn Snapshots, stop: &Stop) -> Result<UnitEnd, Leave> {
+pub async fn run(
+    mut ownership: Ownership,
+    snapshots: &'static dyn Snapshots,
+    stop: &Stop,
+) -> Result<UnitEnd, EarlyEnd> {
     ownership.context.cell.announce(|view| {
         view.stage = Stage::Running;
         view.unit = Some(UnitKind::Sync);

@@ -10,7 +10,7 @@ use dm_sync_core::chunk::{copy::Copy, timeline::SnapshotPosition};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
-use super::{end::Leave, ownership::Ownership};
+use super::{end::EarlyEnd, ownership::Ownership};
 
 /// Tables as they were a moment ago; `None` for one that is gone.
 pub type SourceTables = BTreeMap<TableName, Option<(TableEntry, Table)>>;
@@ -24,7 +24,7 @@ pub trait Snapshots: Send + Sync {
         &self,
         ownership: Arc<Ownership>,
         tables: SourceTables,
-    ) -> BoxFuture<'static, Result<Box<dyn TableSnapshot>, Leave>>;
+    ) -> BoxFuture<'static, Result<Box<dyn TableSnapshot>, EarlyEnd>>;
 }
 
 /// Some tables of the source at one position of its binlog.
@@ -36,10 +36,10 @@ pub trait TableSnapshot: Send {
         &'a mut self,
         table: &'a TableName,
         target: &'a RouteTarget,
-    ) -> BoxFuture<'a, Result<Table, Leave>>;
+    ) -> BoxFuture<'a, Result<Table, EarlyEnd>>;
 
     /// Sends all rows. Fails if the table was altered since the snapshot.
-    fn read(&mut self, request: RowRequest) -> BoxFuture<'_, Result<(), Leave>>;
+    fn read(&mut self, request: RowRequest) -> BoxFuture<'_, Result<(), EarlyEnd>>;
 }
 
 #[derive(Debug)]

@@ -183,7 +183,7 @@ impl Appliers {
         src_ts: Option<UnixMillis>,
         watermark: &Watermark,
     ) -> Progress {
-        let low_watermark = watermark.low();
+        let low_watermark = watermark.low_watermark();
         let location = watermark.location().clone();
         let numbers = transactions.iter().map(|(transaction, _)| *transaction).collect();
         let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
@@ -227,9 +227,9 @@ impl Appliers {
 
     /// True when the watermark in memory is ahead of everything that was given to appliers.
     pub fn is_behind(&self, watermark: &Watermark) -> bool {
-        self.sent
-            .as_ref()
-            .is_none_or(|sent| sent.low_watermark != watermark.low() || sent.location != *watermark.location())
+        self.sent.as_ref().is_none_or(|sent| {
+            sent.low_watermark != watermark.low_watermark() || sent.location != *watermark.location()
+        })
     }
 
     /// False while no progress row has a location and none is being written.

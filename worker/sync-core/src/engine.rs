@@ -29,7 +29,7 @@ pub use self::{
     look_ahead::{LookAhead, RollbackSearch},
     reader::PrepareSearch,
     status::{AwaitedDdl, Blocked, Counters, Lag, Status},
-    streams::{DdlId, Held},
+    streams::{DdlId, ReaderPause},
 };
 use self::{
     committer::{Committer, IdleProgress},
@@ -146,7 +146,7 @@ impl Engine {
             Input::Arrived { ddl, tables } => self.reader.away.arrive(&ddl, tables),
             Input::MainWatermark(reached) => self.reader.away.main_watermark = Some(reached),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
-            Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low()),
+            Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),
             Input::Drain => self.drain(),
         }
         Ok(())
@@ -182,7 +182,7 @@ impl Engine {
 
     fn stream_started(&mut self, location: &Location, server_uuid: String) -> Result<(), RunError> {
         self.committer.set_server(&server_uuid);
-        let low_watermark = self.committer.watermark().low();
+        let low_watermark = self.committer.watermark().low_watermark();
         self.is_settling |= self.reader.stream_started(location, server_uuid, low_watermark)? == Server::Other;
         Ok(())
     }

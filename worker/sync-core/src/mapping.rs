@@ -33,12 +33,12 @@ pub(crate) struct MappedColumn {
     /// Its name in the target, quoted.
     pub(crate) quoted: String,
     pub(crate) from: ValueOrigin,
-    pub(crate) equality: Equality,
+    pub(crate) equality: ColumnComparison,
 }
 
 /// How a value is compared when a row is found by all its columns.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Equality {
+pub(crate) enum ColumnComparison {
     Plain,
     /// Text that the target does not compare by its bytes.
     Collated,
@@ -48,7 +48,7 @@ pub(crate) enum Equality {
     JsonText,
 }
 
-impl Equality {
+impl ColumnComparison {
     fn of(spec: &Spec<'_>, source: Option<&DataType>, target: &dm_ddl::table::Column) -> Self {
         let is_mariadb = spec.dialect == Dialect::MariaDb;
         if target.data_type == DataType::Json && !is_mariadb {
@@ -127,7 +127,7 @@ impl Mapping {
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Row { column: index, plan },
-                equality: Equality::of(spec, Some(&source.data_type), target),
+                equality: ColumnComparison::of(spec, Some(&source.data_type), target),
             });
         }
         for (name, text) in spec.extracted {
@@ -140,7 +140,7 @@ impl Mapping {
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Constant { literal },
-                equality: Equality::of(spec, None, target),
+                equality: ColumnComparison::of(spec, None, target),
             });
         }
         if columns.is_empty() {

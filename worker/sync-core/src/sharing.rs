@@ -78,17 +78,17 @@ pub type SourceTables = BTreeMap<TableName, bool>;
 pub struct OtherTargets<'a> {
     /// In lower case: the target may ignore case.
     used: BTreeSet<TargetObject>,
-    not_begun: Vec<&'a SourceRules>,
+    not_started: Vec<&'a SourceRules>,
     is_copied: bool,
 }
 
 impl<'a> OtherTargets<'a> {
     /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a full copy.
     pub fn new(others: &'a OtherSources, tables: &BTreeMap<String, SourceTables>, is_copied: bool) -> Self {
-        let (mut used, mut not_begun) = (BTreeSet::new(), Vec::new());
+        let (mut used, mut not_started) = (BTreeSet::new(), Vec::new());
         for rules in others.rules() {
             let Some(tables) = tables.get(rules.source.as_str()) else {
-                not_begun.push(rules);
+                not_started.push(rules);
                 continue;
             };
             for (table, exists) in tables {
@@ -100,7 +100,7 @@ impl<'a> OtherTargets<'a> {
                 }
             }
         }
-        Self { used, not_begun, is_copied }
+        Self { used, not_started, is_copied }
     }
 
     /// Whether another source has a table that goes there.
@@ -123,7 +123,7 @@ impl<'a> OtherTargets<'a> {
                 Reachability::Route => true,
             }
         };
-        self.not_begun.iter().find(|rules| may_share(rules)).map_or(Ok(false), |rules| Err(&rules.source))
+        self.not_started.iter().find(|rules| may_share(rules)).map_or(Ok(false), |rules| Err(&rules.source))
     }
 }
 
@@ -172,10 +172,10 @@ mod tests {
             assert_eq!(begun.share(&object), Ok(is_shared), "{object:?}");
         }
         for is_copied in [false, true] {
-            let not_begun = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
-            assert_eq!(not_begun.share(&table("app", "t")), Err(&two));
-            assert_eq!(not_begun.share(&table("b", "t")), Ok(false));
-            assert_eq!(not_begun.share(&table("c", "t")), if is_copied { Ok(false) } else { Err(&two) });
+            let not_started = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
+            assert_eq!(not_started.share(&table("app", "t")), Err(&two));
+            assert_eq!(not_started.share(&table("b", "t")), Ok(false));
+            assert_eq!(not_started.share(&table("c", "t")), if is_copied { Ok(false) } else { Err(&two) });
         }
     }
 }

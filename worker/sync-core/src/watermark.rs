@@ -108,7 +108,7 @@ impl Watermark {
         Self { low_watermark, location, src_ts, last: low_watermark, pending, committed, gtids }
     }
 
-    pub fn low(&self) -> SequenceNumber {
+    pub fn low_watermark(&self) -> SequenceNumber {
         self.low_watermark
     }
 
@@ -295,9 +295,9 @@ mod tests {
         let b = mark.register(TransactionOutcome::Pending, at(200), Some(UnixMillis(2)));
         mark.register(TransactionOutcome::Committed, at(300), Some(UnixMillis(3)));
         mark.commit(b);
-        assert_eq!((mark.low(), mark.oldest_pending()), (SequenceNumber(10), Some(UnixMillis(1))));
+        assert_eq!((mark.low_watermark(), mark.oldest_pending()), (SequenceNumber(10), Some(UnixMillis(1))));
         mark.commit(a);
-        assert_eq!((mark.low(), mark.location().position.offset), (SequenceNumber(13), 300));
+        assert_eq!((mark.low_watermark(), mark.location().position.offset), (SequenceNumber(13), 300));
         assert!(mark.is_settled());
     }
 
@@ -307,10 +307,10 @@ mod tests {
         let slice = mark.register(TransactionOutcome::Pending, None, None);
         mark.commit(slice);
         mark.pass(BinlogPosition::new("b.000001", 999));
-        assert_eq!((mark.low(), mark.location().position.offset), (SequenceNumber(10), 4));
+        assert_eq!((mark.low_watermark(), mark.location().position.offset), (SequenceNumber(10), 4));
         let last = mark.register(TransactionOutcome::Pending, at(500), None);
         mark.commit(last);
-        assert_eq!((mark.low(), mark.location().position.offset), (SequenceNumber(12), 500));
+        assert_eq!((mark.low_watermark(), mark.location().position.offset), (SequenceNumber(12), 500));
     }
 
     #[test]

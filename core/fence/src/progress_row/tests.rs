@@ -48,7 +48,7 @@ fn a_row_refuses_what_would_double_or_lose_transactions() {
     commit(&mut applier, 2, &[4]);
     assert_eq!(
         applier.advance(progress(1, &[])),
-        Err(AdvanceError::LowRegressed { held: SequenceNumber(2), wanted: SequenceNumber(1) })
+        Err(AdvanceError::WatermarkRegressed { held: SequenceNumber(2), wanted: SequenceNumber(1) })
     );
     assert_eq!(applier.advance(progress(2, &[4])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(4) }));
     assert_eq!(applier.advance(progress(2, &[1])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(1) }));

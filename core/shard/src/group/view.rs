@@ -25,7 +25,7 @@ impl Group {
             view.missing = self.present(task).filter(|it| it.ticket().is_none()).map(|it| it.shard.clone()).collect();
             view.missing_sources = task.silent.iter().cloned().collect();
             view.reason = format!("The lock waits until source `{source}` has reported its shards.");
-            view.way_out = Unlock::SourceGone(source.clone());
+            view.workaround = Unlock::SourceGone(source.clone());
             return (oldest.is_some() || self.running.is_some()).then_some(view);
         }
         let running = self.running.as_ref()?;
@@ -35,7 +35,7 @@ impl Group {
         if !running.execution.statements.is_empty() {
             view.statements = running.execution.statements.iter().map(|sql| shortened(sql)).collect();
         }
-        (view.reason, view.way_out) = match &running.refusal {
+        (view.reason, view.workaround) = match &running.refusal {
             Some(refusal) => {
                 (format!("The target has refused the DDL: {}.", shortened(refusal).trim_end_matches('.')), EXECUTE)
             }
@@ -71,20 +71,20 @@ impl Group {
                 });
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
                     view.kind = DdlKind::Switch;
-                    view.way_out = Unlock::TableGone(cohort.first().ticket.shard.clone());
+                    view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 // The DDL may be a mistake. Dropping the shard does not end its wait, because the DROP comes after it.
                 if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
                     view.reason +=
                         " If it is a mistake, set aside the shards that have come; `exec` sets aside all others.";
-                    view.way_out = Unlock::TableGone(cohort.first().ticket.shard.clone());
+                    view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 view
             }
         };
         if let Some(entry) = self.present(task).find(|it| self.dismissal(it).is_some()) {
             view.reason = format!("The lock waits until {} has stopped and is set aside.", entry.shard);
-            view.way_out = Unlock::SourceGone(entry.shard.source.clone());
+            view.workaround = Unlock::SourceGone(entry.shard.source.clone());
         }
         Some(view)
     }
@@ -118,8 +118,8 @@ impl Group {
         };
         let reason =
             format!("{start} {element} is {newest} in {} and {other} in {}.", some_of(&arrived), some_of(&missing));
-        let (statements, way_out) = (statements.clone(), Unlock::ForceRemove);
-        Some(LockView { kind, statements, arrived, missing, reason, way_out, ..self.blank_view() })
+        let (statements, workaround) = (statements.clone(), Unlock::ForceRemove);
+        Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() })
     }
 
     fn view_of_cohort(&self, cohort: &Cohort<'_>) -> LockView {
@@ -129,7 +129,7 @@ impl Group {
             owner: Some(cohort.first().ticket.shard.source.clone()),
             arrived: cohort.shards(),
             since: Some(cohort.first().since),
-            way_out: if cohort.ddl().removes_rows { Unlock::Skip { member: None } } else { EXECUTE },
+            workaround: if cohort.ddl().removes_rows { Unlock::Skip { member: None } } else { EXECUTE },
             ..self.blank_view()
         }
     }
@@ -145,7 +145,7 @@ impl Group {
             missing_sources: Vec::new(),
             since: None,
             reason: String::new(),
-            way_out: EXECUTE,
+            workaround: EXECUTE,
         }
     }
 }

@@ -159,7 +159,7 @@ impl Stage {
 
 fn describe(view: &LockView) -> Vec<String> {
     let names = |shards: &[Shard]| Vec::from_iter(shards.iter().map(ToString::to_string)).join(" ");
-    let way_out = match &view.way_out {
+    let workaround = match &view.workaround {
         Unlock::Execute { .. } => "execute".to_owned(),
         Unlock::Skip { .. } => "skip".to_owned(),
         Unlock::TableGone(shard) => format!("table-gone {shard}"),
@@ -168,7 +168,7 @@ fn describe(view: &LockView) -> Vec<String> {
     };
     let (kind, arrived, missing) = (view.kind, names(&view.arrived), names(&view.missing));
     vec![
-        format!("lock: {kind}, arrived [{arrived}], missing [{missing}], way out: {way_out}"),
+        format!("lock: {kind}, arrived [{arrived}], missing [{missing}], workaround: {workaround}"),
         format!("  {}", view.reason),
     ]
 }

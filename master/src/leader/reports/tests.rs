@@ -49,7 +49,7 @@ fn state() -> State {
         task: id().task,
         config: ConfigText::new("task"),
         subtasks: vec![NewSubtask { source: id().source, start: Some(start), take_over: false }],
-        wanted: DesiredStage::Running,
+        desired_stage: DesiredStage::Running,
         sharding: None,
     };
     run(&mut state, Command::CreateTask(create));
@@ -141,7 +141,7 @@ fn what_is_used_up_is_forgotten_once_and_only_for_the_owner() {
 fn a_stopped_subtask_is_released_when_its_worker_knows_and_reports_it_no_more() {
     let mut state = state();
     let epoch = owner(&state);
-    let set = SetDesiredStage { task: id().task, sources: Vec::new(), wanted: DesiredStage::Stopped };
+    let set = SetDesiredStage { task: id().task, sources: Vec::new(), desired_stage: DesiredStage::Stopped };
     let told = run(&mut state, Command::SetDesiredStage(set)).0;
     let assignments = assignments::for_session(&state, SESSION);
     assert_eq!(assignments.subtasks, []);

@@ -257,7 +257,7 @@ impl StateUpdate<'_> {
         let source = self.state.sources.get(&id.source).filter(|source| source.moving_to.is_none())?;
         let session = source.placement.as_ref()?.session;
         let subtask = self.state.subtasks.get(id)?;
-        if subtask.owner.is_some() || !subtask.wanted.needs_owner() {
+        if subtask.owner.is_some() || !subtask.desired_stage.needs_owner() {
             return None;
         }
         let epoch = self.epoch();

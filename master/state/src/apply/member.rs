@@ -150,9 +150,9 @@ impl Transition for BumpIncarnation {
             RestoredTasks::Pause => {
                 let revision = change.index();
                 for subtask in Arc::make_mut(&mut change.state.subtasks).values_mut() {
-                    match subtask.wanted {
+                    match subtask.desired_stage {
                         DesiredStage::Running => {
-                            subtask.wanted = DesiredStage::Paused;
+                            subtask.desired_stage = DesiredStage::Paused;
                             subtask.desired_revision = revision;
                             change.touched.tasks.insert(subtask.id.task.clone());
                             change.touched.subtasks.insert(subtask.id.clone());

@@ -109,9 +109,9 @@ impl Transition for RetireWorker {
                 }
             }
         }
-        let carriers: Vec<_> =
+        let workers: Vec<_> =
             change.touched.sources.iter().filter_map(|id| Some(change.state.worker_of(id)?.name.clone())).collect();
-        change.touched.workers.extend(carriers);
+        change.touched.workers.extend(workers);
         change.touched.workers.insert(self.name);
         Ok(Reply::Done)
     }

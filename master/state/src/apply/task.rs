@@ -22,7 +22,7 @@ pub struct CreateTask {
     pub task: TaskName,
     pub config: ConfigText,
     pub subtasks: Vec<NewSubtask>,
-    pub wanted: DesiredStage,
+    pub desired_stage: DesiredStage,
     /// `None` for a task without `shard-mode`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sharding: Option<Sharding>,
@@ -73,7 +73,7 @@ pub struct DeleteSubtasks {
 pub struct SetDesiredStage {
     pub task: TaskName,
     pub sources: Vec<SourceId>,
-    pub wanted: DesiredStage,
+    pub desired_stage: DesiredStage,
 }
 
 /// The owner has used the start arguments. Refused for an old epoch; if there are none, nothing changes.
@@ -125,7 +125,7 @@ impl Transition for CreateTask {
                 created: revision,
                 config: self.config.clone(),
                 config_revision: revision,
-                wanted: self.wanted,
+                desired_stage: self.desired_stage,
                 desired_revision: revision,
                 owner: None,
                 last_epoch: Epoch::default(),
@@ -206,7 +206,7 @@ impl Transition for DeleteSubtasks {
 
 impl Transition for SetDesiredStage {
     fn subject(&self) -> String {
-        format!("{} {} on {} sources", self.task, self.wanted, self.sources.len())
+        format!("{} {} on {} sources", self.task, self.desired_stage, self.sources.len())
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
@@ -215,7 +215,7 @@ impl Transition for SetDesiredStage {
         let mut granted = Vec::new();
         for id in &ids {
             if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(id) {
-                subtask.wanted = self.wanted;
+                subtask.desired_stage = self.desired_stage;
                 subtask.desired_revision = revision;
             }
             change.touch_subtask(id);

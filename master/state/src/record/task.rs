@@ -74,7 +74,7 @@ pub struct Subtask {
     pub created: Revision,
     pub config: ConfigText,
     pub config_revision: Revision,
-    pub wanted: DesiredStage,
+    pub desired_stage: DesiredStage,
     /// The revision of the last `SetDesiredStage`, even if the stage was the same. So a worker notices a resume of a
     /// subtask that should run but is paused by an error.
     pub desired_revision: Revision,

@@ -94,7 +94,7 @@ impl SchedulerView {
             let Some(source) = sources.get_mut(&subtask.id.source) else { continue };
             if subtask.owner.is_some() {
                 source.n_owned += 1;
-            } else if subtask.wanted.needs_owner() {
+            } else if subtask.desired_stage.needs_owner() {
                 source.n_waiting += 1;
             }
         }

@@ -193,7 +193,7 @@ impl State {
         Some(match &subtask.progress {
             _ if subtask.finished => Stage::Finished,
             Some(progress) if subtask.owner.is_some_and(|owner| owner.epoch == progress.epoch) => progress.stage,
-            Some(_) | None => match subtask.wanted {
+            Some(_) | None => match subtask.desired_stage {
                 crate::record::DesiredStage::Running => Stage::New,
                 crate::record::DesiredStage::Paused => Stage::Paused,
                 crate::record::DesiredStage::Stopped => Stage::Stopped,

@@ -98,7 +98,7 @@ impl Replica {
     /// Every interruption, with the tables begun again that have to, and without.
     pub(super) fn copies(&self) -> impl Iterator<Item = SplitCopy> {
         (0..27).map(|n| [n % 3, n / 3 % 3, n / 9]).flat_map(|mut n_read_before: [usize; 3]| {
-            let progress = n_read_before.map(|n| [CopyState::NotBegun, CopyState::Partial, CopyState::Done][n]);
+            let progress = n_read_before.map(|n| [CopyState::NotCopied, CopyState::Partial, CopyState::Done][n]);
             let again = self.families.to_begin_again(|table| progress[number(table)]);
             let as_it_is =
                 SplitCopy { n_read_before, may_stop: !again.is_empty() && !self.is(Mutant::NeverBeginsAgain) };

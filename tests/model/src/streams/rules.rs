@@ -8,7 +8,7 @@ use dm_model::{Flavor, Location, SourceId, TableName, UnixMillis};
 use dm_sync_core::{
     batch::Metadata,
     coordinator::{Coordinator, Meeting},
-    engine::{Config, DdlId, Held},
+    engine::{Config, DdlId, ReaderPause},
     literal::Dialect,
     sqlgen::WriteMode,
     table_stream::{Owner, TableState, TableStream},
@@ -104,7 +104,7 @@ impl Rules {
         let before: Vec<TableStream> = (0..N_TABLES).filter_map(|table| Some(expand(table, rows[table]?))).collect();
         let stored = Metadata { structures: Vec::new(), suspended: before.clone() };
         let mut core = Coordinator::new(Arc::clone(&self.config), stored, Vec::new());
-        let held = |it: Halt| Held {
+        let held = |it: Halt| ReaderPause {
             point: point(it.read),
             resumed: numbers(it.resumed),
             structures: Vec::new(),

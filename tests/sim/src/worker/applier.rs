@@ -70,7 +70,7 @@ pub(super) async fn run(me: Addr, life: Arc<Life>, engine: Arc<Mutex<Engine>>, r
             sleep(IDLE).await;
             continue;
         };
-        let low_watermark = lock(&engine).low();
+        let low_watermark = lock(&engine).low_watermark();
         applier.life.believes(transaction);
         match applier.write(transaction, low_watermark).await {
             Ok(true) => lock(&engine).acknowledged(transaction),

@@ -39,7 +39,7 @@ impl Engine {
     }
 
     /// Everything up to here is committed.
-    pub(super) fn low(&self) -> u64 {
+    pub(super) fn low_watermark(&self) -> u64 {
         self.low_watermark
     }
 

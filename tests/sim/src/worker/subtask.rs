@@ -89,7 +89,7 @@ pub(super) async fn run(me: Addr, life: Arc<Life>) {
                 if ends.contains(&Ok(applier::End::Fenced)) {
                     break;
                 }
-                life.believes(lock(&engine).low());
+                life.believes(lock(&engine).low_watermark());
             }
             takeover::End::Superseded => break,
             takeover::End::Again => {}

@@ -36,7 +36,7 @@ use super::{
     source::{MAX_KEY_BYTES, values},
 };
 use crate::unit::{
-    end::{Leave, Stop},
+    end::{EarlyEnd, Stop},
     table_snapshot::RowBatch,
     target::writer::{WriteRefusal, Writer},
 };
@@ -90,7 +90,7 @@ pub(super) enum PairEnd {
     ReaderLost(mysql_async::Error),
     /// The next round has to write smaller transactions.
     TooLarge(Error),
-    Left(Leave),
+    Left(EarlyEnd),
 }
 
 /// Rows of one target transaction.
@@ -119,7 +119,7 @@ enum WriteEnd {
     Cut,
     TooLarge(Error),
     Drained,
-    Left(Leave),
+    Left(EarlyEnd),
 }
 
 /// A lock that is held only for short copies.
@@ -172,7 +172,7 @@ async fn chunk_pair(
         read = &mut read => (Some(read), write.await),
     };
     match (write, read) {
-        (WriteEnd::Left(leave), _) => Some(PairEnd::Left(leave)),
+        (WriteEnd::Left(early_end), _) => Some(PairEnd::Left(early_end)),
         (WriteEnd::TooLarge(error), _) => Some(PairEnd::TooLarge(error)),
         (WriteEnd::Drained, _) => Some(PairEnd::Drained),
         (_, Some(ReadEnd::Lost(error))) => Some(PairEnd::ReaderLost(error)),
@@ -373,7 +373,7 @@ async fn write_chunk(
         crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
         if let Err(refusal) = writer.write(&statements).await {
             return WriteEnd::Left(match refusal {
-                WriteRefusal::Leave(leave) => leave,
+                WriteRefusal::EarlyEnd(early_end) => early_end,
                 WriteRefusal::Data { number, message } => {
                     let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
                     if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {

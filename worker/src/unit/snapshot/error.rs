@@ -11,7 +11,7 @@ use dm_sync_core::{
 };
 
 use crate::unit::{
-    end::{Failure, Leave},
+    end::{EarlyEnd, Failure},
     source::gtid_check,
     target::{CannotRollBack, triggers::Triggers, writer::ROWS_REFUSED},
 };
@@ -244,7 +244,7 @@ impl Coded for Error {
     }
 }
 
-impl From<Error> for Leave {
+impl From<Error> for EarlyEnd {
     fn from(error: Error) -> Self {
         match error {
             // The error of a takeover has its own workaround.

@@ -36,7 +36,7 @@ use super::{
 };
 use crate::unit::{
     config::checks_foreign_keys,
-    end::{Leave, UnitEnd},
+    end::{EarlyEnd, UnitEnd},
     target::writer::{WriteRefusal, Writer},
 };
 
@@ -91,7 +91,7 @@ impl SnapshotRun<'_> {
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<(), Leave> {
+    ) -> Result<(), EarlyEnd> {
         let sources = source::schemas(from, &self.ownership.rules).await?;
         let targets: Vec<(String, String)> = tables
             .values()
@@ -111,7 +111,7 @@ impl SnapshotRun<'_> {
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<(), Leave> {
+    ) -> Result<(), EarlyEnd> {
         let mut plans = Vec::new();
         for (name, routed) in tables {
             match source::structure(from, name).await? {
@@ -153,7 +153,7 @@ impl SnapshotRun<'_> {
     }
 
     /// One transaction: it removes the plans of `old` and stores these.
-    async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), Leave> {
+    async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut statements: Vec<SqlWrite> = old.iter().map(|table| chunk::remove(target, table)).collect();
         // A plan that replaces all others says from where replication reads the binlog.
@@ -166,7 +166,7 @@ impl SnapshotRun<'_> {
             statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
         }
         if !statements.is_empty() {
-            writer.write(&statements).await.map_err(WriteRefusal::into_leave)?;
+            writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         }
         let mut ledger = locked(&self.ledger);
         for table in old {
@@ -189,7 +189,7 @@ impl SnapshotRun<'_> {
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<(), Leave> {
+    ) -> Result<(), EarlyEnd> {
         let mut verdicts = self.judge_unfinished(tables, from, to).await?;
         if self.ownership.applies_cascades() && self.mark_children(&verdicts, tables, to, writer).await? {
             verdicts = self.judge_unfinished(tables, from, to).await?;
@@ -257,12 +257,12 @@ impl SnapshotRun<'_> {
         tables: &BTreeMap<TableName, RoutedTable>,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<bool, Leave> {
+    ) -> Result<bool, EarlyEnd> {
         let ledger = locked(&self.ledger).clone();
         let again = self.families().to_begin_again(|table| match verdicts.get(table) {
             None => CopyState::Done,
-            Some(Some(CopyDecision::GoesOn)) if ledger.is_begun(table) => CopyState::Partial,
-            Some(Some(CopyDecision::GoesOn)) => CopyState::NotBegun,
+            Some(Some(CopyDecision::GoesOn)) if ledger.is_partially_copied(table) => CopyState::Partial,
+            Some(Some(CopyDecision::GoesOn)) => CopyState::NotCopied,
             Some(Some(CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count) | None) => {
                 CopyState::Changed
             }
@@ -274,7 +274,7 @@ impl SnapshotRun<'_> {
             }
             let Some(row) = ledger.row_to_begin_again(name) else { continue };
             info!(table = %name, "foreign keys need the table at the new snapshot position");
-            writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_leave)?;
+            writer.write(&[chunk::put(&self.ownership.target, &row)]).await.map_err(WriteRefusal::into_early_end)?;
             locked(&self.ledger).put(row);
             is_any_marked = true;
         }
@@ -310,7 +310,7 @@ impl SnapshotRun<'_> {
             same_table: then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity)),
             is_spoilt: self.changed.contains(name) || locked(&self.ledger).must_begin_again(name),
             target: target.as_ref(),
-            begun: self.begun(name, routed, tables),
+            copied: self.copied(name, routed, tables),
             own_rows: OwnRows::NotCounted,
             checks_parents: checks_foreign_keys(&self.ownership.config),
         };
@@ -319,7 +319,7 @@ impl SnapshotRun<'_> {
             unfinished.own_rows = self.own_rows(name, routed, to).await?;
             verdict = revision::judge(&unfinished);
         }
-        if unfinished.begun.own && unfinished.same_table == SameTable::Likely {
+        if unfinished.copied.own && unfinished.same_table == SameTable::Likely {
             warn!(
                 table = %name,
                 ?verdict,
@@ -343,7 +343,7 @@ impl SnapshotRun<'_> {
         now: &Table,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<(), Leave> {
+    ) -> Result<(), EarlyEnd> {
         let target = &routed.target.table;
         let there = target::structure(to, target).await?;
         let is_empty = target::is_empty(to, target).await?;
@@ -355,14 +355,14 @@ impl SnapshotRun<'_> {
             now: &translated(now),
             target: there.as_ref(),
             is_alone: routed.is_alone,
-            is_begun: locked(&self.ledger).is_begun(name),
+            is_partially_copied: locked(&self.ledger).is_partially_copied(name),
             is_empty,
         };
         match revision::clear(&leftover) {
             Clearing::Nothing => Ok(()),
             Clearing::Drop => {
                 warn!(table = %name, %target, "the source's structure has changed: the target table is made again");
-                writer.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_leave)
+                writer.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
             }
             Clearing::Delete => {
                 warn!(table = %name, %target, "emptying the target table to copy it again");
@@ -371,15 +371,15 @@ impl SnapshotRun<'_> {
         }
     }
 
-    async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), Leave> {
+    async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), EarlyEnd> {
         let delete = SqlWrite::new(format!("DELETE FROM {target} LIMIT {EMPTY_ROWS}"));
         loop {
-            let affected = writer.write(std::slice::from_ref(&delete)).await.map_err(WriteRefusal::into_leave)?;
+            let affected = writer.write(std::slice::from_ref(&delete)).await.map_err(WriteRefusal::into_early_end)?;
             if affected.first() == Some(&0) {
                 return Ok(());
             }
             if self.stop.is_requested() {
-                return Err(Leave::End(UnitEnd::Drained));
+                return Err(EarlyEnd::End(UnitEnd::Drained));
             }
         }
     }

@@ -39,7 +39,7 @@ use super::{
     source, target,
 };
 use crate::unit::{
-    end::{Failure, Leave, Stop, UnitEnd},
+    end::{EarlyEnd, Failure, Stop, UnitEnd},
     target::{
         triggers,
         writer::{ROWS_REFUSED, Writer},
@@ -57,7 +57,7 @@ pub(super) enum RoundEnd {
 }
 
 impl SnapshotRun<'_> {
-    pub(super) async fn round(&mut self) -> Result<RoundEnd, Leave> {
+    pub(super) async fn round(&mut self) -> Result<RoundEnd, EarlyEnd> {
         let (mut view, tables) = match self.open_view().await {
             Ok(opened) => opened,
             Err(error) if error.retry() == Retry::Backoff => return Ok(RoundEnd::Again(Some(error))),
@@ -80,7 +80,7 @@ impl SnapshotRun<'_> {
         let _ = to.disconnect().await;
         self.estimate(&tables, &view.snapshot_position);
         if self.stop.is_requested() {
-            return Err(Leave::End(UnitEnd::Drained));
+            return Err(EarlyEnd::End(UnitEnd::Drained));
         }
         self.copy(view, copies).await
     }
@@ -135,7 +135,7 @@ impl SnapshotRun<'_> {
         tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
-    ) -> Result<BTreeMap<TableName, TableCopy>, Leave> {
+    ) -> Result<BTreeMap<TableName, TableCopy>, EarlyEnd> {
         let mut writer = self.writer(0)?;
         let planned = self.plan(tables, from, to, &mut writer).await;
         self.park(writer).await;
@@ -157,15 +157,15 @@ impl SnapshotRun<'_> {
                 continue;
             };
             let target_structure = target::ensure_table(to, &name, &create_sql, &routed.target, self.ownership).await?;
-            let begun = self.begun(&name, routed, tables);
-            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure, begun)?);
+            let copied = self.copied(&name, routed, tables);
+            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure, copied)?);
         }
         self.changed.extend(changed);
         Ok(copies)
     }
 
     /// Tables that may be partially copied from an earlier view.
-    pub(super) fn begun(
+    pub(super) fn copied(
         &self,
         name: &TableName,
         routed: &RoutedTable,
@@ -174,8 +174,8 @@ impl SnapshotRun<'_> {
         let ledger = locked(&self.ledger);
         let is_shard = |other: &&TableName| tables.get(*other).is_some_and(|it| it.target.table == routed.target.table);
         let shards: Vec<&TableName> = ledger.tables().filter(is_shard).collect();
-        let of_shards = shards.len() > 1 && shards.iter().any(|shard| ledger.is_begun(shard));
-        PartiallyCopied { own: ledger.is_begun(name), of_shards }
+        let of_shards = shards.len() > 1 && shards.iter().any(|shard| ledger.is_partially_copied(shard));
+        PartiallyCopied { own: ledger.is_partially_copied(name), of_shards }
     }
 
     async fn plan(
@@ -184,11 +184,11 @@ impl SnapshotRun<'_> {
         from: &mut Conn,
         to: &mut Conn,
         writer: &mut Writer,
-    ) -> Result<(), Leave> {
-        if locked(&self.ledger).is_any_begun() {
+    ) -> Result<(), EarlyEnd> {
+        if locked(&self.ledger).has_copied_rows() {
             self.revise(tables, from, to, writer).await?;
         }
-        if self.stop.is_requested() || locked(&self.ledger).is_any_begun() {
+        if self.stop.is_requested() || locked(&self.ledger).has_copied_rows() {
             return Ok(());
         }
         self.plan_all(tables, from, to, writer).await
@@ -200,7 +200,7 @@ impl SnapshotRun<'_> {
         routed: &RoutedTable,
         known: &PlannedTable,
         target_structure: &Table,
-        begun: PartiallyCopied,
+        copied: PartiallyCopied,
     ) -> Result<TableCopy, Error> {
         let structure = &known.structure;
         let facts = &self.ownership.takeover.facts;
@@ -224,7 +224,7 @@ impl SnapshotRun<'_> {
         let copy =
             copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;
         let verb = match self.options.on_duplicate {
-            _ if snapshot_positions::must_replace(structure, target_structure, begun) => Verb::Replace,
+            _ if snapshot_positions::must_replace(structure, target_structure, copied) => Verb::Replace,
             // Only a substitute collation could make two of these rows equal. That must be an error, not a lost row.
             _ if routed.is_alone && known.found_empty && self.ownership.translator.may_merge_keys(structure) => {
                 Verb::Insert
@@ -236,7 +236,7 @@ impl SnapshotRun<'_> {
         Ok(TableCopy { copy, identity: routed.identity.clone(), verb })
     }
 
-    async fn copy(&mut self, view: ReadView, tables: BTreeMap<TableName, TableCopy>) -> Result<RoundEnd, Leave> {
+    async fn copy(&mut self, view: ReadView, tables: BTreeMap<TableName, TableCopy>) -> Result<RoundEnd, EarlyEnd> {
         let mut jobs = VecDeque::new();
         {
             let ledger = locked(&self.ledger);
@@ -265,7 +265,7 @@ impl SnapshotRun<'_> {
             let writer = self.writer(index)?;
             pairs.spawn(pair(Arc::clone(&round), reader, writer));
         }
-        let mut left: Option<Leave> = None;
+        let mut left: Option<EarlyEnd> = None;
         let mut lost = None;
         while let Some(ended) = pairs.join_next().await {
             let end = match ended {
@@ -286,15 +286,15 @@ impl SnapshotRun<'_> {
                     self.n_shrinks = round.n_shrinks + 1;
                     lost = Some(error);
                 }
-                PairEnd::Left(leave) => left = Some(worse(left.take(), leave)),
+                PairEnd::Left(early_end) => left = Some(worse(left.take(), early_end)),
             }
             stop.drain.cancel();
         }
-        if let Some(leave) = left {
-            return Err(leave);
+        if let Some(early_end) = left {
+            return Err(early_end);
         }
         if self.stop.is_requested() {
-            return Err(Leave::End(UnitEnd::Drained));
+            return Err(EarlyEnd::End(UnitEnd::Drained));
         }
         let changed = std::mem::take(&mut *locked(&round.changed));
         let is_changed = !changed.is_empty();
@@ -308,12 +308,12 @@ impl SnapshotRun<'_> {
 
 /// Of two results the one that says more about the target: first a newer owner, then a target that lost commits, then
 /// an error.
-fn worse(a: Option<Leave>, b: Leave) -> Leave {
-    let rank = |leave: &Leave| match leave {
-        Leave::End(UnitEnd::Fenced) => 0,
-        Leave::TakeOverAgain(_) => 1,
-        Leave::End(UnitEnd::Failed(_)) => 2,
-        Leave::End(UnitEnd::Drained | UnitEnd::Finished) => 3,
+fn worse(a: Option<EarlyEnd>, b: EarlyEnd) -> EarlyEnd {
+    let rank = |early_end: &EarlyEnd| match early_end {
+        EarlyEnd::End(UnitEnd::Fenced) => 0,
+        EarlyEnd::TakeOverAgain(_) => 1,
+        EarlyEnd::End(UnitEnd::Failed(_)) => 2,
+        EarlyEnd::End(UnitEnd::Drained | UnitEnd::Finished) => 3,
     };
     match a {
         Some(a) if rank(&a) <= rank(&b) => a,

@@ -20,7 +20,7 @@ use super::{
     read_view, source, target,
 };
 use crate::unit::{
-    end::Leave,
+    end::EarlyEnd,
     ownership::Ownership,
     table_snapshot::{RowRequest, Snapshots, SourceTables, TableSnapshot},
 };
@@ -49,7 +49,7 @@ impl Snapshots for SingleTables {
         &self,
         ownership: Arc<Ownership>,
         tables: SourceTables,
-    ) -> BoxFuture<'static, Result<Box<dyn TableSnapshot>, Leave>> {
+    ) -> BoxFuture<'static, Result<Box<dyn TableSnapshot>, EarlyEnd>> {
         Box::pin(async move { Ok(Box::new(OpenedSnapshot::new(ownership, tables).await?) as Box<dyn TableSnapshot>) })
     }
 }
@@ -63,7 +63,7 @@ impl TableSnapshot for OpenedSnapshot {
         &'a mut self,
         table: &'a TableName,
         to: &'a RouteTarget,
-    ) -> BoxFuture<'a, Result<Table, Leave>> {
+    ) -> BoxFuture<'a, Result<Table, EarlyEnd>> {
         Box::pin(async move {
             let mut conn = self.ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?;
             let schemas = [(table.schema.clone(), to.table.schema.clone())];
@@ -75,7 +75,7 @@ impl TableSnapshot for OpenedSnapshot {
         })
     }
 
-    fn read(&mut self, request: RowRequest) -> BoxFuture<'_, Result<(), Leave>> {
+    fn read(&mut self, request: RowRequest) -> BoxFuture<'_, Result<(), EarlyEnd>> {
         Box::pin(async move { Ok(self.send_rows(request).await?) })
     }
 }

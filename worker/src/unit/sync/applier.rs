@@ -71,7 +71,7 @@ pub(super) enum ApplierJob {
 #[derive(Debug)]
 pub(super) struct FromApplier {
     pub(super) applier: u16,
-    pub(super) what: What,
+    pub(super) answer: ApplierAnswer,
     pub(super) spent: Spent,
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Spent {
 }
 
 #[derive(Debug)]
-pub(super) enum What {
+pub(super) enum ApplierAnswer {
     Opened,
     Committed(BatchId),
     DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome },
@@ -163,10 +163,10 @@ impl ApplierTask {
 
     async fn work(&mut self, jobs: &mut mpsc::Receiver<ApplierJob>) {
         if let Err(end) = self.open().await {
-            self.answer(What::Ended(end)).await;
+            self.answer(ApplierAnswer::Ended(end)).await;
             return;
         }
-        self.answer(What::Opened).await;
+        self.answer(ApplierAnswer::Opened).await;
         let mut ping = interval(Applier::PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -174,9 +174,9 @@ impl ApplierTask {
                 biased;
                 job = jobs.recv() => {
                     let Some(job) = job else { return };
-                    let what = self.act(job).await;
-                    let ended = matches!(what, What::Ended(_));
-                    self.answer(what).await;
+                    let answer = self.act(job).await;
+                    let ended = matches!(answer, ApplierAnswer::Ended(_));
+                    self.answer(answer).await;
                     if ended {
                         return;
                     }
@@ -187,7 +187,7 @@ impl ApplierTask {
                     // so a target that was restarted without its last commits is noticed even while the source writes
                     // nothing
                     if let Err(end) = self.open().await {
-                        self.answer(What::Ended(end)).await;
+                        self.answer(ApplierAnswer::Ended(end)).await;
                         return;
                     }
                 }
@@ -195,10 +195,10 @@ impl ApplierTask {
         }
     }
 
-    async fn answer(&mut self, what: What) {
+    async fn answer(&mut self, answer: ApplierAnswer) {
         let spent = std::mem::take(&mut self.spent);
         // the driver may have ended; then nobody needs the answer
-        let _ = self.answers.send(FromApplier { applier: self.applier.number(), what, spent }).await;
+        let _ = self.answers.send(FromApplier { applier: self.applier.number(), answer, spent }).await;
     }
 
     async fn open(&mut self) -> Result<(), ApplierEnd> {
@@ -211,20 +211,20 @@ impl ApplierTask {
         }
     }
 
-    async fn act(&mut self, job: ApplierJob) -> What {
+    async fn act(&mut self, job: ApplierJob) -> ApplierAnswer {
         let done = match job {
             ApplierJob::Run(batch) => self.run_batch(batch).await,
             ApplierJob::IdleProgress { batch, progress, structures, obsolete } => {
                 let statements = structures::put(&self.shared.target, &structures, &obsolete);
-                self.commit(Some(batch), progress, &statements).await.map(|_| What::Committed(batch))
+                self.commit(Some(batch), progress, &statements).await.map(|_| ApplierAnswer::Committed(batch))
             }
             ApplierJob::Ddl(command) => self.ddl(&command).await,
             ApplierJob::SkipDdl(skip) => self.skip(&skip).await,
         };
-        done.unwrap_or_else(What::Ended)
+        done.unwrap_or_else(ApplierAnswer::Ended)
     }
 
-    async fn run_batch(&mut self, batch: Batch) -> Result<What, ApplierEnd> {
+    async fn run_batch(&mut self, batch: Batch) -> Result<ApplierAnswer, ApplierEnd> {
         let since = Instant::now();
         let written = batch.statements();
         self.spent.writing = Some(since.elapsed());
@@ -242,7 +242,7 @@ impl ApplierTask {
             done => done,
         };
         done.map_err(|not| not.into_end_of(&batch))?;
-        Ok(What::Committed(batch.id))
+        Ok(ApplierAnswer::Committed(batch.id))
     }
 
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
@@ -321,7 +321,7 @@ impl ApplierTask {
         })
     }
 
-    async fn ddl(&mut self, command: &DdlCommand) -> Result<What, ApplierEnd> {
+    async fn ddl(&mut self, command: &DdlCommand) -> Result<ApplierAnswer, ApplierEnd> {
         let piece = piece(command, &self.shared.source_zone);
         let also = structures::put(&self.shared.target, &command.structures, &command.obsolete);
         let update = self.update(None, command.done.clone())?;
@@ -355,10 +355,10 @@ impl ApplierTask {
             }
         };
         self.shared.running_ddls.end(number);
-        Ok(What::DdlDone { transaction: command.transaction, piece: command.piece, outcome })
+        Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome })
     }
 
-    async fn skip(&mut self, skip: &SkipDdl) -> Result<What, ApplierEnd> {
+    async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
         log_translation(&skip.warnings);
         let piece = DdlPiece {
             transaction: skip.transaction,
@@ -379,7 +379,7 @@ impl ApplierTask {
             match self.applier.skip_ddl(&piece, found, &update, &also).await {
                 ApplierOutcome::Committed { batch_crc, .. } => {
                     self.row.apply(&update, Some(batch_crc));
-                    return Ok(What::DdlDone {
+                    return Ok(ApplierAnswer::DdlDone {
                         transaction: skip.transaction,
                         piece: skip.piece,
                         outcome: DdlOutcome::Committed,

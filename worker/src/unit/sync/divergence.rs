@@ -28,13 +28,13 @@ pub(super) fn n_rows(expected: &[Affected], found: &[u64]) -> u64 {
 
 /// Limits how much is logged.
 #[derive(Debug, Default)]
-pub(super) struct Teller {
+pub(super) struct DivergenceLog {
     told_at: Option<Instant>,
     n_untold: u64,
 }
 
-impl Teller {
-    pub(super) fn tell(&mut self, diverged: &Diverged, now: Instant) {
+impl DivergenceLog {
+    pub(super) fn report(&mut self, diverged: &Diverged, now: Instant) {
         if let Some(n_rows) = self.due(diverged.n_rows, now) {
             let Diverged { start, end, .. } = diverged;
             warn!(n_rows, %start, %end, "the target has diverged: it did not have the rows that the source changed");
@@ -66,11 +66,11 @@ mod tests {
 
     #[test]
     fn the_log_hears_of_the_first_at_once_and_of_the_rest_in_sums() {
-        let (mut teller, start) = (Teller::default(), Instant::now());
+        let (mut divergence_log, start) = (DivergenceLog::default(), Instant::now());
         let second = Duration::from_secs(1);
-        assert_eq!(teller.due(3, start), Some(3));
-        assert_eq!(teller.due(1, start + second), None);
-        assert_eq!(teller.due(1, start + 9 * second), None);
-        assert_eq!(teller.due(5, start + 10 * second), Some(7));
+        assert_eq!(divergence_log.due(3, start), Some(3));
+        assert_eq!(divergence_log.due(1, start + second), None);
+        assert_eq!(divergence_log.due(1, start + 9 * second), None);
+        assert_eq!(divergence_log.due(5, start + 10 * second), Some(7));
     }
 }

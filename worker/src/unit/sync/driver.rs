@@ -25,7 +25,7 @@ use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_ch
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
     coordinator::RefusalKind,
-    engine::{Command, Config, Engine, Held, Input, Start},
+    engine::{Command, Config, Engine, Input, ReaderPause, Start},
     reconnect::{DisconnectCause, ReconnectStep, Reconnects},
     sharing::TargetObject,
     xa::{UnknownCommit, Xid},
@@ -39,8 +39,8 @@ use tracing::{info, warn};
 use self::handle::Request;
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent};
 use super::{
-    applier::{ApplierEnd, ApplierJob, ApplierTask, FromApplier, Shared, What},
-    divergence::Teller,
+    applier::{ApplierAnswer, ApplierEnd, ApplierJob, ApplierTask, FromApplier, Shared},
+    divergence::DivergenceLog,
     look_ahead::LogAhead,
     meter::Meter,
     prepare_search,
@@ -50,7 +50,7 @@ use super::{
     xa_archive,
 };
 use crate::unit::{
-    end::{Failure, Leave, Stop, UnitEnd},
+    end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::Ownership,
     source::{
         Source,
@@ -116,11 +116,11 @@ pub(super) struct Driver {
     requests: mpsc::UnboundedReceiver<Request>,
     told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     last_read: Arc<AtomicU64>,
-    wants_held: Option<oneshot::Sender<Held>>,
+    wants_held: Option<oneshot::Sender<ReaderPause>>,
     /// The tables that have caused the error which ends this run.
     refused: Option<(Vec<TableName>, RefusalKind)>,
     meter: Meter,
-    teller: Teller,
+    divergence_log: DivergenceLog,
     ending: bool,
     drained: bool,
 }
@@ -206,7 +206,7 @@ impl Driver {
             wants_held: None,
             refused: None,
             meter: Meter::new(Arc::clone(ownership.context.cell.metrics())),
-            teller: Teller::default(),
+            divergence_log: DivergenceLog::default(),
             ending: false,
             drained: false,
             ownership,
@@ -229,7 +229,7 @@ impl Driver {
         let _ = self.told.send((self.stream, event));
     }
 
-    async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, Leave> {
+    async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.execute()?;
@@ -309,7 +309,7 @@ impl Driver {
         }
     }
 
-    fn feed(&mut self, input: Input) -> Result<(), Leave> {
+    fn feed(&mut self, input: Input) -> Result<(), EarlyEnd> {
         let handled = self.engine.handle(clock::wall(), input);
         let committed = self.engine.take_committed();
         if !committed.structures.is_empty() || !committed.suspended.is_empty() {
@@ -322,33 +322,35 @@ impl Driver {
         })
     }
 
-    fn on_applier(&mut self, from: FromApplier) -> Result<(), Leave> {
+    fn on_applier(&mut self, from: FromApplier) -> Result<(), EarlyEnd> {
         let applier = from.applier;
-        self.meter.answered(applier, &from.what, &from.spent);
+        self.meter.answered(applier, &from.answer, &from.spent);
         if let Some(diverged) = &from.spent.diverged {
-            self.teller.tell(diverged, std::time::Instant::now());
+            self.divergence_log.report(diverged, std::time::Instant::now());
             self.ownership.context.cell.update(|view| view.n_rows_diverged += diverged.n_rows);
         }
-        match from.what {
-            What::Opened => self.feed(Input::ApplierOpened { applier }),
-            What::Committed(batch) => {
+        match from.answer {
+            ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),
+            ApplierAnswer::Committed(batch) => {
                 crate::fail_point::pass("ack");
                 self.feed(Input::Ack { applier, batch })
             }
-            What::DdlDone { transaction, piece, outcome } => self.feed(Input::DdlDone { transaction, piece, outcome }),
-            What::Ended(ApplierEnd::Fenced) => Err(Leave::End(UnitEnd::Fenced)),
-            What::Ended(ApplierEnd::TakeOverAgain(report)) => Err(Leave::TakeOverAgain(report)),
-            What::Ended(ApplierEnd::Refused { batch, report, table, kind }) => {
+            ApplierAnswer::DdlDone { transaction, piece, outcome } => {
+                self.feed(Input::DdlDone { transaction, piece, outcome })
+            }
+            ApplierAnswer::Ended(ApplierEnd::Fenced) => Err(EarlyEnd::End(UnitEnd::Fenced)),
+            ApplierAnswer::Ended(ApplierEnd::TakeOverAgain(report)) => Err(EarlyEnd::TakeOverAgain(report)),
+            ApplierAnswer::Ended(ApplierEnd::Refused { batch, report, table, kind }) => {
                 self.refused = Some((vec![table], kind));
                 self.feed(Input::ApplierFailed { applier, batch: Some(batch), report })
             }
-            What::Ended(ApplierEnd::Failed { batch, report }) => {
+            ApplierAnswer::Ended(ApplierEnd::Failed { batch, report }) => {
                 self.feed(Input::ApplierFailed { applier, batch, report })
             }
         }
     }
 
-    fn on_structure(&mut self, answer: structures::StructureAnswer) -> Result<(), Leave> {
+    fn on_structure(&mut self, answer: structures::StructureAnswer) -> Result<(), EarlyEnd> {
         self.meter.told();
         let structure = answer.structure.map_err(Failure::new)?;
         let table = answer.table;
@@ -368,7 +370,7 @@ impl Driver {
     }
 
     /// Also takes the events that wait behind it: a turn of the loop costs more than most events do.
-    fn on_events(&mut self, first: FromSource) -> Result<(), Leave> {
+    fn on_events(&mut self, first: FromSource) -> Result<(), EarlyEnd> {
         self.on_source(first)?;
         for _ in 1..EVENTS_PER_TURN {
             self.execute()?;
@@ -379,7 +381,7 @@ impl Driver {
         Ok(())
     }
 
-    fn on_source(&mut self, from: FromSource) -> Result<(), Leave> {
+    fn on_source(&mut self, from: FromSource) -> Result<(), EarlyEnd> {
         match from {
             FromSource::Started { location, server_uuid } => {
                 crate::fail_point::pass("stream");
@@ -399,7 +401,7 @@ impl Driver {
         }
     }
 
-    fn on_broken(&mut self, report: Report, cause: DisconnectCause) -> Result<(), Leave> {
+    fn on_broken(&mut self, report: Report, cause: DisconnectCause) -> Result<(), EarlyEnd> {
         let at = self.engine.stream_location();
         match self.reconnects.broke(clock::monotonic_ms(), at, cause, report.retry) {
             ReconnectStep::GiveUp => Err(Failure::new(self.with_location(report)).into()),
@@ -428,7 +430,7 @@ impl Driver {
     }
 
     /// Executes everything the engine asks for.
-    fn execute(&mut self) -> Result<(), Leave> {
+    fn execute(&mut self) -> Result<(), EarlyEnd> {
         while let Some(command) = self.engine.poll() {
             if matches!(command, Command::ReadSource { .. } | Command::ReadTarget { .. }) {
                 self.meter.asked();

@@ -15,7 +15,7 @@ use dm_sync_core::{
 };
 use prometheus_client::metrics::histogram::Histogram;
 
-use super::applier::{ApplierJob, Spent, What};
+use super::applier::{ApplierAnswer, ApplierJob, Spent};
 use crate::counters::SubtaskMetrics;
 
 /// One for each target ownership. The counters belong to the subtask and continue.
@@ -177,12 +177,12 @@ impl Meter {
     }
 
     /// An applier has answered.
-    pub(super) fn answered(&mut self, applier: u16, what: &What, spent: &Spent) {
+    pub(super) fn answered(&mut self, applier: u16, answer: &ApplierAnswer, spent: &Spent) {
         self.spent(spent);
-        let is_committed = match what {
-            What::Opened => return,
-            What::Committed(_) | What::DdlDone { .. } => true,
-            What::Ended(_) => false,
+        let is_committed = match answer {
+            ApplierAnswer::Opened => return,
+            ApplierAnswer::Committed(_) | ApplierAnswer::DdlDone { .. } => true,
+            ApplierAnswer::Ended(_) => false,
         };
         let Some(given) = self.jobs.remove(&applier) else { return };
         self.metrics.set("syncer_queue_size", &[&given.queue], 0.0);

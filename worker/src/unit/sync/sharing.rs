@@ -22,7 +22,7 @@ const TRIES: u32 = 5;
 const TRIES_FOR_SOURCE: u32 = 13;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
-const NOT_BEGUN: Code = Code::new(
+const NOT_STARTED: Code = Code::new(
     60037,
     Class::SyncUnit,
     Scope::Internal,
@@ -90,7 +90,7 @@ async fn read(target: &FenceTarget, others: &OtherSources, objects: &[TargetObje
             Ok(Err(source)) if tries >= TRIES_FOR_SOURCE => {
                 let message =
                     format!("source {source} has not begun, and its tables may have the same targets as those here");
-                return Err(Report::new(NOT_BEGUN, Retry::Backoff, message));
+                return Err(Report::new(NOT_STARTED, Retry::Backoff, message));
             }
             Ok(Err(_)) => {}
             Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {}

@@ -40,7 +40,7 @@ use super::structures;
 use crate::{
     assignment::Assignment,
     unit::{
-        end::{Failure, Leave},
+        end::{EarlyEnd, Failure},
         ownership::{FullCopy, Ownership},
         source::{file_identity, gtids_at, start_time},
         target::{no_appliers, triggers, writer::WriteRefusal},
@@ -91,7 +91,7 @@ enum First {
 }
 
 /// Finds the start location and stores it.
-pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Leave> {
+pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, EarlyEnd> {
     let copy = ownership.copy.take();
     let ownership = &*ownership;
     let target = &ownership.target;
@@ -200,7 +200,7 @@ fn unseen_tables(ownership: &Ownership, replicated: &[TableName], structures: &[
 }
 
 /// Gives a stored position its GTID set, so that replication can go on from another server.
-async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut Resume) -> Result<(), Leave> {
+async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut Resume) -> Result<(), EarlyEnd> {
     let (source, location) = (&ownership.source, resume.location.clone());
     let server = &source.facts.server_uuid;
     let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -231,7 +231,7 @@ async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut
 }
 
 /// The rows of the control stream. They are created when a table may first leave the main stream.
-async fn control_rows(ownership: &Ownership, main_rows: &mut [ProgressRow]) -> Result<Vec<ProgressRow>, Leave> {
+async fn control_rows(ownership: &Ownership, main_rows: &mut [ProgressRow]) -> Result<Vec<ProgressRow>, EarlyEnd> {
     /// One moves tables. The others execute the DDL of that many merged tables at one time.
     const N_APPLIERS: u16 = 4;
     let Ownership { config, context, target, control_rows, .. } = ownership;
@@ -260,7 +260,11 @@ fn start_time_note(assignment: &Assignment) -> Option<String> {
     assignment.start_time.as_ref().map(|text| format!("{} {text}", assignment.created))
 }
 
-async fn choose(ownership: &Ownership, copy: Option<&FullCopy>, used_start_time: Option<&str>) -> Result<First, Leave> {
+async fn choose(
+    ownership: &Ownership,
+    copy: Option<&FullCopy>,
+    used_start_time: Option<&str>,
+) -> Result<First, EarlyEnd> {
     let context = &ownership.context;
     if let Some(text) = &context.assignment.start_time {
         let is_used = used_start_time == start_time_note(&context.assignment).as_deref();
@@ -291,7 +295,7 @@ async fn choose(ownership: &Ownership, copy: Option<&FullCopy>, used_start_time:
     Ok(First::Fresh { location, server: ownership.source.facts.server_uuid.clone() })
 }
 
-async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<Location, Leave> {
+async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<Location, EarlyEnd> {
     if meta.is_empty() {
         return Err(
             Failure::new(Report::new(BAD_META, Retry::Never, "`meta` is empty, and no start time is given")).into()
@@ -309,7 +313,7 @@ async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<
 }
 
 /// The GTID set at a position. Only MariaDB can tell it; otherwise [`add_gtids`] reads the binlog.
-async fn gtid_at(ownership: &Ownership, position: &BinlogPosition) -> Result<Option<GtidSet>, Leave> {
+async fn gtid_at(ownership: &Ownership, position: &BinlogPosition) -> Result<Option<GtidSet>, EarlyEnd> {
     if ownership.source.flavor != dm_model::Flavor::MariaDb {
         return Ok(None);
     }
@@ -327,7 +331,7 @@ async fn persist(
     rows: &mut [ProgressRow],
     first: First,
     has_used_one: bool,
-) -> Result<(), Leave> {
+) -> Result<(), EarlyEnd> {
     let wanted_time = start_time_note(&ownership.context.assignment);
     match first {
         First::AsStored => {
@@ -401,17 +405,17 @@ async fn write(
     row: &mut ProgressRow,
     progress: Progress,
     statements: &[SqlWrite],
-) -> Result<(), Leave> {
+) -> Result<(), EarlyEnd> {
     let mut writer = ownership.writer(row.clone());
     let written = writer.advance(progress, statements).await;
     let is_doubtful = writer.is_doubtful();
     *row = writer.close().await;
-    written.map_err(WriteRefusal::into_leave)?;
+    written.map_err(WriteRefusal::into_early_end)?;
     if is_doubtful {
         // the row in the target may have a newer version than ours; a takeover reads it
         let report =
             Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the beginning is written; its progress row is read anew");
-        return Err(Leave::TakeOverAgain(report));
+        return Err(EarlyEnd::TakeOverAgain(report));
     }
     Ok(())
 }
@@ -429,7 +433,7 @@ pub(super) struct StartTables {
 }
 
 impl StartTables {
-    pub(super) async fn of_source(ownership: &Ownership) -> Result<Self, Leave> {
+    pub(super) async fn of_source(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let mut conn = ownership.source.check_connection().await?;
         let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);
         let children =

@@ -55,7 +55,7 @@ use super::{
 use crate::{
     assignment::Assignment,
     unit::{
-        end::{Leave, Stop, UnitEnd},
+        end::{EarlyEnd, Stop, UnitEnd},
         ownership::Ownership,
         source::log_end::{self, SourceEnd},
         table_snapshot::Snapshots,
@@ -112,7 +112,7 @@ impl Streams {
         mut begin: EngineStart,
         snapshots: &'static dyn Snapshots,
         stop: &Stop,
-    ) -> Result<Self, Leave> {
+    ) -> Result<Self, EarlyEnd> {
         let ownership = Arc::new(ownership);
         let config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
         let config = Arc::new(Config { replay: begin.replay.take(), ..config });
@@ -163,7 +163,7 @@ impl Streams {
     }
 
     /// Runs to the end of this target ownership.
-    pub(super) async fn run(mut self, copy: &TrailingCopy) -> Result<UnitEnd, Leave> {
+    pub(super) async fn run(mut self, copy: &TrailingCopy) -> Result<UnitEnd, EarlyEnd> {
         let kill = self.stop.kill.clone();
         let outcome = tokio::select! {
             biased;
@@ -174,10 +174,10 @@ impl Streams {
         };
         let cell = self.ownership.context.cell.clone();
         match &outcome {
-            Err(Leave::End(UnitEnd::Failed(failure))) => {
+            Err(EarlyEnd::End(UnitEnd::Failed(failure))) => {
                 Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
             }
-            Err(Leave::TakeOverAgain(_) | Leave::End(_)) => {
+            Err(EarlyEnd::TakeOverAgain(_) | EarlyEnd::End(_)) => {
                 self.running.values().for_each(Handle::kill);
                 Box::pin(self.close()).await;
             }
@@ -186,7 +186,7 @@ impl Streams {
         outcome
     }
 
-    async fn turn_until_end(&mut self) -> Result<UnitEnd, Leave> {
+    async fn turn_until_end(&mut self) -> Result<UnitEnd, EarlyEnd> {
         loop {
             self.note_ends()?;
             while let Some((stream, end)) = self.ended.pop_first() {
@@ -218,7 +218,7 @@ impl Streams {
     }
 
     /// Does what is due.
-    async fn step(&mut self) -> Result<(), Leave> {
+    async fn step(&mut self) -> Result<(), EarlyEnd> {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
         if !self.running.contains_key(&StreamId::MAIN) {
@@ -234,7 +234,7 @@ impl Streams {
         Ok(())
     }
 
-    async fn open_main(&mut self) -> Result<(), Leave> {
+    async fn open_main(&mut self) -> Result<(), EarlyEnd> {
         let stored = match self.first.take() {
             Some(stored) => stored,
             None => {
@@ -287,7 +287,7 @@ impl Streams {
     }
 
     /// Writes the rows of tables and other statements in one fenced transaction.
-    async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), Leave> {
+    async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         statements.extend(rows.iter().map(|row| structures::put_table(&self.ownership.target, row)));
         self.control.write(&statements).await?;
         if !rows.is_empty() {
@@ -301,7 +301,7 @@ impl Streams {
     }
 
     /// Takes all that streams have told. A task that is finished without telling its end has panicked.
-    fn note_ends(&mut self) -> Result<(), Leave> {
+    fn note_ends(&mut self) -> Result<(), EarlyEnd> {
         let finished: Vec<StreamId> =
             self.running.iter().filter(|(_, it)| it.is_finished()).map(|(id, _)| *id).collect();
         self.note_all();

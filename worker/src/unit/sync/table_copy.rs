@@ -31,7 +31,7 @@ use tracing::info;
 
 use super::structures;
 use crate::unit::{
-    end::Leave,
+    end::EarlyEnd,
     ownership::Ownership,
     table_snapshot::{Snapshots, SourceTables},
     target::writer::{WriteRefusal, Writer},
@@ -80,7 +80,7 @@ impl TableCopyPlan {
 }
 
 impl CopyJob {
-    pub(super) async fn run(self) -> Result<CopyEnd, Leave> {
+    pub(super) async fn run(self) -> Result<CopyEnd, EarlyEnd> {
         Box::pin(self.end_old_ddl()).await?;
         let mut plans = Box::pin(self.survey()).await?;
         let family: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
@@ -107,7 +107,7 @@ impl CopyJob {
         Ok(CopyEnd::Complete)
     }
 
-    async fn copy(&self, plans: &[TableCopyPlan], family: &[TableName]) -> Result<(), Leave> {
+    async fn copy(&self, plans: &[TableCopyPlan], family: &[TableName]) -> Result<(), EarlyEnd> {
         let main = self.main_watermark().await?;
         self.tell("it takes a snapshot of the source".to_owned());
         let tables: SourceTables = plans.iter().map(|plan| (plan.due.row.table.clone(), plan.source.clone())).collect();
@@ -133,10 +133,10 @@ impl CopyJob {
     }
 
     /// A DDL of an earlier try must not take effect after the rows of this one.
-    async fn end_old_ddl(&self) -> Result<(), Leave> {
+    async fn end_old_ddl(&self) -> Result<(), EarlyEnd> {
         for intent in intent::read(&mut self.connect().await?, &self.ownership.target).await? {
             if intent.stream == StreamId::TABLE_COPY && intent.state == IntentState::Sent {
-                self.writer.lock().await.end_ddl(&intent).await.map_err(WriteRefusal::into_leave)?;
+                self.writer.lock().await.end_ddl(&intent).await.map_err(WriteRefusal::into_early_end)?;
             }
         }
         Ok(())
@@ -152,15 +152,15 @@ impl CopyJob {
         structures::put(&self.ownership.target, &[stored], &[])
     }
 
-    async fn write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, Leave> {
-        self.try_write(statements).await.map_err(WriteRefusal::into_leave)
+    async fn write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, EarlyEnd> {
+        self.try_write(statements).await.map_err(WriteRefusal::into_early_end)
     }
 
     async fn try_write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         Box::pin(self.writer.lock().await.write(statements)).await
     }
 
-    async fn connect(&self) -> Result<Conn, Leave> {
+    async fn connect(&self) -> Result<Conn, EarlyEnd> {
         Ok(Box::pin(self.ownership.target.connector().for_purpose(Purpose::Check).connect()).await?)
     }
 
@@ -169,10 +169,10 @@ impl CopyJob {
     }
 }
 
-fn failed(error: Error) -> Leave {
+fn failed(error: Error) -> EarlyEnd {
     Report::from(error).into()
 }
 
-fn not_now(why: impl Into<String>) -> Leave {
+fn not_now(why: impl Into<String>) -> EarlyEnd {
     failed(Error::NotNow(why.into()))
 }

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::unit::{
-    end::{Leave, Stop, UnitEnd},
+    end::{EarlyEnd, Stop, UnitEnd},
     ownership::Ownership,
 };
 
@@ -40,7 +40,7 @@ pub(super) struct TrailingCopy {
 
 impl TrailingCopy {
     /// Must succeed before the first row is written: it removes the exit point, which tells DM that nothing follows.
-    pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, Leave> {
+    pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, EarlyEnd> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
         let copy = Self { target: Arc::clone(&ownership.target), timeline, interval };
         match copy.write(ApplierActivity::Running).await {
@@ -68,10 +68,10 @@ impl TrailingCopy {
     }
 
     /// After a pause, a stop or an error that needs a person, DM can go on exactly where replication has ended.
-    pub(super) async fn end(&self, ended: &Result<UnitEnd, Leave>, stop: &Stop) {
+    pub(super) async fn end(&self, ended: &Result<UnitEnd, EarlyEnd>, stop: &Stop) {
         let stays = match ended {
             Ok(UnitEnd::Drained) => true,
-            Err(Leave::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
+            Err(EarlyEnd::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
             Ok(_) | Err(_) => false,
         };
         if !stays || !self.target.is_settled() {

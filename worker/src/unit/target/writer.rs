@@ -16,7 +16,7 @@ use dm_mysql::{
 };
 use tracing::warn;
 
-use crate::unit::end::{Failure, Leave, UnitEnd};
+use crate::unit::end::{EarlyEnd, Failure, UnitEnd};
 
 /// The target refused rows.
 pub const ROWS_REFUSED: Code = Code::new(
@@ -51,7 +51,7 @@ enum WriteKind<'a> {
 /// Why a transaction is not committed.
 #[derive(Debug)]
 pub enum WriteRefusal {
-    Leave(Leave),
+    EarlyEnd(EarlyEnd),
     /// The server has refused a statement.
     Data {
         number: u16,
@@ -92,7 +92,7 @@ impl Writer {
             None => self.row.touch(),
             Some(progress) => self.row.advance(progress).map_err(|error| {
                 let report = Report::new(dm_mysql::error::CORRUPT_META, Retry::Never, error.to_string());
-                WriteRefusal::Leave(Failure::new(report).into())
+                WriteRefusal::EarlyEnd(Failure::new(report).into())
             })?,
         };
         self.attempt(&update, WriteKind::Rows(statements)).await
@@ -155,13 +155,13 @@ impl Writer {
                     self.row.apply(update, Some(batch_crc));
                     return Ok(affected);
                 }
-                ApplierOutcome::Fenced { .. } => return Err(WriteRefusal::Leave(Leave::End(UnitEnd::Fenced))),
+                ApplierOutcome::Fenced { .. } => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Fenced))),
                 ApplierOutcome::Data { number, error, .. } => {
                     return Err(WriteRefusal::Data { number, message: words(&error) });
                 }
                 ApplierOutcome::NotCommitted { error } => {
                     if n_tries >= TRIES || error.retry() == Retry::Never {
-                        return Err(WriteRefusal::Leave(Failure::from(error).into()));
+                        return Err(WriteRefusal::EarlyEnd(Failure::from(error).into()));
                     }
                     warn!(applier = self.row.applier, %error, n_tries, "transaction not committed; trying again");
                     tokio::time::sleep(pauses.after_failure()).await;
@@ -176,8 +176,8 @@ impl Writer {
                     let report = report.unwrap_or_else(|| {
                         Report::new(dm_mysql::fence::outcome::OWNERSHIP_ENDED, Retry::Backoff, "the applier ended")
                     });
-                    let leave = if ends { Leave::TakeOverAgain(report) } else { Failure::new(report).into() };
-                    return Err(WriteRefusal::Leave(leave));
+                    let early_end = if ends { EarlyEnd::TakeOverAgain(report) } else { Failure::new(report).into() };
+                    return Err(WriteRefusal::EarlyEnd(early_end));
                 }
             }
         }
@@ -200,9 +200,9 @@ impl Writer {
 
 impl WriteRefusal {
     /// For statements that are not about a certain row.
-    pub fn into_leave(self) -> Leave {
+    pub fn into_early_end(self) -> EarlyEnd {
         match self {
-            Self::Leave(leave) => leave,
+            Self::EarlyEnd(early_end) => early_end,
             Self::Data { number, message } => {
                 let message = format!("the target refused a statement with error {number}{message}");
                 Failure::new(Report::new(workaround::specific(ROWS_REFUSED, Some(number)), Retry::Never, message))

@@ -14,7 +14,7 @@ use crate::cascade::{Cascades, Link};
 /// How far the copy of a table came before it was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
-    NotBegun,
+    NotCopied,
     Partial,
     Done,
     /// The table has changed in the source and begins again.
@@ -113,7 +113,7 @@ mod tests {
             ("ON DELETE CASCADE", [Done, Partial, Done], "a"),
             ("ON DELETE CASCADE", [Done, Done, Changed], "ab"),
             ("ON DELETE SET NULL", [Done, Partial, Done], ""),
-            ("ON UPDATE CASCADE", [NotBegun, Partial, Done], "b"),
+            ("ON UPDATE CASCADE", [NotCopied, Partial, Done], "b"),
         ] {
             let again = chain(rule).to_begin_again(|it| progress["abc".find(&it.table).unwrap()]);
             assert_eq!(again.iter().map(|it| it.table.as_str()).collect::<String>(), expected, "{rule} {progress:?}");

@@ -96,12 +96,12 @@ impl Ledger {
     }
 
     /// The target may contain rows of the table.
-    pub fn is_begun(&self, table: &TableName) -> bool {
+    pub fn is_partially_copied(&self, table: &TableName) -> bool {
         self.chunks(table).any(|row| row.state != ChunkState::Planned)
     }
 
-    pub fn is_any_begun(&self) -> bool {
-        self.tables.keys().any(|table| self.is_begun(table))
+    pub fn has_copied_rows(&self) -> bool {
+        self.tables.keys().any(|table| self.is_partially_copied(table))
     }
 
     /// True for a partially copied chunk when it is not known what is left of it.
@@ -111,8 +111,8 @@ impl Ledger {
 
     /// A row to store so that the table [must begin again](Self::must_begin_again), whoever continues the copy.
     pub fn row_to_begin_again(&self, table: &TableName) -> Option<ChunkRow> {
-        let begun = self.chunks(table).find(|row| row.state != ChunkState::Planned)?;
-        Some(ChunkRow { state: ChunkState::Copying, last_key: None, ..begun.clone() })
+        let copied = self.chunks(table).find(|row| row.state != ChunkState::Planned)?;
+        Some(ChunkRow { state: ChunkState::Copying, last_key: None, ..copied.clone() })
     }
 
     /// The number of rows that were written for a table. The target contains at most this many of them, since others

@@ -25,7 +25,7 @@ pub struct Ranges<'a> {
     open: Vec<OpenQuestion>,
     /// Ranges that were examined, ascending.
     cells: Vec<EstimatedRange>,
-    is_begun: bool,
+    is_started: bool,
     n_questions: u64,
 }
 
@@ -73,14 +73,14 @@ impl<'a> Ranges<'a> {
             wanted: estimate.chunk_rows(chunk_bytes),
             open: Vec::new(),
             cells: Vec::new(),
-            is_begun: false,
+            is_started: false,
             n_questions: 0,
         }
     }
 
     pub fn question(&self) -> Option<RangeQuestion> {
         let Self { name, table, key, .. } = *self;
-        if !self.is_begun {
+        if !self.is_started {
             return Some(RangeQuestion::MinMax(select::min_max(name, table, key)));
         }
         Some(match self.open.last()? {
@@ -102,8 +102,8 @@ impl<'a> Ranges<'a> {
             }
             _ => None,
         };
-        if !self.is_begun {
-            self.is_begun = true;
+        if !self.is_started {
+            self.is_started = true;
             if let Some(range) = pair() {
                 self.open.push(OpenQuestion::Count { range, guess: self.estimate.n_rows });
             }

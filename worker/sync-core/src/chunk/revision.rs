@@ -46,7 +46,7 @@ pub struct Unfinished<'a> {
     pub is_spoilt: bool,
     /// The target table's structure; `None` when the table does not exist.
     pub target: Option<&'a Table>,
-    pub begun: PartiallyCopied,
+    pub copied: PartiallyCopied,
     pub own_rows: OwnRows,
     pub checks_parents: bool,
 }
@@ -70,16 +70,16 @@ pub fn judge(table: &Unfinished<'_>) -> CopyDecision {
     if !is_like_then || table.same_table == SameTable::No || table.is_spoilt {
         return if is_read_by_old_changes(table, is_like_then) { CopyDecision::Refused } else { begin_again(table) };
     }
-    let may_go_on = |target| snapshot_positions::may_go_on(table.now, target, table.begun, table.checks_parents);
+    let may_go_on = |target| snapshot_positions::may_go_on(table.now, target, table.copied, table.checks_parents);
     match table.target.is_none_or(may_go_on) {
         // The table may have been emptied in the meantime: the rows are read again if possible, and kept otherwise.
-        true if table.begun.own && table.same_table == SameTable::Likely => match table.own_rows {
+        true if table.copied.own && table.same_table == SameTable::Likely => match table.own_rows {
             OwnRows::Yes => CopyDecision::BeginsAgain,
             OwnRows::No => CopyDecision::GoesOn,
             OwnRows::NotCounted => CopyDecision::Count,
         },
         true => CopyDecision::GoesOn,
-        false if table.begun.own => begin_again(table),
+        false if table.copied.own => begin_again(table),
         // Another shard would have to start again.
         false => CopyDecision::Refused,
     }
@@ -87,7 +87,7 @@ pub fn judge(table: &Unfinished<'_>) -> CopyDecision {
 
 fn begin_again(table: &Unfinished<'_>) -> CopyDecision {
     match table.own_rows {
-        _ if !table.begun.own => CopyDecision::BeginsAgain,
+        _ if !table.copied.own => CopyDecision::BeginsAgain,
         OwnRows::Yes => CopyDecision::BeginsAgain,
         OwnRows::No => CopyDecision::Refused,
         OwnRows::NotCounted => CopyDecision::Count,
@@ -98,7 +98,7 @@ fn begin_again(table: &Unfinished<'_>) -> CopyDecision {
 /// structure than the table has now.
 fn is_read_by_old_changes(table: &Unfinished<'_>, is_like_then: bool) -> bool {
     let is_replayed = |target| snapshot_positions::are_replayed(table.now, target);
-    !is_like_then && !table.begun.own && table.begun.of_shards && table.target.is_some_and(is_replayed)
+    !is_like_then && !table.copied.own && table.copied.of_shards && table.target.is_some_and(is_replayed)
 }
 
 /// What happens to a target table before its source table is planned again.
@@ -121,7 +121,7 @@ pub struct Leftover<'a> {
     /// No other table of the task has this target table.
     pub is_alone: bool,
     /// Rows were copied, and [`judge`] has decided that they may be deleted.
-    pub is_begun: bool,
+    pub is_partially_copied: bool,
     /// The target table has no rows.
     pub is_empty: bool,
 }
@@ -130,7 +130,7 @@ pub struct Leftover<'a> {
 pub fn clear(left: &Leftover<'_>) -> Clearing {
     let Some(target) = left.target else { return Clearing::Nothing };
     let was_made_from = left.then.is_some_and(|then| same_layout(then, target)) && !same_layout(left.now, target);
-    match (left.is_begun, left.is_empty) {
+    match (left.is_partially_copied, left.is_empty) {
         (true, _) | (false, true) if was_made_from && left.is_alone && !KnownFault::OutdatedTableKept.is_back() => {
             Clearing::Drop
         }

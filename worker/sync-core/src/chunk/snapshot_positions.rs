@@ -101,16 +101,16 @@ fn is_tied(source: &Table, target: &Table, checks_parents: bool) -> bool {
 }
 
 /// True when rows that are read now have to be written with REPLACE.
-pub fn must_replace(source: &Table, target: &Table, begun: PartiallyCopied) -> bool {
+pub fn must_replace(source: &Table, target: &Table, copied: PartiallyCopied) -> bool {
     // Whether foreign keys are checked may change until a successor reads the rows.
-    begun.of_shards || begun.own && is_tied(source, target, true)
+    copied.of_shards || copied.own && is_tied(source, target, true)
 }
 
 /// True when the rest of a table may be read at a later snapshot position than the part that is [`PartiallyCopied`].
-pub fn may_go_on(source: &Table, target: &Table, begun: PartiallyCopied, checks_parents: bool) -> bool {
-    let is_apart = begun.of_shards && row_identity(source, target) == RowIdentity::Some;
+pub fn may_go_on(source: &Table, target: &Table, copied: PartiallyCopied, checks_parents: bool) -> bool {
+    let is_apart = copied.of_shards && row_identity(source, target) == RowIdentity::Some;
     let is_mixed =
-        begun.own && row_identity(source, target) != RowIdentity::All && is_tied(source, target, checks_parents);
+        copied.own && row_identity(source, target) != RowIdentity::All && is_tied(source, target, checks_parents);
     !is_apart && !is_mixed
 }
 
@@ -289,18 +289,18 @@ mod tests {
         for (source, target) in kinds.iter().flat_map(|source| targets().map(move |target| (*source, target))) {
             let (from, to) = (table(source), table(target));
             // a table without a key is one chunk, so it is never continued
-            for (begun, shards) in [
+            for (copied, shards) in [
                 (PartiallyCopied { own: true, of_shards: false }, &[&[5_u32, 9][..]][..]),
                 (PartiallyCopied { own: false, of_shards: true }, &[&[5], &[9]]),
                 (PartiallyCopied { own: true, of_shards: true }, &[&[5, 9], &[9]]),
             ] {
-                if begun.own && ChunkKey::of(&from).is_none() {
+                if copied.own && ChunkKey::of(&from).is_none() {
                     continue;
                 }
                 let is_refused = of(source, target, shards) == "no key";
-                assert_eq!(may_go_on(&from, &to, begun, true), !is_refused, "{source} to {target}: {begun:?}");
+                assert_eq!(may_go_on(&from, &to, copied, true), !is_refused, "{source} to {target}: {copied:?}");
                 let is_safe = of(source, target, shards).contains("safe");
-                assert!(!is_safe || must_replace(&from, &to, begun), "{source} to {target}: {begun:?}");
+                assert!(!is_safe || must_replace(&from, &to, copied), "{source} to {target}: {copied:?}");
             }
         }
     }

@@ -5,7 +5,7 @@ use dm_model::{TableName, UnixMillis};
 
 use super::{Coordinator, includes};
 use crate::{
-    engine::{DdlId, Held},
+    engine::{DdlId, ReaderPause},
     table_stream::{TableState, TableStream},
 };
 
@@ -22,7 +22,7 @@ pub enum Meeting {
 
 impl Coordinator {
     /// How far a catch-up stream reads to meet the main stream. `last_read` is its own.
-    pub fn meeting_point(&self, stream: StreamId, main: &Held, last_read: SequenceNumber) -> SequenceNumber {
+    pub fn meeting_point(&self, stream: StreamId, main: &ReaderPause, last_read: SequenceNumber) -> SequenceNumber {
         match &main.waits_at {
             // It stops at that DDL by itself. After a failover it may get there under a later number.
             Some((_, table)) if self.stream_of(table) == Some(stream) => main.point.number.max(last_read).next(),
@@ -31,7 +31,13 @@ impl Coordinator {
     }
 
     /// `None`: both streams go on, and meet again later.
-    pub fn meet(&self, stream: StreamId, main: &Held, catch_up: &Held, now: UnixMillis) -> Option<Meeting> {
+    pub fn meet(
+        &self,
+        stream: StreamId,
+        main: &ReaderPause,
+        catch_up: &ReaderPause,
+        now: UnixMillis,
+    ) -> Option<Meeting> {
         let tables = || self.tables_of(stream).map(|row| row.table.clone()).collect();
         if let (Some((ddl, _)), Some((reached, _))) = (&main.waits_at, &catch_up.waits_at)
             && ddl == reached
@@ -44,14 +50,14 @@ impl Coordinator {
     }
 
     /// The main stream waits for a suspended table, and tables that are ready find no free stream.
-    fn is_stream_needed(&self, main: &Held, now: UnixMillis) -> bool {
+    fn is_stream_needed(&self, main: &ReaderPause, now: UnixMillis) -> bool {
         main.waits_at.as_ref().is_some_and(|(_, table)| self.stream_of(table).is_none())
             && StreamId::CATCH_UP.iter().all(|stream| self.tables_of(*stream).next().is_some())
             && self.catch_up(StreamId::CATCH_UP[0], now).is_some()
     }
 
     /// `None` unless both streams stand at the same place, and nothing after it is committed.
-    fn returned(&self, stream: StreamId, main: &Held, catch_up: &Held) -> Option<Vec<TableStream>> {
+    fn returned(&self, stream: StreamId, main: &ReaderPause, catch_up: &ReaderPause) -> Option<Vec<TableStream>> {
         let (here, there) = (&main.point, &catch_up.point);
         let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
         let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);

@@ -157,7 +157,7 @@ impl Committer {
     /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by the transaction that
     /// is being read.
     pub(super) fn limit_reached(&self, n_bytes: usize) -> Option<Blocked> {
-        let span = self.watermark.last().0 - self.watermark.low().0 + Self::SLICES_PER_EVENT;
+        let span = self.watermark.last().0 - self.watermark.low_watermark().0 + Self::SLICES_PER_EVENT;
         let n_waiting = self.watermark.n_pending() as u64 + Self::SLICES_PER_EVENT;
         if CommittedAbove::max_bytes(n_waiting, span) > CommittedAbove::MAX_BYTES as u64 {
             return Some(Blocked::TooFarAhead);
@@ -263,8 +263,12 @@ impl Committer {
         self.graph.validate()?;
         self.appliers.validate()?;
         let (watermark, reached) = (&self.watermark, self.appliers.reached());
-        if reached.low_watermark > watermark.low() {
-            return Err(format!("transaction {} is reported, {} is committed", reached.low_watermark, watermark.low()));
+        if reached.low_watermark > watermark.low_watermark() {
+            return Err(format!(
+                "transaction {} is reported, {} is committed",
+                reached.low_watermark,
+                watermark.low_watermark()
+            ));
         }
         if watermark.is_settled() != self.graph.is_empty() {
             return Err("the graph and the watermark disagree on what is in flight".to_owned());

@@ -82,14 +82,14 @@ pub struct RollbackSearch {
     config: Arc<Config>,
     decoder: Decoder,
     savepoints: Savepoints<()>,
-    is_begun: bool,
+    has_rows: bool,
     found: Vec<Rollback>,
 }
 
 impl RollbackSearch {
     pub fn new(config: Arc<Config>) -> Self {
         let decoder = Decoder::new(config.flavor);
-        Self { config, decoder, savepoints: Savepoints::new(()), is_begun: false, found: Vec::new() }
+        Self { config, decoder, savepoints: Savepoints::new(()), has_rows: false, found: Vec::new() }
     }
 
     /// Takes the next event, header included. Returns the rollbacks when the transaction ends.
@@ -99,12 +99,12 @@ impl RollbackSearch {
             EventType::XID | EventType::XA_PREPARE | EventType::TRANSACTION_PAYLOAD => true,
             event_type if matters(event_type) => match &self.decoder.decode(raw)?.body {
                 // The transaction before it had no end.
-                Body::FormatDescription(_) => self.is_begun,
+                Body::FormatDescription(_) => self.has_rows,
                 Body::Query(query) => query.is_commit() || self.statement(&Text::of(query, &header, &self.config)),
                 _ => false,
             },
             event_type => {
-                self.is_begun |= event_type == EventType::TABLE_MAP;
+                self.has_rows |= event_type == EventType::TABLE_MAP;
                 false
             }
         };

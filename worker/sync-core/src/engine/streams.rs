@@ -8,7 +8,7 @@ use crate::batch::{Metadata, StoredStructure};
 
 /// An engine that stands between two transactions and reads no further.
 #[derive(Debug, Clone)]
-pub struct Held {
+pub struct ReaderPause {
     pub point: ReadPoint,
     /// What earlier runs have committed above their watermark. Some of it may be after `point`.
     pub resumed: CommittedAbove,
@@ -33,12 +33,12 @@ impl Engine {
 
     /// `Some` when the limit of `ReadUntil` is reached, or another stream has to act before that. A catch-up stream has
     /// also committed all that it has read.
-    pub fn held(&mut self) -> Option<Held> {
+    pub fn held(&mut self) -> Option<ReaderPause> {
         let waits_at = self.reader.waits_at_schema_ddl();
         let is_held = (self.is_at_limit() || (self.limit.is_some() && waits_at.is_some()))
             && self.ending == Ending::Running
             && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
-        is_held.then(|| Held {
+        is_held.then(|| ReaderPause {
             point: self.reader.read_point(),
             resumed: self.reader.numbering.committed().committed_above,
             structures: self.reader.own_structures(),

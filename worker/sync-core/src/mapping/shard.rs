@@ -72,7 +72,7 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
         return None;
     }
     let from = ValueOrigin::Constant { literal: implicit_default(&column.data_type)?.into() };
-    Some(MappedColumn { quoted: quote_identifier(&column.name), from, equality: super::Equality::Plain })
+    Some(MappedColumn { quoted: quote_identifier(&column.name), from, equality: super::ColumnComparison::Plain })
 }
 
 /// The value that a server gives to existing rows when such a column is added.

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     change::{Identity, LiteralRow, RowKey},
     literal::{Dialect, write_to},
-    mapping::{Equality, Mapping},
+    mapping::{ColumnComparison, Mapping},
 };
 
 pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml> {
@@ -205,20 +205,20 @@ fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
             sql.extend_from_slice(after.as_bytes());
         };
         match column.equality {
-            Equality::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
-            Equality::JsonText => compare(
+            ColumnComparison::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
+            ColumnComparison::JsonText => compare(
                 format_args!("BINARY REGEXP_REPLACE({quoted}{WITHOUT_POINT_ZERO}=BINARY REGEXP_REPLACE("),
                 WITHOUT_POINT_ZERO,
             ),
             // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
-            Equality::Collated if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
+            ColumnComparison::Collated if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
                 compare(format_args!("{quoted}="), " AND ");
                 compare(
                     format_args!("CAST(CONVERT({quoted} USING utf8mb4) AS BINARY)=CAST(CONVERT("),
                     " USING utf8mb4) AS BINARY)",
                 );
             }
-            Equality::Plain | Equality::Collated => compare(format_args!("{quoted}="), ""),
+            ColumnComparison::Plain | ColumnComparison::Collated => compare(format_args!("{quoted}="), ""),
         }
     }
 }

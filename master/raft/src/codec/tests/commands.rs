@@ -106,7 +106,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         task: task(),
         config: config(),
         subtasks,
-        wanted: DesiredStage::Running,
+        desired_stage: DesiredStage::Running,
         sharding: None,
     }));
     let subtasks = vec![
@@ -117,14 +117,14 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         task: task(),
         config: config(),
         subtasks,
-        wanted: DesiredStage::Paused,
+        desired_stage: DesiredStage::Paused,
         sharding: None,
     }));
-    for wanted in DesiredStage::ALL {
+    for desired_stage in DesiredStage::ALL {
         all.push(Command::SetDesiredStage(SetDesiredStage {
             task: task(),
             sources: vec![source(1), source(2)],
-            wanted,
+            desired_stage,
         }));
     }
     for expect in [None, Some(Revision(fill.number))] {

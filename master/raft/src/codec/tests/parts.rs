@@ -76,7 +76,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
             created_at: time,
             locks: Some(shards::locks(fill).into()),
         }],
-        subtasks: DesiredStage::ALL.into_iter().map(|wanted| full_subtask(fill, wanted)).collect(),
+        subtasks: DesiredStage::ALL.into_iter().map(|desired_stage| full_subtask(fill, desired_stage)).collect(),
         meta: vec![("key".into(), MetaValue { value: fill.bytes.clone(), revision })],
         clients: vec![ClientRequests {
             id: ClientId(text()),
@@ -87,7 +87,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
     }
 }
 
-fn full_subtask(fill: &Fill, wanted: DesiredStage) -> Subtask {
+fn full_subtask(fill: &Fill, desired_stage: DesiredStage) -> Subtask {
     let epoch = Epoch(fill.number);
     let [location, ..] = locations(fill);
     let operators =
@@ -98,7 +98,7 @@ fn full_subtask(fill: &Fill, wanted: DesiredStage) -> Subtask {
         created: Revision(fill.number),
         config: ConfigText::new(fill.text.clone()),
         config_revision: Revision(fill.number),
-        wanted,
+        desired_stage,
         desired_revision: Revision(fill.number),
         owner: Some(OwnershipRecord { epoch, session: SessionId(fill.number) }),
         last_epoch: epoch,

@@ -27,15 +27,15 @@ async fn with_a_task(cluster: &Cluster) -> Committed {
         task: TaskName::parse("t").unwrap(),
         config: ConfigText::new("y"),
         subtasks: vec![NewSubtask::new(source)],
-        wanted: DesiredStage::Running,
+        desired_stage: DesiredStage::Running,
         sharding: None,
     };
     leader.propose(entry(Command::CreateTask(create))).await.unwrap();
     leader.propose(super::put("k", "1")).await.unwrap()
 }
 
-fn wanted(state: &State) -> DesiredStage {
-    state.subtasks().next().unwrap().wanted
+fn desired_stage(state: &State) -> DesiredStage {
+    state.subtasks().next().unwrap().desired_stage
 }
 
 async fn backup_of(cluster: &Cluster) -> crate::Backup {
@@ -71,7 +71,7 @@ async fn a_restored_cluster_has_what_was_backed_up_and_newer_tokens() {
         applied(node, written.revision).await;
         let state = node.state();
         assert_eq!(value(&state, "k").as_deref(), Some("1"));
-        assert_eq!(wanted(&state), DesiredStage::Paused);
+        assert_eq!(desired_stage(&state), DesiredStage::Paused);
         assert_eq!(state.incarnation().0, 1);
         assert!(
             Epoch::new(state.incarnation(), state.applied()) > Epoch::new(backup.about.incarnation, newest.revision)
@@ -102,7 +102,7 @@ async fn one_is_restored_and_others_join_it() {
     let first = Node::open(cluster.options("m1", NodeStart::Bootstrap(founders))).await.unwrap();
     cluster.nodes.insert("m1".into(), first);
     let leader = cluster.leader().await;
-    assert_eq!(wanted(&leader.read().await.unwrap()), DesiredStage::Running);
+    assert_eq!(desired_stage(&leader.read().await.unwrap()), DesiredStage::Running);
     let join = NodeStart::Join(vec![cluster.initial.members["m1"].clone()]);
     let second = Node::open(cluster.options("m2", join)).await.unwrap();
     second.wait_voter(LIMIT).await.unwrap();
@@ -159,7 +159,7 @@ async fn the_last_master_becomes_a_cluster_of_its_own() {
     assert_ne!(node.identity().cluster_id, old.cluster_id);
     let state = node.read().await.unwrap();
     assert_eq!(value(&state, "k").as_deref(), Some("last"));
-    assert_eq!((state.incarnation().0, wanted(&state), state.masters().count()), (1, DesiredStage::Running, 1));
+    assert_eq!((state.incarnation().0, desired_stage(&state), state.masters().count()), (1, DesiredStage::Running, 1));
     node.propose(put("k", "alone")).await.unwrap();
 
     // if the others come back, they belong to another cluster

@@ -10,7 +10,7 @@ use dm_model::TableName;
 use dm_sync_core::{
     batch::Metadata,
     coordinator::RefusalKind,
-    engine::{Held, Input, Status},
+    engine::{Input, ReaderPause, Status},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -18,12 +18,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::unit::end::{Leave, UnitEnd};
+use crate::unit::end::{EarlyEnd, UnitEnd};
 
 #[derive(Debug)]
 pub(super) enum Request {
     Input(Box<Input>),
-    ReadUntil { limit: SequenceNumber, held: oneshot::Sender<Held> },
+    ReadUntil { limit: SequenceNumber, held: oneshot::Sender<ReaderPause> },
 }
 
 /// What a stream tells, in the order in which it has happened.
@@ -36,7 +36,7 @@ pub(crate) enum StreamEvent {
 
 #[derive(Debug)]
 pub(crate) struct StreamEnd {
-    pub(crate) outcome: Result<UnitEnd, Leave>,
+    pub(crate) outcome: Result<UnitEnd, EarlyEnd>,
     /// The tables that have caused the error.
     pub(crate) refused: Option<(Vec<TableName>, RefusalKind)>,
 }
@@ -70,7 +70,7 @@ impl Handle {
     }
 
     /// The answer comes when the stream stands after `limit`, or at the next end of a transaction if it is further.
-    pub(crate) fn read_until(&self, limit: SequenceNumber) -> oneshot::Receiver<Held> {
+    pub(crate) fn read_until(&self, limit: SequenceNumber) -> oneshot::Receiver<ReaderPause> {
         let (held, answer) = oneshot::channel();
         self.send(Request::ReadUntil { limit, held });
         answer

@@ -10,7 +10,7 @@ use dm_mysql::fence::{SqlWrite, prepared_xa, stream, table_stream};
 use dm_runtime::clock;
 use dm_sync_core::{
     coordinator::Meeting,
-    engine::{Blocked, Held, Input, StreamRole},
+    engine::{Blocked, Input, ReaderPause, StreamRole},
 };
 use tokio::{
     sync::oneshot,
@@ -19,7 +19,7 @@ use tokio::{
 use tracing::info;
 
 use super::Streams;
-use crate::unit::{config::n_appliers, end::Leave};
+use crate::unit::{config::n_appliers, end::EarlyEnd};
 
 /// How long the main stream waits for a catch-up stream. It grows with every round, so that tables also return where
 /// the target is far away or busy.
@@ -31,12 +31,12 @@ const LONGEST_HOLD: Duration = Duration::from_secs(5);
 pub(super) struct Round {
     number: u32,
     since: Instant,
-    held: oneshot::Receiver<Held>,
+    held: oneshot::Receiver<ReaderPause>,
 }
 
 impl Streams {
     /// Does what is due for one catch-up stream.
-    pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), Leave> {
+    pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let has_tables = self.core.tables_of(stream).next().is_some();
         match (self.running.contains_key(&stream), has_tables) {
             (true, true) => self.next_round(stream).await?,
@@ -54,14 +54,14 @@ impl Streams {
     }
 
     /// The statements that make a stream begin at `start`. They cover all rows that it has ever had.
-    pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, Leave> {
+    pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, EarlyEnd> {
         let (mut conn, target) = (self.control.connect().await?, &self.ownership.target);
         let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
         let _closed = conn.disconnect().await;
         Ok(stream::reset(target, stream, n_rows.max(n_appliers(&self.ownership.config)), self.config.slicing, start))
     }
 
-    async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), Leave> {
+    async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
         let (stream, stored) = (role.stream, self.control.load(role.stream).await?);
         self.open(role, stored);
         self.begin_round(stream, 0);
@@ -76,7 +76,7 @@ impl Streams {
         }
     }
 
-    async fn next_round(&mut self, stream: StreamId) -> Result<(), Leave> {
+    async fn next_round(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let Some(round) = self.rounds.get_mut(&stream) else { return Ok(()) };
         let Ok(held) = round.held.try_recv() else { return Ok(()) };
         let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
@@ -96,7 +96,7 @@ impl Streams {
     }
 
     /// Leaves the main stream held, whether the tables have returned or not.
-    async fn meet(&mut self, stream: StreamId, hold: Duration, last_read: SequenceNumber) -> Result<(), Leave> {
+    async fn meet(&mut self, stream: StreamId, hold: Duration, last_read: SequenceNumber) -> Result<(), EarlyEnd> {
         // The stream may have suspended tables, before the meeting and on its way there.
         self.note_all();
         let (running, core) = (&self.running, &self.core);
@@ -128,7 +128,7 @@ impl Streams {
     }
 
     /// Removes what only returned tables needed, and sets aside those that can never go on.
-    pub(super) async fn clean_up(&mut self) -> Result<(), Leave> {
+    pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
         let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
         let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
         let mut statements = Vec::new();

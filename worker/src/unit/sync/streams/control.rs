@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::structures;
 use crate::unit::{
-    end::Leave,
+    end::EarlyEnd,
     ownership::Ownership,
     target::writer::{WriteRefusal, Writer},
 };
@@ -43,22 +43,22 @@ impl Control {
     }
 
     /// Commits the statements under the fence, if there are any.
-    pub(super) async fn write(&mut self, statements: &[SqlWrite]) -> Result<(), Leave> {
+    pub(super) async fn write(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
         if statements.is_empty() { Ok(()) } else { self.transact(statements).await }
     }
 
-    async fn transact(&mut self, statements: &[SqlWrite]) -> Result<(), Leave> {
+    async fn transact(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
         let writer = self.writer.as_mut().ok_or_else(|| without_rows(StreamId::CONTROL))?;
         self.used_at = Instant::now();
-        Box::pin(writer.write(statements)).await.map(drop).map_err(WriteRefusal::into_leave)
+        Box::pin(writer.write(statements)).await.map(drop).map_err(WriteRefusal::into_early_end)
     }
 
     /// A connection for queries.
-    pub(super) async fn connect(&self) -> Result<Conn, Leave> {
+    pub(super) async fn connect(&self) -> Result<Conn, EarlyEnd> {
         Ok(self.ownership.target.connector().for_purpose(Purpose::Check).connect().await?)
     }
 
-    pub(super) async fn load(&mut self, stream: StreamId) -> Result<StoredStream, Leave> {
+    pub(super) async fn load(&mut self, stream: StreamId) -> Result<StoredStream, EarlyEnd> {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let rows = stream::rows(&mut conn, target, stream).await?;
         let structures = structures::load(&mut conn, target).await?;
@@ -90,6 +90,10 @@ impl Control {
 }
 
 /// The next start creates those of the control stream.
-fn without_rows(stream: StreamId) -> Leave {
-    Leave::TakeOverAgain(Report::new(OWNERSHIP_ENDED, Retry::Backoff, format!("stream {stream} has no progress rows")))
+fn without_rows(stream: StreamId) -> EarlyEnd {
+    EarlyEnd::TakeOverAgain(Report::new(
+        OWNERSHIP_ENDED,
+        Retry::Backoff,
+        format!("stream {stream} has no progress rows"),
+    ))
 }

@@ -29,7 +29,7 @@ use super::{BUG, Streams, config, structures};
 use crate::{
     status::AwayState,
     unit::{
-        end::{Leave, UnitEnd},
+        end::{EarlyEnd, UnitEnd},
         sync::table_copy::{CopyEnd, CopyJob, WRITER},
         target::writer::Writer,
     },
@@ -41,7 +41,7 @@ const GRACE: Duration = Duration::from_secs(3);
 /// Dropping it cancels the copy.
 pub(super) struct RunningCopy {
     family: Vec<TableName>,
-    task: JoinSet<Result<CopyEnd, Leave>>,
+    task: JoinSet<Result<CopyEnd, EarlyEnd>>,
     writer: Arc<Mutex<Writer>>,
     progress: watch::Receiver<String>,
 }
@@ -60,7 +60,7 @@ impl RunningCopy {
 
 impl Streams {
     /// `table copy`. The rest of its family follows when the copy is due.
-    pub(super) async fn copy_again(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
+    pub(super) async fn copy_again(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         let change = |row: &mut TableStream| {
             row.mark_for_copy();
             row.reason.is_paused = false;
@@ -71,7 +71,7 @@ impl Streams {
     }
 
     /// Its parents leave the main stream at once, because their cascades would miss the table.
-    pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
+    pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         // The copy reports why a structure cannot be read.
         let structure = structures::StructureReader::new(self.ownership.source.connector.clone()).read(&table).await;
         let mut family = structure.ok().flatten().map(|it| self.core.parents_of(&table, &it)).unwrap_or_default();
@@ -87,7 +87,7 @@ impl Streams {
     }
 
     /// `table resume`.
-    pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), Leave> {
+    pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         let mut rows = Vec::new();
         if self.copy.as_ref().is_none_or(|copy| !copy.family.contains(table)) {
             rows =
@@ -98,7 +98,7 @@ impl Streams {
     }
 
     /// Does what is due for copies.
-    pub(super) async fn steer_copy(&mut self) -> Result<(), Leave> {
+    pub(super) async fn steer_copy(&mut self) -> Result<(), EarlyEnd> {
         if let Some(ended) = self.copy.as_mut().and_then(|copy| copy.task.try_join_next()) {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
@@ -119,7 +119,7 @@ impl Streams {
         Ok(())
     }
 
-    async fn start_copy(&mut self, family: Vec<TableName>, order: CopyOrder) -> Result<(), Leave> {
+    async fn start_copy(&mut self, family: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
         // The rows may still say what an earlier owner has replayed.
         let replayed: Vec<TableName> =
             self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();
@@ -156,9 +156,9 @@ impl Streams {
         Ok(())
     }
 
-    async fn on_copy_end(&mut self, ended: Result<CopyEnd, Leave>) -> Result<(), Leave> {
+    async fn on_copy_end(&mut self, ended: Result<CopyEnd, EarlyEnd>) -> Result<(), EarlyEnd> {
         let ended = match ended {
-            Err(Leave::End(UnitEnd::Failed(failure))) => Err(failure.report),
+            Err(EarlyEnd::End(UnitEnd::Failed(failure))) => Err(failure.report),
             ended => Ok(ended?),
         };
         let family = self.copy.as_ref().map(|copy| copy.family.clone()).unwrap_or_default();
@@ -184,7 +184,7 @@ impl Streams {
     }
 
     /// Call it before the rows of these tables or of their families are written.
-    pub(super) async fn end_copy_of(&mut self, tables: &[TableName]) -> Result<(), Leave> {
+    pub(super) async fn end_copy_of(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
         let core = &self.core;
         let Some(copy) = self.copy.take_if(|copy| core.family(tables).iter().any(|it| copy.family.contains(it))) else {
             return Ok(());
@@ -194,7 +194,7 @@ impl Streams {
         Box::pin(self.close_copy(&family)).await
     }
 
-    async fn close_copy(&mut self, family: &[TableName]) -> Result<(), Leave> {
+    async fn close_copy(&mut self, family: &[TableName]) -> Result<(), EarlyEnd> {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
         let mut suspended = structures::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;
         let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
@@ -210,7 +210,7 @@ impl Streams {
         self.commit(replayed, Vec::new()).await
     }
 
-    async fn give_up_copy(&mut self, table: &TableName) -> Result<(), Leave> {
+    async fn give_up_copy(&mut self, table: &TableName) -> Result<(), EarlyEnd> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
         let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
         let Some(row) = self.core.without_copy(table, &main.status.reached, main.last_read()) else { return Ok(()) };

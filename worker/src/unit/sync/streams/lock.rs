@@ -30,7 +30,7 @@ use tracing::{Instrument, info, warn};
 
 use super::{BUG, Streams};
 use crate::unit::{
-    end::Leave,
+    end::EarlyEnd,
     sync::{applier, running_ddls::DdlStatuses},
     target::writer::{WriteRefusal, Writer},
 };
@@ -111,7 +111,7 @@ impl Streams {
         });
     }
 
-    pub(super) async fn on_lock(&mut self, event: LockEvent) -> Result<(), Leave> {
+    pub(super) async fn on_lock(&mut self, event: LockEvent) -> Result<(), EarlyEnd> {
         match event {
             LockEvent::Answered(answer) => {
                 self.lock.answered_at = Some(Instant::now());
@@ -131,7 +131,7 @@ impl Streams {
                             .to_owned(),
                     ),
                     Err(WriteRefusal::Data { number, message }) => Some(format!("error {number}{message}")),
-                    Err(WriteRefusal::Leave(leave)) => return Err(leave),
+                    Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 };
                 self.on_executed(*execution, refusal).await
             }
@@ -141,7 +141,7 @@ impl Streams {
         }
     }
 
-    async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), Leave> {
+    async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
         changes.changed.into_iter().for_each(|target| self.feed_all(&Input::MergedTarget(target)));
         // What runs is finished first. The leader repeats what it still wants then.
@@ -164,7 +164,7 @@ impl Streams {
         Ok(())
     }
 
-    async fn execute(&mut self, execution: Execution) -> Result<(), Leave> {
+    async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
         let (steps, warnings) = match merged_steps(&self.config, &execution) {
             Ok(translated) => translated,
             Err(error) => {
@@ -201,7 +201,7 @@ impl Streams {
         Ok(())
     }
 
-    async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), Leave> {
+    async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), EarlyEnd> {
         match &refusal {
             Some(error) => warn!(table = %execution.target, %error, "the target refused the DDL of a merged table"),
             None => {
@@ -212,7 +212,7 @@ impl Streams {
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
     }
 
-    async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), Leave> {
+    async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), EarlyEnd> {
         let (target, mut statements) = (&self.ownership.target, Vec::new());
         for merged in &merged {
             statements.push(merged_table::put(target, &merged.target, merged));

@@ -12,7 +12,7 @@ use tracing::warn;
 use super::{EngineStart, structures::StructureReader};
 use crate::{
     assignment::TableAction,
-    unit::{end::Leave, ownership::Ownership, sync::look_ahead::LogAhead},
+    unit::{end::EarlyEnd, ownership::Ownership, sync::look_ahead::LogAhead},
 };
 
 /// The structures that are not stored yet, as of the main stream's watermark.
@@ -20,7 +20,7 @@ pub(super) async fn learn(
     ownership: &Ownership,
     config: &Arc<Config>,
     begin: &EngineStart,
-) -> Result<Vec<StoredStructure>, Leave> {
+) -> Result<Vec<StoredStructure>, EarlyEnd> {
     let (resume, server) = (&begin.resume, &ownership.source.facts.server_uuid);
     // A copy has stored all structures. Positions of another server say nothing here.
     if begin.copied.timeline.oldest().is_some() || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {

@@ -24,19 +24,19 @@ use tracing::{info, warn};
 use super::{StreamEnd, Streams, structures};
 use crate::{
     assignment::{TableAction, TableCommand},
-    unit::end::{Leave, UnitEnd},
+    unit::end::{EarlyEnd, UnitEnd},
 };
 
 impl Streams {
     /// Returns the stream's error unless the other tables can go on.
-    pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), Leave> {
+    pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), EarlyEnd> {
         let failure = match end.outcome {
             Ok(_) => {
                 self.drained.insert(stream);
                 return Ok(());
             }
-            Err(Leave::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
-            Err(leave) => return Err(leave),
+            Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
+            Err(early_end) => return Err(early_end),
         };
         let config = &self.ownership.config;
         let failed = StreamFailure {
@@ -62,7 +62,7 @@ impl Streams {
     }
 
     /// Executes each new command for a table once.
-    pub(super) async fn obey_commands(&mut self) -> Result<(), Leave> {
+    pub(super) async fn obey_commands(&mut self) -> Result<(), EarlyEnd> {
         let is_new = |command: &&TableCommand| Some(command.id) > self.last_command;
         let commands: Vec<TableCommand> = self.desired.borrow().table_commands.iter().filter(is_new).cloned().collect();
         for TableCommand { id, table, action } in commands {
@@ -87,7 +87,7 @@ impl Streams {
         tables: &[TableName],
         mut statements: Vec<SqlWrite>,
         change: impl Fn(&mut TableStream),
-    ) -> Result<(), Leave> {
+    ) -> Result<(), EarlyEnd> {
         let mut closed = BTreeMap::new();
         loop {
             // A stream that ends may tell of another foreign key.
@@ -105,7 +105,7 @@ impl Streams {
     }
 
     /// Ends a stream so that nothing of it can be committed any more, and returns what is.
-    async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, Leave> {
+    async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, EarlyEnd> {
         self.end(stream).await;
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;

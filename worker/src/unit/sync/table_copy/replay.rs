@@ -19,12 +19,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CopyJob, TableCopyPlan, WRITER, failed, not_now, structures};
 use crate::unit::{
-    end::{Leave, Stop, UnitEnd},
+    end::{EarlyEnd, Stop, UnitEnd},
     sync::driver::{Driver, Setup, StreamEnd, StreamEvent},
 };
 
 impl CopyJob {
-    pub(super) async fn main_watermark(&self) -> Result<ReadPoint, Leave> {
+    pub(super) async fn main_watermark(&self) -> Result<ReadPoint, EarlyEnd> {
         let rows = stream::rows(&mut self.connect().await?, &self.ownership.target, StreamId::MAIN).await?;
         Ok(TableProgress::of_stream(&self.resume(&rows, StreamId::MAIN)?).start)
     }
@@ -35,7 +35,7 @@ impl CopyJob {
         plans: &[TableCopyPlan],
         main: ReadPoint,
         snapshot: SnapshotPosition,
-    ) -> Result<ReadPoint, Leave> {
+    ) -> Result<ReadPoint, EarlyEnd> {
         let limit = BeforeCopy { snapshot, main_watermark: main.number };
         let (mut start, mut tables, mut statements) = (main, Vec::new(), Vec::new());
         for plan in plans {
@@ -89,7 +89,7 @@ impl CopyJob {
         Ok(point)
     }
 
-    async fn setup(&self, tables: Vec<TableStream>, limit: BeforeCopy) -> Result<Setup, Leave> {
+    async fn setup(&self, tables: Vec<TableStream>, limit: BeforeCopy) -> Result<Setup, EarlyEnd> {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let mut rows = stream::rows(&mut conn, target, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
@@ -117,7 +117,7 @@ impl CopyJob {
         Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new() })
     }
 
-    fn resume(&self, rows: &[ProgressRow], stream: StreamId) -> Result<Resume, Leave> {
+    fn resume(&self, rows: &[ProgressRow], stream: StreamId) -> Result<Resume, EarlyEnd> {
         let mut resume =
             dm_fence::resume(rows, stream).ok_or_else(|| not_now(format!("stream {stream} has no progress rows")))?;
         resume.location.gtid.take_if(|_| !self.ownership.config.enable_gtid);
@@ -125,10 +125,10 @@ impl CopyJob {
     }
 }
 
-fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> Leave {
+fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
     let report = match end.outcome {
-        Err(Leave::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure.report,
-        Err(leave) => return leave,
+        Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure.report,
+        Err(early_end) => return early_end,
         Ok(_) => return not_now("its stream ended unexpectedly"),
     };
     let why = format!("{} {}", report.message, report.raw_cause);

@@ -24,7 +24,7 @@ use tracing::{info, warn};
 
 use super::{CopyJob, TableCopyPlan, failed};
 use crate::unit::{
-    end::Leave,
+    end::EarlyEnd,
     table_snapshot::{RowBatch, RowRequest, TableSnapshot},
     target::writer::WriteRefusal,
 };
@@ -39,7 +39,7 @@ impl CopyJob {
         plan: &TableCopyPlan,
         snapshot: &mut dyn TableSnapshot,
         point: &ReadPoint,
-    ) -> Result<(), Leave> {
+    ) -> Result<(), EarlyEnd> {
         let (table, target) = (&plan.due.row.table, &plan.due.target);
         info!(%table, target = %target.table, method = ?plan.method, "copying a table");
         self.tell(format!("it removes old rows of {table} from the target"));
@@ -88,7 +88,7 @@ impl CopyJob {
         written.and(read)
     }
 
-    fn compile(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<Copy, Leave> {
+    fn compile(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<Copy, EarlyEnd> {
         let spec = plan.due.spec(&self.config, now, there);
         let mapping = if self.config.merges.is_sharded { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
         let refused =
@@ -96,7 +96,7 @@ impl CopyJob {
         Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
     }
 
-    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<(), Leave> {
+    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<(), EarlyEnd> {
         let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
         let mut n_copied = 0;
         loop {
@@ -120,7 +120,7 @@ impl CopyJob {
     }
 
     /// Also deletes the rows that the batches after `void` have inserted.
-    pub(super) async fn remove_batches(&self, plan: &TableCopyPlan, void: u64) -> Result<(), Leave> {
+    pub(super) async fn remove_batches(&self, plan: &TableCopyPlan, void: u64) -> Result<(), EarlyEnd> {
         let (fence, table) = (&self.ownership.target, &plan.due.row.table);
         let (mut conn, mut last) = (self.connect().await?, 0);
         while let Some((number, condition)) = table_copy::next_batch(&mut conn, fence, table, last).await? {
@@ -138,7 +138,7 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), Leave> {
+    async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target;
         let condition = match plan.kind {
             TargetKind::Unmarked => return Ok(()),
@@ -151,14 +151,14 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), Leave> {
+    async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
         let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
         // TiDB refuses many combinations of clauses.
         let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
         for clauses in fit.clauses(there).chunks(n_together) {
             match self.ddl(target, format!("ALTER TABLE {target} {}", clauses.join(", "))).await {
                 Ok(()) => {}
-                Err(WriteRefusal::Leave(leave)) => return Err(leave),
+                Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 Err(WriteRefusal::Data { .. }) if fit.is_plain(there) => return self.drop_target(plan).await,
                 Err(WriteRefusal::Data { number, message }) => {
                     let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
@@ -169,9 +169,9 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), Leave> {
+    async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target.table;
-        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_leave)
+        self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
     }
 
     async fn ddl(&self, target: &TableName, statement: String) -> Result<(), WriteRefusal> {
@@ -185,9 +185,9 @@ fn delete(target: &TableName, condition: &[u8]) -> SqlWrite {
 }
 
 /// In a merged table a row may be on its way between shards, or the lock may have changed the structure.
-fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> Leave {
+fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> EarlyEnd {
     match refusal {
-        WriteRefusal::Leave(leave) => leave,
+        WriteRefusal::EarlyEnd(early_end) => early_end,
         WriteRefusal::Data { number, message } => {
             let may_pass = plan.kind != TargetKind::Own || error_number::is_too_large(number);
             let retry = if may_pass { Retry::Backoff } else { Retry::Never };

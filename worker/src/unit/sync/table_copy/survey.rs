@@ -20,10 +20,10 @@ use dm_sync_core::{
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{CopyJob, TableCopyPlan, failed, not_now, structures::StructureReader};
-use crate::unit::{end::Leave, sync::sharing, target::triggers};
+use crate::unit::{end::EarlyEnd, sync::sharing, target::triggers};
 
 impl CopyJob {
-    pub(super) async fn survey(&self) -> Result<Vec<TableCopyPlan>, Leave> {
+    pub(super) async fn survey(&self) -> Result<Vec<TableCopyPlan>, EarlyEnd> {
         let (config, fence) = (&self.config, &self.ownership.target);
         let mut entries = self.source_tables().await?;
         let known: BTreeSet<TableName> = self.order.known.iter().chain(entries.keys()).cloned().collect();
@@ -79,7 +79,7 @@ impl CopyJob {
         Ok(plans)
     }
 
-    async fn source_tables(&self) -> Result<BTreeMap<TableName, TableEntry>, Leave> {
+    async fn source_tables(&self) -> Result<BTreeMap<TableName, TableEntry>, EarlyEnd> {
         let all = schema::tables(&mut self.ownership.source.check_connection().await?, None).await?;
         let named =
             all.into_iter().filter(TableEntry::is_table).map(|it| (Spelling::new(&self.config).of_table(&it.name), it));
@@ -92,7 +92,7 @@ impl CopyJob {
         conn: &mut Conn,
         due: &mut DueTable,
         empty: Option<&EmptyTarget>,
-    ) -> Result<u64, Leave> {
+    ) -> Result<u64, EarlyEnd> {
         let (fence, source) = (&self.ownership.target, self.config.source.as_str());
         if let Some(empty) = empty {
             self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;

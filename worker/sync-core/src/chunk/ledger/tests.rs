@@ -44,7 +44,7 @@ fn a_fresh_plan_is_all_work() {
     let ledger = plan();
     let jobs = ledger.jobs(&table()).unwrap();
     assert_eq!(jobs.iter().map(|job| job.row.chunk).collect::<Vec<_>>(), [0, 1, 2]);
-    assert!(!ledger.is_any_begun() && !ledger.is_complete() && oldest(ledger.timeline()).is_none());
+    assert!(!ledger.has_copied_rows() && !ledger.is_complete() && oldest(ledger.timeline()).is_none());
 }
 
 #[test]

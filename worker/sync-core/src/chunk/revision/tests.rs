@@ -13,15 +13,15 @@ const BY_TEXT: &str = "CREATE TABLE t (id VARCHAR(9) PRIMARY KEY, v INT)";
 const BAG: &str = "CREATE TABLE t (id INT, v INT)";
 
 const UNTOUCHED: PartiallyCopied = PartiallyCopied { own: false, of_shards: false };
-const BEGUN: PartiallyCopied = PartiallyCopied { own: true, of_shards: false };
-const SHARDS_BEGUN: PartiallyCopied = PartiallyCopied { own: false, of_shards: true };
+const COPIED: PartiallyCopied = PartiallyCopied { own: true, of_shards: false };
+const SHARDS_COPIED: PartiallyCopied = PartiallyCopied { own: false, of_shards: true };
 
 fn table(sql: &str) -> Table {
     parse_create(sql, SqlMode::default()).expect("a structure").2
 }
 
 /// What becomes of a table that was `then` and is `now`, once its rows were counted where that is asked for.
-fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_own: bool) -> CopyDecision {
+fn of(then: &str, now: &str, same_table: SameTable, copied: PartiallyCopied, are_own: bool) -> CopyDecision {
     let (then, now) = (table(then), table(now));
     let mut unfinished = Unfinished {
         then: Some(&then),
@@ -29,7 +29,7 @@ fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_
         same_table,
         is_spoilt: false,
         target: Some(&then),
-        begun,
+        copied,
         own_rows: OwnRows::NotCounted,
         checks_parents: false,
     };
@@ -44,31 +44,31 @@ fn of(then: &str, now: &str, same_table: SameTable, begun: PartiallyCopied, are_
 
 #[test]
 fn a_table_that_is_as_it_was_goes_on() {
-    for begun in [UNTOUCHED, BEGUN, SHARDS_BEGUN] {
-        assert_eq!(of(BY_ID, BY_ID, SameTable::Certain, begun, false), CopyDecision::GoesOn, "{begun:?}");
+    for copied in [UNTOUCHED, COPIED, SHARDS_COPIED] {
+        assert_eq!(of(BY_ID, BY_ID, SameTable::Certain, copied, false), CopyDecision::GoesOn, "{copied:?}");
     }
 }
 
 #[test]
 fn a_table_that_changed_begins_again_unless_others_have_rows_there() {
     for (now, same_table) in [(WIDER, SameTable::Certain), (BY_ID, SameTable::No)] {
-        assert_eq!(of(BY_ID, now, same_table, BEGUN, true), CopyDecision::BeginsAgain);
-        assert_eq!(of(BY_ID, now, same_table, BEGUN, false), CopyDecision::Refused);
+        assert_eq!(of(BY_ID, now, same_table, COPIED, true), CopyDecision::BeginsAgain);
+        assert_eq!(of(BY_ID, now, same_table, COPIED, false), CopyDecision::Refused);
         assert_eq!(of(BY_ID, now, same_table, UNTOUCHED, false), CopyDecision::BeginsAgain, "nothing of it has to go");
     }
 }
 
 #[test]
 fn a_table_that_may_have_been_emptied_begins_again_where_that_can_be_done() {
-    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, BEGUN, true), CopyDecision::BeginsAgain);
-    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, BEGUN, false), CopyDecision::GoesOn);
+    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, COPIED, true), CopyDecision::BeginsAgain);
+    assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, COPIED, false), CopyDecision::GoesOn);
     assert_eq!(of(BY_ID, BY_ID, SameTable::Likely, UNTOUCHED, true), CopyDecision::GoesOn);
 }
 
 #[test]
 fn older_changes_of_shards_are_not_read_by_a_newer_structure() {
-    assert_eq!(of(BY_ID, WIDER, SameTable::Certain, SHARDS_BEGUN, false), CopyDecision::Refused);
-    assert_eq!(of(BAG, "CREATE TABLE t (id INT)", SameTable::Certain, SHARDS_BEGUN, false), CopyDecision::BeginsAgain);
+    assert_eq!(of(BY_ID, WIDER, SameTable::Certain, SHARDS_COPIED, false), CopyDecision::Refused);
+    assert_eq!(of(BAG, "CREATE TABLE t (id INT)", SameTable::Certain, SHARDS_COPIED, false), CopyDecision::BeginsAgain);
 }
 
 /// Every combination of structures and facts.
@@ -87,7 +87,7 @@ fn for_all(mut check: impl FnMut(&Unfinished<'_>)) {
                                 same_table,
                                 is_spoilt,
                                 target: Some(target),
-                                begun: PartiallyCopied { own, of_shards },
+                                copied: PartiallyCopied { own, of_shards },
                                 own_rows,
                                 checks_parents,
                             });
@@ -103,10 +103,10 @@ fn for_all(mut check: impl FnMut(&Unfinished<'_>)) {
 fn rows_of_others_never_go_and_are_counted_once_at_most() {
     for_all(|unfinished| match judge(unfinished) {
         CopyDecision::BeginsAgain => {
-            assert!(!unfinished.begun.own || unfinished.own_rows == OwnRows::Yes, "{unfinished:?}");
+            assert!(!unfinished.copied.own || unfinished.own_rows == OwnRows::Yes, "{unfinished:?}");
         }
         CopyDecision::Count => {
-            assert!(unfinished.begun.own && unfinished.own_rows == OwnRows::NotCounted, "{unfinished:?}");
+            assert!(unfinished.copied.own && unfinished.own_rows == OwnRows::NotCounted, "{unfinished:?}");
         }
         CopyDecision::GoesOn => {
             let is_same = unfinished.same_table != SameTable::No && unfinished.then == Some(unfinished.now);
@@ -119,10 +119,16 @@ fn rows_of_others_never_go_and_are_counted_once_at_most() {
 #[test]
 fn a_target_table_of_an_older_structure_is_made_again() {
     let (old, new, other) = (table(BY_ID), table(WIDER), table(BY_TEXT));
-    let left =
-        Leftover { then: Some(&old), now: &new, target: Some(&old), is_alone: true, is_begun: false, is_empty: true };
+    let left = Leftover {
+        then: Some(&old),
+        now: &new,
+        target: Some(&old),
+        is_alone: true,
+        is_partially_copied: false,
+        is_empty: true,
+    };
     assert_eq!(clear(&left), Clearing::Drop);
-    assert_eq!(clear(&Leftover { is_begun: true, is_empty: false, ..left }), Clearing::Drop);
+    assert_eq!(clear(&Leftover { is_partially_copied: true, is_empty: false, ..left }), Clearing::Drop);
     for kept in [
         Leftover { is_empty: false, ..left },
         Leftover { is_alone: false, ..left },
@@ -133,8 +139,8 @@ fn a_target_table_of_an_older_structure_is_made_again() {
     ] {
         assert_eq!(clear(&kept), Clearing::Nothing, "{kept:?}");
     }
-    let begun = Leftover { target: Some(&new), is_begun: true, is_empty: false, ..left };
-    assert_eq!(clear(&begun), Clearing::Delete);
+    let copied = Leftover { target: Some(&new), is_partially_copied: true, is_empty: false, ..left };
+    assert_eq!(clear(&copied), Clearing::Delete);
 }
 
 #[test]

@@ -70,7 +70,7 @@ impl Committer {
         transaction: SequenceNumber,
         piece: u32,
         outcome: DdlOutcome,
-    ) -> Result<Option<DdlStep>, RunError> {
+    ) -> Result<Option<PieceResult>, RunError> {
         let Some(applier) = self.appliers.applier_of_ddl(transaction) else { return Ok(None) };
         if !matches!(self.appliers.work(applier), Some(ApplierWork::Ddl { piece: its, .. }) if *its == piece) {
             return Ok(None);
@@ -94,13 +94,13 @@ impl Committer {
         } else {
             self.start_piece(applier, transaction, piece + 1);
         }
-        Ok(Some(DdlStep { executed: done, is_last }))
+        Ok(Some(PieceResult { executed: done, is_last }))
     }
 }
 
 /// The result of a piece of a DDL.
 #[derive(Debug)]
-pub(in crate::engine) struct DdlStep {
+pub(in crate::engine) struct PieceResult {
     /// `None`: there was nothing to execute.
     pub(in crate::engine) executed: Option<Part>,
     /// The DDL is committed.

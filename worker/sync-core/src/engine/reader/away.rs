@@ -142,7 +142,7 @@ impl Reader {
         }
     }
 
-    /// See [`Held::waits_at`](crate::engine::Held::waits_at).
+    /// See [`ReaderPause::waits_at`](crate::engine::ReaderPause::waits_at).
     pub(in crate::engine) fn waits_at_schema_ddl(&self) -> Option<(DdlId, TableName)> {
         let blocked = self.blocked_on().filter(|blocked| !self.is_over(blocked))?;
         let (Blocked::TableAway(table) | Blocked::SchemaDdl(table)) = blocked else { return None };

@@ -30,7 +30,7 @@ use crate::{
     batch::Metadata,
     coordinator::{Coordinator, Meeting},
     engine::{
-        Command, Config, Engine, Error, Held, Input, RunError, Start, StreamRole,
+        Command, Config, Engine, Error, Input, ReaderPause, RunError, Start, StreamRole,
         testbed::{config, start},
     },
     table_stream::{TableState, TableStream},
@@ -332,14 +332,14 @@ impl World {
     }
 
     /// `None` while one of the two streams is still on its way.
-    fn held(&mut self, stream: StreamId) -> Option<(Held, Held)> {
+    fn held(&mut self, stream: StreamId) -> Option<(ReaderPause, ReaderPause)> {
         let main = self.running.get_mut(&MAIN)?.engine.held()?;
         let limit = self.core.meeting_point(stream, &main, self.running.get(&stream)?.engine.last_read());
         self.feed(stream, Input::ReadUntil(Some(limit)));
         Some((main, self.running.get_mut(&stream)?.engine.held()?))
     }
 
-    fn meet(&mut self, stream: StreamId, main: &Held, catch_up: Held) -> Result<(), String> {
+    fn meet(&mut self, stream: StreamId, main: &ReaderPause, catch_up: ReaderPause) -> Result<(), String> {
         match self.core.meet(stream, main, &catch_up, self.now) {
             Some(Meeting::Return(rows)) => {
                 self.commit("return", rows);

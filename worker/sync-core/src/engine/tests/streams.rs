@@ -47,7 +47,7 @@ fn a_transaction_that_lacks_rows_of_a_shard_waits_for_its_suspension() {
     assert_eq!(suspended(&mut script), []);
     finish_ddls(&mut script).unwrap();
     assert_eq!(suspended(&mut script), [(t(), 4)]);
-    assert_eq!(script.engine.committer.watermark().low(), SequenceNumber(5));
+    assert_eq!(script.engine.committer.watermark().low_watermark(), SequenceNumber(5));
     assert!(!script.log.contains(r#"+["4""#) && !script.log.contains("ADD INDEX"), "{}", script.log);
 }
 
@@ -87,7 +87,7 @@ fn a_postponed_row_that_does_not_fit_ends_the_run_after_all_earlier_transactions
     let stop = finish_ddls(&mut script).unwrap_err();
     assert_eq!((stop.report.code, stop.tables), (36027, vec![t()]));
     assert!(script.log.contains(r#"+["5", "NULL"]"#), "{}", script.log);
-    assert_eq!(script.engine.committer.watermark().low(), SequenceNumber(5));
+    assert_eq!(script.engine.committer.watermark().low_watermark(), SequenceNumber(5));
 }
 
 #[test]
