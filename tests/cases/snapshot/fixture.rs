@@ -85,7 +85,7 @@ impl Bench {
              mydumpers: {{d: {{{}}}}}\n",
             self.dump
         );
-        let source_yaml = config_text::source("one", &config_text::database_at("127.0.0.1", port, &self.reader), false);
+        let source_yaml = config_text::source("one", &config_text::database_at("127.0.0.1", port, self.reader), false);
         let assignment = Assignment {
             epoch: Epoch(epoch),
             desired_stage: Stage::Running,
