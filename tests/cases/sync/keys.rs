@@ -560,8 +560,26 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
     // them
     bench.syncer = "worker-count: 8, safe-mode: true".to_owned();
     a_family_quarrels(&bench, 3, 1000, WITHOUT_NEW_KEYS).await?;
+    bench
+        .on_source(&[
+            "INSERT INTO app.a (id) VALUES (20), (21)",
+            "INSERT INTO app.b (id, a) VALUES (22, 21)",
+            "INSERT INTO app.c (id, b) VALUES (23, 22)",
+        ])
+        .await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await.context("safe mode")?;
+    // the last DELETE must not share a statement with the first one: it removes a grandchild that is inserted between them
+    bench
+        .on_source(&[
+            "BEGIN",
+            "DELETE FROM app.a WHERE id = 20",
+            "INSERT INTO app.c (id, b) VALUES (24, 22)",
+            "DELETE FROM app.a WHERE id = 21",
+            "COMMIT",
+        ])
+        .await?;
+    bench.settle_same(&run, &["app"]).await.context("a grandchild in safe mode")?;
     run.drain().await
 }
 

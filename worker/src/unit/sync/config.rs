@@ -37,11 +37,7 @@ pub(super) const BUG: Code = Code::new(
 pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Result<Config, Failure> {
     let config = &ownership.config;
     let parent_keys = checks_foreign_keys(config);
-    let mode = match () {
-        () if config.sync.safe_mode => WriteMode::SAFE,
-        () if parent_keys => WriteMode::SINGLE,
-        () => WriteMode::NORMAL,
-    };
+    let mode = if config.sync.safe_mode { WriteMode::SAFE } else { WriteMode::NORMAL };
     Ok(Config {
         source: ownership.context.id.source.clone(),
         flavor: ownership.source.flavor,

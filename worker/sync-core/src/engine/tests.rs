@@ -36,6 +36,8 @@ struct Script {
     engine: Engine,
     now: UnixMillis,
     log: String,
+    /// The statements of all batches.
+    sql: Vec<String>,
     structure: Option<Table>,
     /// Answers to DDLs are kept here instead of given at once.
     held: Option<Vec<Input>>,
@@ -54,6 +56,7 @@ impl Script {
             engine,
             now: UnixMillis(0),
             log: String::new(),
+            sql: Vec::new(),
             structure: Some(structure(create)),
             held: None,
             others_have_all: false,
@@ -120,6 +123,7 @@ impl Script {
         let line = match command {
             Command::OpenApplier { applier } => format!("open applier {applier}"),
             Command::Run { applier, batch } => {
+                self.sql.extend(batch.statements().iter().map(|it| String::from_utf8_lossy(&it.sql).into_owned()));
                 let transactions: Vec<String> = batch.progress.transactions.iter().map(ToString::to_string).collect();
                 let stored = batch.xa.iter().map(|stored| match stored {
                     StoredEvents::Store { xid, .. } => format!("store {xid}"),
@@ -223,6 +227,24 @@ fn a_transaction_becomes_a_transaction_and_the_end_is_written_down() {
         drained
     "#]],
     );
+}
+
+#[test]
+fn statements_keep_the_sources_order_if_the_target_checks_foreign_keys() {
+    let mut binlog = Binlog::new(Shape::MariaDb);
+    binlog.begin();
+    for (id, table) in [(1, "t"), (2, "u"), (3, "t")] {
+        binlog.table_map(id, &TableName::new("s", table), 2);
+        binlog.insert(id, &[vec![Some(id.into()), None]]);
+    }
+    binlog.commit();
+    for mode in [crate::sqlgen::WriteMode::NORMAL, crate::sqlgen::WriteMode::SAFE] {
+        let config = Config { mode, parent_keys: true, ..config(Shape::MariaDb) };
+        let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
+        script.run(&binlog).unwrap();
+        let rows: Vec<&str> = script.sql.iter().filter_map(|sql| sql.rsplit("VALUES ").next()).collect();
+        assert_eq!(rows, ["(1,NULL)", "(2,NULL)", "(3,NULL)"], "{mode:?}");
+    }
 }
 
 #[test]

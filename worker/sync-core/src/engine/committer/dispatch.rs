@@ -162,6 +162,8 @@ impl Committer {
                 continue;
             }
             let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
+            // The target's foreign keys change rows that no conflict key tells of, so no change may pass another.
+            let mode = if self.config.parent_keys { WriteMode { safe: mode.safe, ..WriteMode::SINGLE } } else { mode };
             match runs.last_mut() {
                 Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
                 Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
