@@ -19,6 +19,7 @@ mod expression;
 mod guards;
 mod key;
 mod key_collation;
+mod multi_change;
 mod options;
 mod partition;
 mod rebuild;

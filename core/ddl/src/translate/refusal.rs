@@ -89,7 +89,10 @@ impl Unsupported {
     /// What it means if TiDB does not support a step.
     pub(super) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
         let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
-        let (what, page) = match step.clauses().first().map(|clause| &clause.change) {
+        // Of the clauses that may share a step, TiDB refuses only these.
+        let modifies = step.alter_changes().find(|it| matches!(it, Change::ModifyColumn { .. }));
+        let adds = || step.alter_changes().find(|it| matches!(it, Change::AddColumn { .. }));
+        let (what, page) = match modifies.or_else(adds).or_else(|| step.alter_changes().next()) {
             Some(Change::DropPrimaryKey) => {
                 ("drop or change a clustered primary key", "clustered-indexes/#limitations")
             }

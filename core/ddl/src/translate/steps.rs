@@ -1,11 +1,11 @@
-//! Splits an ALTER TABLE into steps of one change each, for TiDB.
+//! Splits an ALTER TABLE into steps of one change each, if TiDB does not take it whole.
 //!
 //! In MySQL the clauses of one statement work together, in any order. TiDB checks each of them against the table as it
 //! was before. So the steps are sorted: what frees a name comes before what takes it, and a column comes before its keys.
 
 use dm_model::name::quote_identifier;
 
-use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
+use super::{editor::Editor, multi_change::tidb_takes_together, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
 use crate::alter::{Change, ColumnPosition, PartitionChange};
 use crate::index::Constraint;
@@ -43,7 +43,7 @@ struct StepPlan {
 }
 
 impl Rewrite<'_> {
-    /// One clause for each step. `translated`: the whole ALTER, with clauses that TiDB understands.
+    /// The clauses of each step. `translated`: the whole ALTER, with clauses that TiDB understands.
     pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
         let mut plan = StepPlan::default();
         let editor = Editor::new(translated);
@@ -63,7 +63,14 @@ impl Rewrite<'_> {
             }
         }
         if let (Some(before), Some(after)) = (self.before, self.after) {
+            let n_steps = plan.steps.len();
             self.recreate_keys(before, after, &mut plan)?;
+            if let [first, .., last] = translated.clauses()
+                && plan.steps.len() == n_steps
+                && tidb_takes_together(translated.clauses(), before)
+            {
+                return Ok(vec![editor.text(first.run.start..last.run.end)]);
+            }
         }
         let renames = [renames("COLUMN", plan.column_renames), renames("INDEX", plan.key_renames)].concat();
         plan.steps.extend(renames.into_iter().map(|text| (Phase::Rename, text)));

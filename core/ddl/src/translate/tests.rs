@@ -114,8 +114,8 @@ fn an_added_column_gets_its_final_definition_at_once() {
     for (clauses, steps) in [
         ("ADD w INT, ALTER w SET DEFAULT 5", "ADD w INT DEFAULT 5"),
         ("ALTER w DROP DEFAULT, ADD w INT DEFAULT 7 FIRST", "ADD w INT FIRST"),
-        ("ADD w INT DEFAULT 7, ADD x INT, MODIFY w BIGINT DEFAULT 9", "ADD x INT; ADD w BIGINT DEFAULT 9"),
-        ("ADD w INT, ALTER a SET DEFAULT 5", "ADD w INT; ALTER a SET DEFAULT 5"),
+        ("ADD w INT DEFAULT 7, ADD x INT, MODIFY w BIGINT DEFAULT 9", "ADD x INT, ADD w BIGINT DEFAULT 9"),
+        ("ADD w INT, ALTER a SET DEFAULT 5", "ADD w INT, ALTER a SET DEFAULT 5"),
     ] {
         let translation = translate("(a INT)", &format!("ALTER TABLE t {clauses}")).unwrap();
         let texts: Vec<&str> = translation.steps.iter().map(|step| step.piece.text()).collect();
@@ -136,4 +136,27 @@ fn a_generated_column_of_text_with_a_substitute_gets_a_warning() {
         let warnings = translate("", &sql).unwrap().warnings;
         assert_eq!(warnings.iter().any(|it| it.contains("generated column `n`")), is_named, "{warnings:?}");
     }
+}
+
+#[test]
+fn an_alter_is_split_only_if_tidb_may_refuse_it_whole() {
+    for (clauses, n_steps) in [
+        ("ADD w INT AFTER a, ADD x INT FIRST, DROP b, MODIFY c BIGINT", 1),
+        ("ADD INDEX j (b), ADD UNIQUE (c), DROP INDEX i", 1),
+        ("ADD w INT, ADD INDEX (w)", 2),
+        ("ADD w INT, ADD x INT AFTER w", 2),
+        ("DROP b, ADD b INT", 2),
+        ("MODIFY a BIGINT, ADD w INT", 2),
+        ("DROP INDEX i, ADD INDEX i (b)", 3),
+    ] {
+        let translation = translate("(a INT, b INT, c INT, KEY i (a))", &format!("ALTER TABLE t {clauses}"));
+        assert_eq!(translation.unwrap().steps.len(), n_steps, "{clauses}");
+    }
+}
+
+#[test]
+fn damaged_members_stop_an_empty_table_too() {
+    let sql = "ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin";
+    let steps = translate("(e ENUM('ä')) CHARSET latin1", sql).unwrap().steps;
+    assert!(steps[0].piece.text().contains("(SELECT COUNT(*) FROM `to`.`u` WHERE"), "{steps:?}");
 }

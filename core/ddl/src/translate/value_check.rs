@@ -18,6 +18,9 @@ use crate::index::Constraint;
 use crate::statement::Body;
 use crate::table::{Column, DataType, Table, max_bytes_per_char};
 
+/// The condition for a change that makes later rows differ, too.
+const EVEN_IF_EMPTY: &str = "'any table' IS NULL";
+
 /// Types whose values are converted by the same rules. The numbers are the digits of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TypeClass {
@@ -75,7 +78,9 @@ impl Rewrite<'_> {
         if conditions.is_empty() {
             return None;
         }
-        let found = format!("SELECT 1 FROM {target} WHERE {} LIMIT 1", conditions.join(" OR "));
+        // COUNT gives a row also for an empty table.
+        let selected = if conditions.iter().any(|it| it.contains(EVEN_IF_EMPTY)) { "COUNT(*)" } else { "1" };
+        let found = format!("SELECT {selected} FROM {target} WHERE {} LIMIT 1", conditions.join(" OR "));
         let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
         let page = "sql-statement-modify-column/#mysql-compatibility";
         let advice = format!("{COPY_AGAIN} To accept the target's results, `binlog replace` the statement by itself.");
@@ -205,7 +210,7 @@ impl Rewrite<'_> {
                 let keeps_bytes = charsets[0] == charsets[1]
                     || charsets.iter().all(|name| name.starts_with("utf8"))
                     || (!is_wide && members.iter().all(|member| member.is_ascii()));
-                (!keeps_bytes).then(|| "TRUE".to_owned())
+                (!keeps_bytes).then(|| EVEN_IF_EMPTY.to_owned())
             }
             _ => None,
         }
