@@ -371,7 +371,7 @@ fn digests_of_different_states_differ() {
 #[test]
 fn a_digest_is_the_same_on_every_machine_and_in_every_version_of_its_format() {
     let (_, state) = run(&[(15, 0, 2, 0, None), (23, 1, 1, 0, Some((1, 1)))], |_, _, _, _| {});
-    expect_test::expect!["format 2: 14457624004486397089"]
+    expect_test::expect!["format 3: 14365934785079675296"]
         .assert_eq(&format!("format {DIGEST_FORMAT}: {}", state.digest()));
 }
 
