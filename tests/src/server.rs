@@ -109,7 +109,7 @@ impl Server {
 
     /// Freezes and thaws the whole server (SIGSTOP, SIGCONT).
     pub fn freeze(&self) -> Result<()> {
-        self.instance.signal(nix::sys::signal::Signal::SIGSTOP)
+        self.instance.freeze()
     }
 
     pub fn thaw(&self) -> Result<()> {

@@ -215,6 +215,23 @@ impl Instance {
         kill(Pid::from_raw(pid), signal).with_context(|| format!("send {signal} to {pid}"))
     }
 
+    /// Returns when every thread stands still. On a busy machine, some go on for a while after the signal.
+    pub(super) fn freeze(&self) -> Result<()> {
+        const TRIES: u32 = 10_000;
+        self.signal(Signal::SIGSTOP)?;
+        let threads = format!("/proc/{}/task", self.pid().context("the server does not run")?);
+        let runs = |thread: fs::DirEntry| {
+            fs::read_to_string(thread.path().join("status")).is_ok_and(|status| !status.contains("State:\tT"))
+        };
+        for _ in 0..TRIES {
+            if !fs::read_dir(&threads)?.flatten().any(runs) {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        bail!("the server does not stop")
+    }
+
     fn log(&self) -> String {
         let read = |name: &str| fs::read_to_string(self.dir().join(name)).unwrap_or_default();
         let log = read("error.log") + &read("output");
