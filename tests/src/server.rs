@@ -194,6 +194,17 @@ impl Server {
         execute(self.root().await?, statements).await
     }
 
+    /// Deletes the binlog files before this one. MariaDB keeps a file until InnoDB has written its log, and does not say so.
+    pub async fn purge_binlogs_to(&self, file: &str) -> Result<()> {
+        crate::wait::until("the purge", std::time::Duration::from_secs(60), || async {
+            let mut root = self.root().await?;
+            root.query_drop(format!("FLUSH NO_WRITE_TO_BINLOG ENGINE LOGS; PURGE BINARY LOGS TO '{file}'")).await?;
+            let first: Option<mysql_async::Row> = root.query_first("SHOW BINARY LOGS").await?;
+            Ok(first.and_then(|row| row.get::<String, _>(0)).filter(|first| first == file).map(drop))
+        })
+        .await
+    }
+
     /// The number that a query gives; 0 for NULL and for no row.
     pub async fn number(&self, sql: &str) -> Result<u64> {
         let mut conn = self.session().await?;

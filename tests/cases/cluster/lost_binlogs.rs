@@ -67,12 +67,7 @@ async fn purged_binlogs(bench: &Bench, kind: ServerKind) -> Result<()> {
         execute(&server, &[&format!("INSERT INTO {name}.t VALUES (3, 'lost')"), flush(kind), flush(kind)]).await?;
         let logs = rows(&server, "SHOW BINARY LOGS").await?;
         let newest = logs.iter().rfind(|text| text.starts_with("mysql-bin.")).cloned().unwrap_or_default();
-        wait::until("the logs to be purged", SOON, || async {
-            execute(&server, &[&format!("PURGE BINARY LOGS TO '{newest}'")]).await?;
-            let left = rows(&server, "SHOW BINARY LOGS").await?;
-            Ok((left[0] == newest).then_some(()))
-        })
-        .await?;
+        server.purge_binlogs_to(&newest).await?;
         bench.dmctl().json(&["resume-task", &name]).await?;
         let error = bench.wait_error(&name).await?;
         println!("{name}: {} {} {}", error["ErrCode"], error["Message"], error["RawCause"]);

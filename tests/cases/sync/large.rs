@@ -277,11 +277,11 @@ async fn an_idle_source_and_a_filtered_one_restart_without_old_binlogs(mut bench
     bench.on_source(&noise.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;
-    bench.on_source(&[&format!("PURGE BINARY LOGS TO '{file}'")]).await?;
+    bench.source.purge_binlogs_to(&file).await?;
     let run = bench.begin().await?;
     let file = rotated_and_stored(&bench).await?;
     run.kill().await?;
-    bench.on_source(&[&format!("PURGE BINARY LOGS TO '{file}'")]).await?;
+    bench.source.purge_binlogs_to(&file).await?;
     let n_idle = bench.number_on_target(n_written).await? - before;
     ensure!(n_idle < 60, "{n_idle} writes for nothing");
     let oldest = first_log(&bench).await?;

@@ -146,11 +146,7 @@ async fn purged_binlogs_are_named(mut bench: Bench) -> Result<()> {
             "FLUSH BINARY LOGS",
         ])
         .await?;
-    let mut conn = bench.source.root().await?;
-    let last: mysql_async::Row = conn.query("SHOW BINARY LOGS").await?.pop().context("a file")?;
-    let last: String = last.get(0).context("a name")?;
-    conn.query_drop(format!("PURGE BINARY LOGS TO '{last}'")).await?;
-    conn.disconnect().await?;
+    bench.source.purge_binlogs_to(&bench.source_end().await?.position.file).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.retry == Retry::Never && failure.report.code == 36069, "{failure:#?}");
     Ok(())

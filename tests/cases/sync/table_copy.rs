@@ -68,13 +68,7 @@ async fn while_writing<T>(source: &Server, writes: &str, work: impl Future<Outpu
 
 /// Leaves only the newest binlog file.
 async fn purge(source: &Server) -> Result<()> {
-    let sql = format!("PURGE BINARY LOGS TO '{}'", end_of_log(source).await?.position.file);
-    wait::until(&sql, LIMIT, || async {
-        source.execute(&[sql.as_str()]).await?;
-        let files: Vec<mysql_async::Row> = source.session().await?.query("SHOW BINARY LOGS").await?;
-        Ok((files.len() == 1).then_some(()))
-    })
-    .await
+    source.purge_binlogs_to(&end_of_log(source).await?.position.file).await
 }
 
 async fn until_number(target: &Server, sql: &str, wanted: u64) -> Result<()> {

@@ -100,14 +100,7 @@ async fn a_task_that_begins_between_prepare_and_commit_reads_older_binlogs(bench
     }
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target(ROWS).await? == 2);
-    // MariaDB keeps a file until InnoDB has written its log.
-    wait::until("the purge", LIMIT, || async {
-        let mut root = bench.source.root().await?;
-        root.query_drop(format!("FLUSH ENGINE LOGS; PURGE BINARY LOGS TO '{oldest_kept}'")).await?;
-        let first: Option<mysql_async::Row> = root.query_first("SHOW BINARY LOGS").await?;
-        Ok(first.and_then(|row| row.get::<String, _>(0)).filter(|file| *file == oldest_kept))
-    })
-    .await?;
+    bench.source.purge_binlogs_to(&oldest_kept).await?;
     decide(&bench, "XA COMMIT 'before'").await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 60025 && report.message.contains("X'6265666f7265'"), "{report}");
