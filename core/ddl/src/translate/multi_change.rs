@@ -40,11 +40,18 @@ impl UsedNames {
                 is_unused(before, &def.column.name) && self.change_column(&def.column.name)
             }
             Change::SetDefault { column, .. } => self.change_column(column),
-            Change::AddConstraint(Constraint::Index(def)) => self.change_key(&def.index),
+            Change::AddConstraint(Constraint::Index(def)) => {
+                // A key without a name is called after its first column, or gets a number if the old table has that name.
+                let name = match def.index.parts.first().map(|part| &part.on) {
+                    Some(IndexOn::Column(column)) if def.index.name.is_empty() => column,
+                    Some(_) | None => &def.index.name,
+                };
+                before.index(name).is_none() && self.change_key(name, &def.index)
+            }
             Change::DropIndex { name, .. } => {
                 // A foreign key or an AUTO_INCREMENT column may need the key until another one is there.
                 let is_needed = !before.foreign_keys.is_empty() || before.columns.iter().any(|it| it.auto_increment);
-                !is_needed && before.index(name).is_some_and(|key| self.change_key(key))
+                !is_needed && before.index(name).is_some_and(|key| self.change_key(name, key))
             }
             _ => false,
         }
@@ -54,12 +61,12 @@ impl UsedNames {
         self.changed_columns.insert(name.to_lowercase())
     }
 
-    fn change_key(&mut self, key: &Index) -> bool {
+    fn change_key(&mut self, name: &str, key: &Index) -> bool {
         for part in &key.parts {
-            let IndexOn::Column(name) = &part.on else { return false };
-            self.mentioned_columns.insert(name.to_lowercase());
+            let IndexOn::Column(column) = &part.on else { return false };
+            self.mentioned_columns.insert(column.to_lowercase());
         }
-        key.kind != IndexKind::Primary && self.keys.insert(key.name.to_lowercase())
+        key.kind != IndexKind::Primary && self.keys.insert(name.to_lowercase())
     }
 }
 

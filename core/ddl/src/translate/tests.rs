@@ -148,6 +148,7 @@ fn an_alter_is_split_only_if_tidb_may_refuse_it_whole() {
         ("DROP b, ADD b INT", 2),
         ("MODIFY a BIGINT, ADD w INT", 2),
         ("DROP INDEX i, ADD INDEX i (b)", 3),
+        ("ADD UNIQUE (b), ADD INDEX b (c)", 2),
     ] {
         let translation = translate("(a INT, b INT, c INT, KEY i (a))", &format!("ALTER TABLE t {clauses}"));
         assert_eq!(translation.unwrap().steps.len(), n_steps, "{clauses}");
