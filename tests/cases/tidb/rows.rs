@@ -20,6 +20,7 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
         "CREATE TABLE app.composite (id BIGINT UNSIGNED, v INT, s VARCHAR(9) DEFAULT 'я', d DECIMAL(30,9) DEFAULT 0.1, \
          at DATETIME(3) DEFAULT '2020-01-02 03:04:05.678', b BINARY(3) DEFAULT 'a', e ENUM('2','1') DEFAULT '1', \
          f FLOAT DEFAULT 0.1, bits BIT(9) DEFAULT 5, PRIMARY KEY (id, s, d, at, b, e, f, bits))",
+        "CREATE TABLE app.bits (id INT PRIMARY KEY, v INT, a BIT(56) DEFAULT 5, b BIT(57) DEFAULT 5, c BIT(64) DEFAULT 5)",
         "INSERT INTO app.random VALUES (9000, 1)",
     ])
     .await?;
@@ -29,7 +30,7 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
         "UPDATE @ SET v = 1 WHERE id % 20 = 0",
         "DELETE FROM @ WHERE id % 30 = 0",
     ] {
-        for table in ["app.random", "app.keyless", "app.composite"] {
+        for table in ["app.random", "app.keyless", "app.composite", "app.bits"] {
             pair.on_source(&[&change.replace('@', table)]).await?;
         }
         pair.settle_same(&run, &["app"]).await?;

@@ -148,7 +148,7 @@ impl Mapping {
         }
         let unique_keys = plan::unique_keys(spec.target_structure, &columns);
         let keys = RowKeys::new(spec);
-        let upsertable = plan::upsertable(spec.target_structure, &columns, &unique_keys);
+        let upsertable = plan::upsertable(spec.target_structure, &columns, &unique_keys, spec.dialect);
         Ok(Arc::new(Self {
             source: spec.source.clone(),
             target: spec.target.clone(),

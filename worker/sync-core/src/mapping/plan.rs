@@ -53,7 +53,17 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     Some(columns)
 }
 
-pub(super) fn upsertable(target: &Table, columns: &[MappedColumn], unique_keys: &[UniqueKey]) -> bool {
+pub(super) fn upsertable(
+    target: &Table,
+    columns: &[MappedColumn],
+    unique_keys: &[UniqueKey],
+    dialect: Dialect,
+) -> bool {
+    // In TiDB, `VALUES(column)` reverses the bytes of a BIT value that has eight of them.
+    let is_reversed = |column: &TableColumn| matches!(column.data_type, DataType::Bit { n_bits: 57.. });
+    if dialect == Dialect::TiDb && target.columns.iter().any(is_reversed) {
+        return false;
+    }
     let one_key = target.unique_keys().count() == 1 && unique_keys.first().is_some_and(|key| key.not_null);
     let given = |column: &TableColumn| {
         let quoted = quote_identifier(&column.name);

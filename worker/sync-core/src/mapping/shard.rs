@@ -32,7 +32,7 @@ impl Mapping {
         let spec = &Spec { target_structure: &target, ..*spec };
         mapping.keys = RowKeys::new(spec);
         mapping.key_columns = plan::key_columns(spec);
-        mapping.upsertable = plan::upsertable(&target, &mapping.columns, &mapping.unique_keys);
+        mapping.upsertable = plan::upsertable(&target, &mapping.columns, &mapping.unique_keys, spec.dialect);
         mapping.replaceable &= mapping.upsertable;
         Ok(Arc::new(mapping))
     }
