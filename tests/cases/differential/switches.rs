@@ -31,6 +31,12 @@ const REFUSED: &[(&str, Between, &str)] = &[
         |servers| servers.source.kind == ServerKind::MariaDb,
         "a task began before MariaDB's JSON got another definition, and in the target it looks like a substitute",
     ),
+    (
+        "the source does not show any more which charset",
+        |servers| servers.target == Version::TIDB,
+        "a task began before a change of charsets, and TiDB has a substitute for most of them",
+    ),
+    ("TiDB cannot add AUTO_INCREMENT", |servers| servers.target == Version::TIDB, "it has no such ALTER"),
 ];
 
 /// `DM_WITHOUT=truncate,view` leaves kinds out, `DM_ONLY=…` leaves all others out.
