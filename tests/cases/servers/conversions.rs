@@ -80,6 +80,9 @@ fn condition(translator: &Translator, create: &str, alter: &str) -> Result<Strin
 async fn a_doubtful_value_stops_the_task_and_both_workarounds_work() -> Result<()> {
     stop_and_go_on(Version::MARIADB_10_11, "TIME_ROUND_FRACTIONAL").await?;
     stop_and_go_on(Version::MYSQL_9_7, "STRICT_TRANS_TABLES").await?;
+    if Version::MYSQL_5_7.get().is_ok() {
+        stop_and_go_on(Version::MYSQL_5_7, "STRICT_TRANS_TABLES").await?;
+    }
     dm_tests::require_tidb!();
     stop_and_go_on(Version::TIDB, "STRICT_TRANS_TABLES").await
 }
