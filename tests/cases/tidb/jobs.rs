@@ -18,7 +18,7 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
     let foreign = tokio::spawn(async move { user.query_drop("ALTER TABLE app.t ADD INDEX theirs (v)").await });
     let theirs = job(&pair.target, "INDEX theirs").await?;
     pair.on_source(&[
-        "ALTER TABLE app.t ADD COLUMN ours INT, ADD COLUMN more INT",
+        "ALTER TABLE app.t ADD COLUMN ours INT, ADD COLUMN more INT AFTER ours",
         "INSERT INTO app.t VALUES (3, 3, 3, 3)",
         "ALTER TABLE app.other ADD COLUMN w INT",
         "INSERT INTO app.other VALUES (1, 1, 1)",

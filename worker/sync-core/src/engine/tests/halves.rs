@@ -22,7 +22,7 @@ fn into_tidb() -> Config {
 fn reads_of_alter() -> Vec<Read> {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "FLUSH LOGS");
-    binlog.statement("s", "ALTER TABLE t ADD a INT, ADD b INT");
+    binlog.statement("s", "ALTER TABLE t ADD a INT, ADD b INT AFTER a");
     let start = start(Shape::MariaDb, &into_tidb());
     let location = start.resume.location.clone();
     let mut reader = Reader::new(into_tidb().into(), start);
