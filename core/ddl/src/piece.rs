@@ -1,8 +1,8 @@
 //! One change to one table or database. This is the unit that is filtered, routed, tracked and executed. All names in
 //! it are qualified, so it means the same in every session. Created by [`split`](crate::split::split).
 
-use dm_model::TableName;
 use dm_model::name::quote_identifier;
+use dm_model::{KnownFault, TableName};
 
 use crate::alter::{Change, PartitionChange};
 use crate::create_table::Element;
@@ -160,6 +160,7 @@ impl Piece {
             .tables
             .iter()
             .zip(self.tables())
+            .filter(|(_, (role, _))| *role != TableRole::ForeignKeyParent || !KnownFault::ParentsNotRouted.is_back())
             .map(|(place, (_, name))| (place.span, to(&name).to_string()))
             .collect();
         edits.extend(self.engine_edits());

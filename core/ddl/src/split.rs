@@ -65,7 +65,13 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
 /// As [`split`].
 pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Error> {
     let names = qualify(statement, default_schema)?;
-    let text = Split { statement, names }.whole(&[]);
+    let split = Split { statement, names };
+    let text = match &statement.body {
+        Body::AlterTable(alter) if KnownFault::ReplacementSplit.is_back() => {
+            split.alter_table_with(alter, &Vec::from_iter(alter.clauses.first())).unwrap_or_default()
+        }
+        _ => split.whole(&[]),
+    };
     Ok(Piece { statement: parse(&text, &statement.source.context)? })
 }
 

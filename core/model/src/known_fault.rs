@@ -27,18 +27,34 @@ known_faults! {
     TrustsCreate,
     /// Each clause of an ALTER runs alone.
     SplitAlter,
+    /// The first clause of an operator's ALTER runs alone.
+    ReplacementSplit,
+    /// After a skipped DDL the source's table has its old structure.
+    SkipKeepsStructure,
     /// An ALTER before a table's first row is translated without its structure.
     AlterWithoutStructure,
     /// The source's default charsets are not written out.
     TargetDefaults,
     /// A new table gets today's default charset of its schema.
     NewestSchemaDefaults,
+    /// MariaDB's `IF EXISTS` in an ALTER is sent to targets that lack it.
+    GuardsKept,
+    /// A foreign key names its parent as in the source.
+    ParentsNotRouted,
+    /// A RENAME of a view is sent to the target.
+    ViewsRenamed,
+    /// The copy makes no sequences.
+    SequencesLeftOut,
     /// The target judges all values in strict mode.
     AlwaysStrict,
     /// Keys conflict only if their bytes are equal.
     KeysAsBytes,
+    /// A refused batch is not tried row by row.
+    NoSecondTry,
     /// A DDL runs whatever its fence has answered.
     UnfencedDdl,
+    /// A swap of tables whose answer is lost runs again.
+    SwapRepeated,
     /// An applier that reconnects does not compare the progress rows.
     LostCommitsIgnored,
     /// A MariaDB domain's position is its highest sequence number.
@@ -47,14 +63,28 @@ known_faults! {
     RollbackIgnored,
     /// Every table counts as merged.
     AllTargetsShared,
+    /// A table counts as merged if a route of another source could lead to its target.
+    RouteMeansShared,
+    /// No table counts as merged with one of another source.
+    OtherSourcesIgnored,
+    /// A table is made like another one that has the same target.
+    LikeItself,
     /// Binary values take twice their size.
     BinaryAsHex,
     /// MyISAM tables are created as such.
     EngineKept,
     /// The copy keeps a target table that it made before an ALTER.
     OutdatedTableKept,
+    /// Triggers in the target do not stop the task.
+    TriggersIgnored,
+    /// The progress tables of another migration are replicated.
+    ProgressReplicated,
     /// A task without `meta` leaves out older binlogs.
     StartsAtNewestFile,
+    /// A start time does not count again after `stop-task`.
+    StartTimeUsedUp,
+    /// An empty `meta` is refused although a start time is given.
+    EmptyMetaRefused,
     /// Children do not follow their parents.
     NoCascade,
     /// Grandchildren do not follow.

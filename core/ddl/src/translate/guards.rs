@@ -12,7 +12,8 @@ impl Piece {
     /// An ALTER without IF EXISTS and IF NOT EXISTS in its clauses: clauses that did nothing in the source are left out.
     pub(super) fn without_guards(&self, before: Option<&Table>) -> Result<Option<Self>, Error> {
         let Body::AlterTable(alter) = &self.statement.body else { return Ok(Some(self.clone())) };
-        if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) {
+        if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) || dm_model::KnownFault::GuardsKept.is_back()
+        {
             return Ok(Some(self.clone()));
         }
         let did_something = |clause: &&AlterClause| {

@@ -8,7 +8,7 @@ use dm_checkpoint::replay::Replay;
 use dm_config::task::OnRefused;
 use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
 use dm_model::{
-    BinlogPosition, GtidSet, Location, TableName,
+    BinlogPosition, GtidSet, KnownFault, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_mysql::{
@@ -257,7 +257,8 @@ async fn control_rows(ownership: &Ownership, main_rows: &mut [ProgressRow]) -> R
 /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time once
 /// more.
 fn start_time_note(assignment: &Assignment) -> Option<String> {
-    assignment.start_time.as_ref().map(|text| format!("{} {text}", assignment.created))
+    let created = if KnownFault::StartTimeUsedUp.is_back() { 0 } else { assignment.created };
+    assignment.start_time.as_ref().map(|text| format!("{created} {text}"))
 }
 
 async fn choose(
@@ -266,6 +267,9 @@ async fn choose(
     used_start_time: Option<&str>,
 ) -> Result<First, EarlyEnd> {
     let context = &ownership.context;
+    if let Some(meta) = ownership.config.meta.as_ref().filter(|_| KnownFault::EmptyMetaRefused.is_back()) {
+        of_meta(ownership, meta).await?;
+    }
     if let Some(text) = &context.assignment.start_time {
         let is_used = used_start_time == start_time_note(&context.assignment).as_deref();
         context.cell.update(|view| view.start_time_consumed = is_used);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_ddl::{Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
 use dm_fence::DdlEffect;
-use dm_model::TableName;
+use dm_model::{KnownFault, TableName};
 
 use super::{DdlEvent, Part, renames::together};
 use crate::{
@@ -91,6 +91,7 @@ impl Judge<'_> {
     /// The statement that the source executed. If an operator replaced it, it only changes the structures.
     fn source_pieces(&mut self, event: &DdlEvent<'_>, decision: &mut Decision) -> Result<(), Error> {
         let statement = match &event.parsed {
+            Ok(_) if event.instead.is_some() && KnownFault::SkipKeepsStructure.is_back() => return Ok(()),
             Ok(statement) => statement,
             // The operator decides what to execute; the source's structure has to be read again.
             Err(_) if event.instead.is_some() => return Ok(()),

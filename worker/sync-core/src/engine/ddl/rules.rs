@@ -9,7 +9,7 @@ use dm_ddl::{
     translate::is_rebuild_table,
 };
 use dm_fence::DdlEffect;
-use dm_model::TableName;
+use dm_model::{KnownFault, TableName};
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
@@ -89,7 +89,9 @@ impl Judge<'_> {
         else {
             return false;
         };
-        self.structures.table(&from).is_none() && self.views.has_renamed(&from, &to)
+        self.structures.table(&from).is_none()
+            && self.views.has_renamed(&from, &to)
+            && !KnownFault::ViewsRenamed.is_back()
     }
 
     /// A table that gets another name, or is made like another one, where both go to the same target: nothing changes there.
@@ -106,7 +108,9 @@ impl Judge<'_> {
             | Body::Head => false,
         };
         let names: Vec<TableName> = piece.tables().map(|(_, table)| table).collect();
-        if !is_rename && !piece.tables().any(|(role, _)| role == TableRole::LikeSource) {
+        let is_like =
+            piece.tables().any(|(role, _)| role == TableRole::LikeSource) && !KnownFault::LikeItself.is_back();
+        if !is_rename && !is_like {
             return Ok(false);
         }
         let mut targets = Vec::with_capacity(names.len());
