@@ -78,6 +78,11 @@ mutants: setup
 	cargo build --locked --profile test --workspace --bins --tests
 	@sh tests/mutants.sh $(FAULTS)
 
+# Tasks read through a binlog file of more than 4 GiB, and resume at its end. Needs 10 GB in TMPDIR.
+.PHONY: large-binlog
+large-binlog: setup
+	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync large_file -- --test-threads 1 --nocapture
+
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
 fuzz: setup
 	@sh worker/binlog/fuzz/run.sh

@@ -25,6 +25,8 @@ mod fixture;
 mod keys;
 #[path = "sync/large.rs"]
 mod large;
+#[path = "sync/large_file.rs"]
+mod large_file;
 #[path = "sync/names.rs"]
 mod names;
 #[path = "sync/non_strict.rs"]

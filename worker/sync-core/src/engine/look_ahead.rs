@@ -32,6 +32,7 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
 pub struct LookAhead {
     config: Arc<Config>,
     decoder: Decoder,
+    from: BinlogPosition,
     at: BinlogPosition,
     until: BinlogPosition,
     found: Vec<LaterStatement>,
@@ -39,7 +40,7 @@ pub struct LookAhead {
 
 impl LookAhead {
     pub fn new(config: Arc<Config>, from: BinlogPosition, until: BinlogPosition) -> Self {
-        Self { decoder: Decoder::new(config.flavor), config, at: from, until, found: Vec::new() }
+        Self { decoder: Decoder::new(config.flavor), config, at: from.clone(), from, until, found: Vec::new() }
     }
 
     /// True when everything before the end was read.
@@ -60,15 +61,28 @@ impl LookAhead {
                 // The server has nothing more to send.
                 Body::Heartbeat(_) if self.until.offset > u64::from(u32::MAX) => self.at = self.until.clone(),
                 Body::Query(query) if !query.is_begin() && !query.is_commit() => {
-                    self.at.offset = self.at.offset.max(header.log_pos.into());
+                    self.advance(&header);
                     let text = Text::of(query, &header, &self.config);
                     self.found.extend(later_statement(&text, self.at.clone(), &self.config));
                 }
                 _ => {}
             }
         }
-        self.at.offset = self.at.offset.max(header.log_pos.into());
+        self.advance(&header);
         Ok(())
+    }
+
+    /// Headers have the low 32 bits of offsets. A stream that is opened by GTID may leave out more than 4 GiB at once, but
+    /// its first transaction is not before `from`.
+    fn advance(&mut self, header: &Header) {
+        let is_gtid = matches!(
+            header.event_type,
+            EventType::GTID | EventType::ANONYMOUS_GTID | EventType::GTID_TAGGED | EventType::MARIADB_GTID
+        );
+        if is_gtid && self.at.file == self.from.file {
+            self.at.offset = self.at.offset.max(self.from.offset);
+        }
+        self.at.offset = self.at.offset.max(header.end_offset(self.at.offset));
     }
 
     pub fn into_found(self) -> Vec<LaterStatement> {
@@ -134,4 +148,30 @@ fn matters(event_type: EventType) -> bool {
             | EventType::HEARTBEAT
             | EventType::HEARTBEAT_V2
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testbed::{Binlog, FILE, Shape, config};
+
+    /// Transactions that commit together with a very large one follow it in the same file.
+    #[test]
+    fn a_statement_beyond_4_gib_comes_after_the_rows_before_it() {
+        for from in [(1 << 32) - 10, (1 << 32) + 10, (2 << 32) + 10] {
+            let mut binlog = Binlog::new(Shape::MariaDb);
+            binlog.end = from;
+            binlog.statement("d", "ALTER TABLE t MODIFY a INT AFTER b");
+            let (from, end) = (BinlogPosition::new(FILE, from), BinlogPosition::new(FILE, binlog.end));
+            // By position, and by GTID.
+            for opened_at in [from.clone(), BinlogPosition::new(FILE, 4)] {
+                let mut ahead = LookAhead::new(Arc::new(config(Shape::MariaDb)), from.clone(), end.clone());
+                for raw in binlog.stream(&opened_at) {
+                    ahead.read(&raw).unwrap();
+                }
+                assert!(ahead.is_over());
+                assert_eq!(ahead.into_found()[0].end, end);
+            }
+        }
+    }
 }

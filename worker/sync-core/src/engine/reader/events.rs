@@ -45,6 +45,8 @@ impl Reader {
         let is_inner = matches!(raw, Raw::Inner(..));
         let moves = match &event.body {
             Body::Rotate(_) => false,
+            // A new file of MySQL ends with it. Without GTIDs only the position shows that everything was read.
+            Body::PreviousGtids(_) => self.stream.read().gtid.is_none(),
             _ => event.moves_position(),
         };
         if event.header.log_pos == 0 && ends_transaction(&event.body) && self.stream.read().gtid.is_none() {
