@@ -88,6 +88,7 @@ fn parse_column(column: &Value) -> Option<Column> {
         invisible: false,
         comment: word(&column["comment"]),
         left_out: false,
+        charset_guessed: false,
         data_type,
     })
 }

@@ -39,6 +39,8 @@ pub struct ColumnDef {
 
 /// Our own keyword in stored structures, see [`Column::left_out`].
 pub(crate) const LEFT_OUT: &str = "DM_LEFT_OUT";
+/// The same for [`Column::charset_guessed`].
+pub(crate) const CHARSET_GUESSED: &str = "DM_CHARSET_GUESSED";
 
 /// Words that end a DEFAULT or ON UPDATE value that is not in parentheses.
 const ATTRIBUTES: &[&str] = &[
@@ -78,6 +80,7 @@ const ATTRIBUTES: &[&str] = &[
     "SRID",
     "REF_SYSTEM_ID",
     LEFT_OUT,
+    CHARSET_GUESSED,
 ];
 
 impl Parser<'_> {
@@ -100,6 +103,7 @@ impl Parser<'_> {
                 invisible: false,
                 comment: None,
                 left_out: false,
+                charset_guessed: false,
             },
             primary: false,
             unique: false,
@@ -195,6 +199,8 @@ impl Parser<'_> {
             column.charset = Some("binary".to_owned());
         } else if self.take(&[LEFT_OUT]) {
             column.left_out = true;
+        } else if self.take(&[CHARSET_GUESSED]) {
+            column.charset_guessed = true;
         } else if self.take(&["INVISIBLE"]) {
             column.invisible = true;
         } else if self.take(&["GENERATED", "ALWAYS", "AS"]) || self.take(&["AS"]) {

@@ -58,6 +58,10 @@ pub struct Column {
     /// left out.
     #[serde(default)]
     pub left_out: bool,
+    /// The structure is from a past place of the binlog, and nothing has shown which charset the column had there. No
+    /// row is decoded with such a structure. Only stored structures keep the mark.
+    #[serde(skip)]
+    pub charset_guessed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

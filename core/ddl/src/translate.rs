@@ -121,11 +121,19 @@ impl Translator {
     /// `target`: the table that it changes there.
     pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
         let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
+        self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
+    }
+
+    /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.
+    pub fn needs_charsets(&self, piece: &Piece, table: &Table) -> bool {
+        self.depends_on_source(piece, table, |_, _| false)
+    }
+
+    fn depends_on_source(&self, piece: &Piece, target: &Table, is_doubtful: impl Fn(&Column, &Column) -> bool) -> bool {
         let converts = |old: &str, new: &Column| {
             let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
             let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && column::is_bytes(bytes);
-            let differs =
-                |old| recodes(old, new) || recodes(new, old) || !rewrite.doubtful_conversions(old, new).is_empty();
+            let differs = |old| recodes(old, new) || recodes(new, old) || is_doubtful(old, new);
             is_address || target.column(old).is_some_and(|(_, old)| differs(old))
         };
         let partitioning = target.partitioning();

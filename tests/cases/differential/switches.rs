@@ -33,8 +33,8 @@ const REFUSED: &[(&str, Between, &str)] = &[
     ),
     (
         "the source does not show any more which charset",
-        |servers| servers.target == Version::TIDB,
-        "a task began before a change of charsets, and TiDB has a substitute for most of them",
+        |servers| servers.target == Version::TIDB || servers.source.kind != servers.target.kind,
+        "a task began before a column was redefined, and the target's collation is also the substitute for another charset",
     ),
     ("TiDB cannot add AUTO_INCREMENT", |servers| servers.target == Version::TIDB, "it has no such ALTER"),
 ];

@@ -5,7 +5,10 @@
 //! by itself (`MODIFY a INT AFTER b`, when `a` is there already), unless the table map of the rows rules out what else there could have
 //! been. Where nothing decides, the run stops: values in wrong columns would be worse.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_ddl::{
     Piece, StatementKind,
@@ -13,6 +16,7 @@ use dm_ddl::{
     statement::{Body, TableRole},
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
+    translate::Servers,
 };
 use dm_model::{BinlogPosition, Flavor, KnownFault, TableName};
 
@@ -25,6 +29,7 @@ use crate::{
 pub(crate) mod foreign_keys;
 mod from_target;
 pub(crate) mod lineage;
+mod redefined;
 #[cfg(test)]
 mod tests;
 mod undone;
@@ -79,6 +84,9 @@ pub(crate) struct TableFacts<'a> {
     /// What the source has now.
     pub(crate) now: Option<&'a Table>,
     pub(crate) target: Option<&'a Table>,
+    pub(crate) servers: &'a Servers,
+    /// The source's collations by their numbers.
+    pub(crate) collations: &'a BTreeMap<u16, String>,
 }
 
 impl<'a> TableFacts<'a> {
@@ -108,7 +116,7 @@ impl<'a> TableFacts<'a> {
         let table = if KnownFault::TargetCharsets.is_back() {
             target
         } else {
-            self.lineage.in_source_terms(&target, self.map())?
+            self.lineage.in_source_terms(&target, self.servers)?
         };
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
@@ -173,6 +181,13 @@ impl Since {
 
     /// The structure that the rows had. The error says why nothing tells it.
     pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
+        let table = self.columns(known)?;
+        let is_switched_off = KnownFault::NewestStructure.is_back() || KnownFault::TargetCharsets.is_back();
+        if is_switched_off { Ok(table) } else { self.with_redefined_columns(table, known) }
+    }
+
+    /// The columns in their order. Their signs and charsets may still be those of today or of the target.
+    fn columns(&self, known: TableFacts<'_>) -> Result<Table, String> {
         if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
             return Ok(same.clone());
         }
@@ -191,7 +206,7 @@ impl Since {
         if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
             return Ok(undone);
         }
-        let target = known.target_in_source_terms();
+        let target = known.target_in_source_terms().map(|it| it.map(|target| self.as_its_copy_shows(target, known)));
         if let Ok(Some(target)) = &target
             && (is_named || self.judge(target, known) != Evidence::Unsure)
         {
@@ -357,12 +372,12 @@ fn is_told(piece: &Piece, table: &Table, known: TableFacts<'_>) -> bool {
             let Some((idx, column)) = table.column(&def.column.name) else { return false };
             let says_charset = def.column.charset.is_some() || def.column.collation.is_some();
             (*place == ColumnPosition::Same || has_one_place(table, idx, known))
-                && (!says_charset || is_utf8mb4(column, idx, known))
+                && (!says_charset || shows_charset(column, idx, known))
                 && (!has_members(column) || known.map().is_some_and(|map| map.metadata.members.is_some()))
         }
         Change::ConvertCharset { .. } => {
             let mut texts = table.columns.iter().enumerate().filter(|(_, column)| column.data_type.has_charset());
-            texts.all(|(idx, column)| is_utf8mb4(column, idx, known))
+            texts.all(|(idx, column)| shows_charset(column, idx, known))
         }
         Change::NotModelled => false,
         // Only a table map tells how many columns there were.
@@ -385,9 +400,12 @@ fn has_members(column: &Column) -> bool {
     matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. })
 }
 
-/// Table maps have lengths in bytes: four for each character are utf8mb4's.
-fn is_utf8mb4(column: &Column, idx: usize, known: TableFacts<'_>) -> bool {
+/// Whether the table map has the column's collation, or four bytes for each character. Few charsets have four.
+fn shows_charset(column: &Column, idx: usize, known: TableFacts<'_>) -> bool {
     use dm_binlog::table_map::ColumnType::{String, Varchar};
+    if known.logged_collation(idx).is_some() {
+        return true;
+    }
     let n_bytes = match known.logged_columns().get(idx) {
         Some(Varchar { max_bytes, .. } | String { max_bytes, .. }) => u32::from(*max_bytes),
         _ => return false,

@@ -15,7 +15,7 @@ use dm_ddl::{
     tracker::Tracker,
 };
 use dm_fence::SequenceNumber;
-use dm_model::{Flavor, TableName};
+use dm_model::TableName;
 
 use crate::{
     as_of::{
@@ -24,6 +24,7 @@ use crate::{
         lineage::{Lineage, change_of_schema},
     },
     batch::StoredStructure,
+    config::Config,
     tool_table::ToolTable,
 };
 
@@ -78,8 +79,9 @@ impl SourceStructure {
         &self,
         table: &TableName,
         target: Option<&Table>,
+        config: &Config,
     ) -> Result<Option<Arc<Table>>, String> {
-        let Some(mut structure) = self.columns_and_keys(table, target)? else { return Ok(None) };
+        let Some(mut structure) = self.columns_and_keys(table, target, config)? else { return Ok(None) };
         match &self.foreign_keys {
             KeysThen::Known(keys) => structure.foreign_keys.clone_from(keys),
             KeysThen::TableGone if structure.foreign_keys.is_empty() => {}
@@ -89,14 +91,13 @@ impl SourceStructure {
     }
 
     /// The same, but its foreign keys may be those of another time or of the target.
-    pub(crate) fn columns_and_keys(&self, table: &TableName, target: Option<&Table>) -> Result<Option<Table>, String> {
-        self.since.structure_with_keys(TableFacts {
-            table,
-            rows: None,
-            lineage: &self.lineage,
-            now: self.now.as_ref(),
-            target,
-        })
+    pub(crate) fn columns_and_keys(
+        &self,
+        table: &TableName,
+        target: Option<&Table>,
+        config: &Config,
+    ) -> Result<Option<Table>, String> {
+        self.since.structure_with_keys(self.facts(table, target, config))
     }
 
     /// The structure of the rows with this table map. `target`: what their target table has now. The error says why nothing tells it.
@@ -105,11 +106,16 @@ impl SourceStructure {
         table: &TableName,
         map: &dm_binlog::MappedTable,
         target: Option<&Table>,
-        flavor: Flavor,
+        config: &Config,
     ) -> Result<Arc<Table>, String> {
-        let known =
-            TableFacts { table, rows: Some((map, flavor)), lineage: &self.lineage, now: self.now.as_ref(), target };
-        self.since.structure(known).map(Arc::new)
+        self.since
+            .structure(TableFacts { rows: Some((map, config.flavor)), ..self.facts(table, target, config) })
+            .map(Arc::new)
+    }
+
+    fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, config: &'a Config) -> TableFacts<'a> {
+        let (servers, collations) = (&config.translator.servers, &config.charsets.collations);
+        TableFacts { table, rows: None, lineage: &self.lineage, now: self.now.as_ref(), target, servers, collations }
     }
 }
 

@@ -20,6 +20,9 @@ pub fn fits(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> 
 
 /// The first difference, for a message; `None` when the structure matches.
 pub fn misfit(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> Option<String> {
+    if let Some(column) = structure.columns.iter().find(|column| column.charset_guessed) {
+        return Some(format!("the charset of column `{}` is a guess", column.name));
+    }
     let n_hidden = if flavor == Flavor::MariaDb { n_hashes(structure, map) } else { 0 };
     if structure.columns.len() + n_hidden != map.columns.len() {
         return Some(format!("{} columns, {} in the binlog", structure.columns.len(), map.columns.len()));

@@ -125,7 +125,7 @@ impl DataType {
     }
 
     /// The type a character column gets under `CHARACTER SET binary`.
-    pub(crate) fn as_binary(&self) -> Self {
+    pub fn as_binary(&self) -> Self {
         match self {
             Self::Char { n_chars } => Self::Binary { n_bytes: *n_chars },
             Self::VarChar { n_chars } => Self::VarBinary { n_bytes: *n_chars },

@@ -66,7 +66,7 @@ impl Table {
     pub fn written_out(&self, at: usize) -> Column {
         let (charset, collation) =
             (self.column_charset(at).map(str::to_owned), self.column_collation(at).map(str::to_owned));
-        Column { charset, collation, left_out: false, ..self.columns[at].clone() }
+        Column { charset, collation, left_out: false, charset_guessed: false, ..self.columns[at].clone() }
     }
 
     fn indexes_not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Index> {

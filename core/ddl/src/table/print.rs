@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use crate::column::LEFT_OUT;
+use crate::column::{CHARSET_GUESSED, LEFT_OUT};
 use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table};
 
 impl Table {
@@ -86,6 +86,9 @@ pub fn column(column: &Column) -> String {
     }
     if column.left_out {
         put(&format!("/*!99999 {LEFT_OUT} */"));
+    }
+    if column.charset_guessed {
+        put(&format!("/*!99999 {CHARSET_GUESSED} */"));
     }
     if let Some(comment) = &column.comment {
         put(&format!("COMMENT {}", quote_text(comment)));

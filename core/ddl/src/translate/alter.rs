@@ -344,7 +344,7 @@ impl<'a> Rewrite<'a> {
 
     /// A CHANGE that gives the column `name` this definition.
     fn redefine(&mut self, name: &str, column: &Column) -> Result<String, Refusal> {
-        let definition = print::column(&Column { left_out: false, ..column.clone() });
+        let definition = print::column(&Column { left_out: false, charset_guessed: false, ..column.clone() });
         self.extra_clause(&format!("CHANGE {} {definition}", quote_identifier(name)))
     }
 

@@ -5,7 +5,9 @@
 //! `latin1_swedish_ci` does not become
 //! `utf8mb4_general_ci`, which takes `a` and `ä` for equal. `tests/cases/servers/substitutes.rs` checks the choices.
 
-use super::capabilities::{Capabilities, Product};
+use std::collections::BTreeSet;
+
+use super::capabilities::{Capabilities, Product, Servers};
 use crate::table::{Table, of_collation};
 
 /// The task's `collation_compatible`.
@@ -86,6 +88,20 @@ impl Capabilities {
         candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
         let mut names = candidates.iter().flat_map(|rules| [format!("{charset}_{rules}"), format!("utf8mb4_{rules}")]);
         names.find(|name| self.collations.contains(name))
+    }
+}
+
+impl Servers {
+    /// The charsets that the source's column may have if the target's has this charset and collation: the charset
+    /// itself, and those for which it is the substitute.
+    pub fn charsets_behind(&self, charset: &str, collation: Option<&str>) -> BTreeSet<String> {
+        let (charset, target) = (standard_name(charset), &self.target);
+        let there = collation.map(standard_name).or_else(|| target.charsets.get(&charset).cloned());
+        let leads_there = |own: &&String| {
+            there.is_some() && [target.nearest_collation(own), target.nearest_collation_for_keys(own)].contains(&there)
+        };
+        let own = self.source.collations.iter().filter(leads_there).map(|own| charset_of(own).to_owned());
+        own.chain([charset]).collect()
     }
 }
 

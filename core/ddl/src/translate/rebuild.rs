@@ -108,7 +108,7 @@ impl RebuildPlan {
         let is_left_out = |name: &str| left_out.iter().any(|it| it.eq_ignore_ascii_case(name));
         let mut table = after.clone();
         table.columns.retain(|column| !is_left_out(&column.name));
-        table.columns.iter_mut().for_each(|column| column.left_out = false);
+        table.columns.iter_mut().for_each(|column| (column.left_out, column.charset_guessed) = (false, false));
         table
             .indexes
             .retain(|key| !key.parts.iter().any(|it| matches!(&it.on, IndexOn::Column(name) if is_left_out(name))));

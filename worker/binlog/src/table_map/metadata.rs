@@ -1,7 +1,4 @@
-//! The optional part of a table map: signedness, names, members, keys, visibility.
-//!
-//! Character sets are ignored: they are known from the structure, and servers differ in the columns that their lists
-//! contain.
+//! The optional part of a table map: signedness, collations, names, members, keys, visibility.
 
 use super::ColumnType;
 use crate::{
@@ -15,6 +12,9 @@ use crate::{
 pub struct OptionalMetadata {
     /// `Some(true)`: UNSIGNED.
     pub unsigned: Option<Vec<Option<bool>>>,
+    /// The source's numbers of collations, for CHAR, VARCHAR, TEXT and their binary kinds. Columns after a geometry or
+    /// a vector have none, because servers differ in whether their lists count these types.
+    pub collations: Option<Vec<Option<u64>>>,
     pub names: Option<Vec<String>>,
     /// Member texts of ENUM and SET columns, in the column's character set.
     pub members: Option<Vec<Option<Vec<Vec<u8>>>>>,
@@ -52,6 +52,18 @@ impl OptionalMetadata {
                     };
                     metadata.unsigned = Some(columns.iter().map(entry).collect::<Result<_, _>>()?);
                 }
+                2 => {
+                    // The most common one, then pairs of a place in the list and another one.
+                    let list = read_list(&mut value)?;
+                    let (common, others) = list.split_first().ok_or(Error::Truncated { what: WHAT })?;
+                    let other =
+                        |at: usize| others.chunks_exact(2).find(|pair| pair[0] == at as u64).map(|pair| pair[1]);
+                    metadata.collations = Some(by_column(columns, |at| other(at).or(Some(*common))));
+                }
+                3 => {
+                    let list = read_list(&mut value)?;
+                    metadata.collations = Some(by_column(columns, |at| list.get(at).copied()));
+                }
                 NAMES => metadata.names = Some(read_names(&mut value)?),
                 5 => read_members(&mut value, columns, |c| matches!(c, ColumnType::Set { .. }), &mut metadata.members)?,
                 6 => {
@@ -75,7 +87,7 @@ impl OptionalMetadata {
                     metadata.visible = Some(columns.iter().map(|_| bits.next()).collect::<Result<_, _>>()?);
                 }
                 13 => metadata.vector_dimensions = Some(read_list(&mut value)?),
-                // Character sets, and what newer servers may add: its length is known.
+                // Collations of members, and what newer servers may add: its length is known.
                 _ => {}
             }
         }
@@ -94,6 +106,23 @@ pub(super) fn names(optional: &[u8]) -> Result<Option<Vec<String>>, Error> {
         }
     }
     Ok(None)
+}
+
+/// `listed` gives the collation at a place in the list of columns that have one.
+fn by_column(columns: &[ColumnType], listed: impl Fn(usize) -> Option<u64>) -> Vec<Option<u64>> {
+    use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Geometry, String, Varchar, Vector};
+    let mut collations = vec![None; columns.len()];
+    let certain = columns.iter().take_while(|column| !matches!(column, Geometry { .. } | Vector { .. }));
+    let texts = collations.iter_mut().zip(certain).filter(|(_, column)| {
+        matches!(
+            column,
+            String { .. } | Varchar { .. } | Blob { .. } | CompressedVarchar { .. } | CompressedBlob { .. }
+        )
+    });
+    for (at, (collation, _)) in texts.enumerate() {
+        *collation = listed(at);
+    }
+    collations
 }
 
 /// Bits from the highest of each byte on.
@@ -160,11 +189,21 @@ mod tests {
         assert_eq!(signs(0x40, int), [Some(false), Some(true)]);
     }
 
+    #[test]
+    fn both_lists_of_collations_count_only_strings() {
+        let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
+        let columns = [text, ColumnType::Enum { width: 1 }, ColumnType::Json { prefix: 4 }, text, text];
+        for list in [[2, 3, 45, 1, 8], [3, 3, 45, 8, 45]] {
+            let found = OptionalMetadata::read(&list, &columns).unwrap().collations.unwrap();
+            assert_eq!(found, [Some(45), None, None, Some(8), Some(45)]);
+        }
+    }
+
     /// For `p (id INT PRIMARY KEY, pos POINT, a VARCHAR(9), b VARCHAR(9), c VARCHAR(9), d VARCHAR(9), raw BLOB)`, as
     /// MariaDB 10.11 writes it with MINIMAL and FULL. It counts the point among the columns with a character set, so
     /// `raw` is the sixth.
     #[test]
-    fn the_lists_of_character_sets_are_passed_over() {
+    fn columns_after_a_geometry_have_no_collation() {
         const MINIMAL: &[u8] = b"\x01\x01\x00\x02\x05\x2d\x00\x3f\x05\x3f\x07\x01\x01";
         const MORE: &[u8] = b"\x04\x13\x02id\x03pos\x01a\x01b\x01c\x01d\x03raw\x08\x01\x00";
         let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
@@ -172,6 +211,7 @@ mod tests {
             (ColumnType::Int { width: 4 }, ColumnType::Geometry { prefix: 4 }, ColumnType::Blob { prefix: 2 });
         let columns = [int, point, text, text, text, text, blob];
         let minimal = OptionalMetadata::read(MINIMAL, &columns).unwrap();
+        assert_eq!(minimal.collations.unwrap(), [None; 7]);
         assert_eq!((minimal.unsigned.unwrap()[0], minimal.geometry_types), (Some(false), Some(vec![1])));
         let full = OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns).unwrap();
         assert_eq!(full.names.unwrap(), ["id", "pos", "a", "b", "c", "d", "raw"]);

@@ -3,72 +3,67 @@
 //! The target shows which columns there were, and in which order. Its types, charsets and keys may be substitutes, so they
 //! are taken from the source wherever no later statement has touched them.
 
-use dm_binlog::table_map::ColumnType;
+use std::collections::BTreeSet;
+
 use dm_ddl::{
     alter::Change,
     create_table::Element,
     index::Constraint,
     statement::Body,
-    table::{Column, DataType, Index, IndexKind, IndexOn, Table, max_bytes_per_char},
-    translate::standard_name,
+    table::{Column, DataType, Index, IndexKind, IndexOn, Table},
+    translate::{Servers, standard_name},
 };
 
 use super::lineage::{ColumnFate, Lineage};
 
-/// What a charset becomes that the target lacks.
-const SUBSTITUTE: &str = "utf8mb4_bin";
-
 impl Lineage {
-    /// The error names a charset that nothing tells.
-    pub(super) fn in_source_terms(
-        &self,
-        target: &Table,
-        map: Option<&dm_binlog::MappedTable>,
-    ) -> Result<Table, String> {
+    /// Columns that were redefined later keep the target's type. The error says that nothing tells the default charset.
+    pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers) -> Result<Table, String> {
         let mut table = target.clone();
-        // For each charset that the source still shows: whether the target has the same.
-        let mut comparisons = Vec::new();
-        if let Some(last) = self.with_same_default() {
-            comparisons.push(is_same(last.default_charset(), target.default_charset()));
-            (table.charset, table.collation) = (last.charset.clone(), last.collation.clone());
-        }
-        let mut unproven = None;
         for (idx, column) in target.columns.iter().enumerate() {
-            if let Some(kept) = self.kept(column) {
-                let both = kept.charset.as_deref().zip(target.column_charset(idx));
-                comparisons.extend(both.map(|(own, there)| is_same(Some(own), Some(there))));
-                table.columns[idx] = Column { default: column.default.clone(), nullable: column.nullable, ..kept };
-                continue;
-            }
             let inherits = is_same(target.column_charset(idx), target.default_charset())
                 && target.column_collation(idx) == target.collation.as_deref();
-            if inherits {
+            if let Some(kept) = self.kept(column) {
+                table.columns[idx] = Column { default: column.default.clone(), nullable: column.nullable, ..kept };
+            } else if inherits {
                 (table.columns[idx].charset, table.columns[idx].collation) = (None, None);
             }
-            let Some(charset) = table.column_charset(idx) else { continue };
-            match map.and_then(|map| has_width(column, charset, *map.columns.get(idx)?)) {
-                Some(true) => comparisons.push(is_same(Some(charset), target.column_charset(idx))),
-                Some(false) => return Err(unknown(&format!("column `{}`", column.name))),
-                None if inherits && self.with_same_default().is_some() => {}
-                None if self.fate(column) == ColumnFate::Dropped || charset != "utf8mb4" => {}
-                // Rows have the numbers of members, not their texts.
-                None if super::has_members(column) => {}
-                // This column alone may have had a charset that the target lacks.
-                None if !inherits && target.column_collation(idx) == Some(SUBSTITUTE) && !self.is_dropped => {
-                    return Err(unknown(&format!("column `{}`", column.name)));
-                }
-                None => unproven = Some(format!("column `{}`", column.name)),
+        }
+        if let Some(last) = self.with_same_default() {
+            (table.charset, table.collation) = (last.charset.clone(), last.collation.clone());
+        } else if let Some(charset) = target.default_charset().filter(|_| self.uses_default() && !self.is_dropped) {
+            let possible = self.possible_charsets(target, charset, target.collation.as_deref(), servers);
+            if only_charset(&possible).is_none() {
+                return Err(unknown("the table", &possible));
             }
         }
-        if self.with_same_default().is_none() && self.uses_default() {
-            unproven = Some("the table".to_owned());
+        Ok(table)
+    }
+
+    /// The charsets that the source may have had where `target` has this charset and collation.
+    pub(super) fn possible_charsets(
+        &self,
+        target: &Table,
+        charset: &str,
+        collation: Option<&str>,
+        servers: &Servers,
+    ) -> BTreeSet<String> {
+        let mut possible = servers.charsets_behind(charset, collation);
+        // Somebody may have converted the whole table.
+        if charset == "utf8mb4" && self.has_other_charsets(target) {
+            possible.extend(servers.source.charsets.keys().filter(|name| *name != "binary").cloned());
         }
-        let may_be_substitute = target.collation.as_deref() == Some(SUBSTITUTE);
-        let is_doubtful = comparisons.contains(&false) || (comparisons.is_empty() && may_be_substitute);
-        match unproven {
-            Some(what) if is_doubtful && !self.is_dropped => Err(unknown(&what)),
-            Some(_) | None => Ok(table),
-        }
+        possible
+    }
+
+    /// Whether a charset that the source still shows is another one in the target.
+    fn has_other_charsets(&self, target: &Table) -> bool {
+        let differs = |(idx, column): (usize, &Column)| {
+            let own = self.kept(column).and_then(|kept| kept.charset);
+            own.as_deref().zip(target.column_charset(idx)).is_some_and(|(own, there)| !is_same(Some(own), Some(there)))
+        };
+        target.columns.iter().enumerate().any(differs)
+            || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), target.default_charset()))
     }
 
     /// True when the source's table of today cannot have come from `then`.
@@ -132,7 +127,7 @@ impl Lineage {
     }
 
     /// The source's definition of a column that has kept it, with its charset written out.
-    fn kept(&self, column: &Column) -> Option<Column> {
+    pub(super) fn kept(&self, column: &Column) -> Option<Column> {
         let (ColumnFate::Kept(name), Some(last)) = (self.fate(column), &self.last) else { return None };
         let (idx, today) = last.column(&name)?;
         let [charset, collation] =
@@ -175,22 +170,32 @@ fn remove(keys: &mut Vec<Index>, added: &Index) {
     }
 }
 
-fn columns(key: &Index) -> impl Iterator<Item = &str> {
+pub(super) fn columns(key: &Index) -> impl Iterator<Item = &str> {
     key.parts.iter().filter_map(|part| if let IndexOn::Column(name) = &part.on { Some(name.as_str()) } else { None })
 }
 
-/// Whether the length in bytes that the binlog has for a column is that of the charset. `None`: it does not tell.
-fn has_width(column: &Column, charset: &str, logged: ColumnType) -> Option<bool> {
-    let (ColumnType::Varchar { max_bytes, .. } | ColumnType::String { max_bytes, .. }) = logged else { return None };
-    let (DataType::Char { n_chars } | DataType::VarChar { n_chars }) = column.data_type else { return None };
-    let width = (1..=4_u8).find(|width| n_chars > 0 && n_chars * u32::from(*width) == u32::from(max_bytes))?;
-    Some(width == max_bytes_per_char(charset)?)
-}
-
-fn is_same(a: Option<&str>, b: Option<&str>) -> bool {
+pub(super) fn is_same(a: Option<&str>, b: Option<&str>) -> bool {
     a.map(standard_name) == b.map(standard_name)
 }
 
-fn unknown(what: &str) -> String {
-    format!("the source does not show any more which charset {what} had, and the target's may be another one")
+/// The charset that decodes the texts of all of these correctly.
+pub(super) fn only_charset(possible: &BTreeSet<String>) -> Option<&str> {
+    // Each has the texts of the later ones, with the same bytes.
+    const NESTED: [&str; 3] = ["utf8mb4", "utf8mb3", "ascii"];
+    if possible.iter().all(|charset| NESTED.contains(&charset.as_str())) {
+        return NESTED.into_iter().find(|charset| possible.contains(*charset));
+    }
+    possible.first().filter(|_| possible.len() == 1).map(String::as_str)
+}
+
+pub(super) fn unknown(what: &str, possible: &BTreeSet<String>) -> String {
+    const N_NAMES: usize = 5;
+    let mut names: Vec<&str> = possible.iter().map(String::as_str).collect();
+    names.sort_by_key(|name| !["utf8mb4", "latin1"].contains(name));
+    let others = match names.len() {
+        0 => "it is not the target's".to_owned(),
+        1..=N_NAMES => format!("it may have been {}", names.join(" or ")),
+        _ => format!("it may have been {} or another one", names[..N_NAMES].join(", ")),
+    };
+    format!("the source does not show any more which charset {what} had; {others}")
 }

@@ -1,7 +1,11 @@
 use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, EventType, Header, Tables};
-use dm_ddl::{ParseContext, SqlMode, pieces, table::parse_create};
+use dm_ddl::{
+    ParseContext, SqlMode, pieces,
+    table::parse_create,
+    translate::{Capabilities, Product},
+};
 use dm_model::BinlogPosition;
 
 use super::*;
@@ -14,6 +18,10 @@ const VARCHAR_80_BYTES: (u8, &[u8]) = (0x0f, &[80, 0]);
 
 /// What MariaDB logs of a table `d.t`: nothing but types.
 fn map(columns: &[(u8, &[u8])]) -> Arc<dm_binlog::MappedTable> {
+    map_with(columns, &[])
+}
+
+fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog::MappedTable> {
     let types: Vec<u8> = columns.iter().map(|(number, _)| *number).collect();
     let metadata: Vec<u8> = columns.iter().flat_map(|(_, metadata)| metadata.iter().copied()).collect();
     let mut raw = b"\x1d\0\0\0\0\0\x01\0\x01d\0\x01t\0".to_vec();
@@ -22,12 +30,40 @@ fn map(columns: &[(u8, &[u8])]) -> Arc<dm_binlog::MappedTable> {
     raw.push(metadata.len() as u8);
     raw.extend(metadata);
     raw.push(0);
+    raw.extend(optional_metadata);
     let event_size = (Header::BYTES + raw.len()) as u32;
     let header =
         Header { timestamp: 1, event_type: EventType::TABLE_MAP, server_id: 1, event_size, log_pos: 99, flags: 0 };
     let raw = [&header.to_bytes()[..], &raw].concat();
     let Body::TableMap(map) = Decoder::new(Flavor::MariaDb).decode(&raw).unwrap().body else { panic!() };
     Tables::new().learn(&map).unwrap()
+}
+
+/// By their numbers. The first collation of each charset is its default.
+const COLLATIONS: [(u16, &str); 9] = [
+    (45, "utf8mb4_general_ci"),
+    (46, "utf8mb4_bin"),
+    (255, "utf8mb4_0900_ai_ci"),
+    (33, "utf8mb3_general_ci"),
+    (63, "binary"),
+    (8, "latin1_swedish_ci"),
+    (51, "cp1251_general_ci"),
+    (54, "utf16_general_ci"),
+    (35, "ucs2_general_ci"),
+];
+
+/// TiDB has only the first five collations.
+fn servers(target: Product) -> Servers {
+    let server = |product, n: usize| {
+        let names = COLLATIONS[..n].iter().map(|(_, name)| (*name).to_owned());
+        let charsets = names.clone().rev().map(|name| (name.split('_').next().unwrap().to_owned(), name)).collect();
+        Capabilities { charsets, collations: names.collect(), ..Capabilities::new(product) }
+    };
+    let n_all = COLLATIONS.len();
+    Servers {
+        source: server(Product::MariaDb, n_all),
+        target: server(target, if target == Product::TiDb { 5 } else { n_all }),
+    }
 }
 
 fn structure(columns: &str) -> Table {
@@ -57,6 +93,8 @@ fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Optio
         lineage: &Lineage::of(&TableName::new("d", "t"), Some(&now), &later(changes)),
         now: Some(&now),
         target: target.as_ref(),
+        servers: &servers(Product::MariaDb),
+        collations: &BTreeMap::new(),
     };
     let found = since(changes).structure(known)?;
     Ok(found.columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>().join(" "))
@@ -176,17 +214,31 @@ fn a_copy_that_takes_the_tables_place_is_followed() {
     assert!(read(&changes, &ints, "b INT, a INT", Some("b INT, a INT")).is_err());
 }
 
-/// The columns with their charsets, the keys, and the default charset. `last` is today's table under its last name.
-fn then(changes: &str, map: Option<&dm_binlog::MappedTable>, last: &str, target: &str) -> Result<String, String> {
+/// `last` is today's table under its last name.
+fn find(
+    changes: &str,
+    map: Option<&dm_binlog::MappedTable>,
+    [last, target]: [&str; 2],
+    to: Product,
+) -> Result<Option<Table>, String> {
     let table = |text: &str| parse_create(&format!("CREATE TABLE t {text}"), SqlMode::default()).unwrap().2;
     let (name, last, target) = (TableName::new("d", "t"), table(last), table(target));
     let mut later = later(&changes.split("; ").collect::<Vec<_>>());
-    let now = Some(&last).filter(|_| Whereabouts::of(&name, &later).name == name);
+    let is_dropped = changes.contains("DROP TABLE");
+    let now = Some(&last).filter(|_| is_dropped || Whereabouts::of(&name, &later).name == name);
     later.last_mut().unwrap().renamed_table = Some(Arc::new(last.clone()));
     let (lineage, rows) = (&Lineage::of(&name, now, &later), map.map(|map| (map, Flavor::MariaDb)));
-    let known = TableFacts { table: &name, rows, lineage, now, target: Some(&target) };
-    let Some(found) = Since::of(&name, &later).structure_with_keys(known)? else { return Ok("none".to_owned()) };
-    let column = |idx: usize| format!("{}:{}", found.columns[idx].name, found.column_charset(idx).unwrap_or("-"));
+    let (servers, collations) = (&servers(to), &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into());
+    let known = TableFacts { table: &name, rows, lineage, now, target: Some(&target), servers, collations };
+    Since::of(&name, &later).structure_with_keys(known)
+}
+
+/// The columns with their charsets, the keys, and the default charset, with TiDB as the target. `?` marks a guess.
+fn then(changes: &str, map: Option<&dm_binlog::MappedTable>, last: &str, target: &str) -> Result<String, String> {
+    let Some(found) = find(changes, map, [last, target], Product::TiDb)? else { return Ok("none".to_owned()) };
+    let mark = |idx: usize| if found.columns[idx].charset_guessed { "?" } else { "" };
+    let column =
+        |idx: usize| format!("{}:{}{}", found.columns[idx].name, found.column_charset(idx).unwrap_or("-"), mark(idx));
     let keys = found.indexes.iter().map(|key| format!("key:{}", key.name));
     let default = found.default_charset().map(str::to_owned);
     Ok((0..found.columns.len()).map(column).chain(keys).chain(default).collect::<Vec<_>>().join(" "))
@@ -201,11 +253,11 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
             "RENAME TABLE t TO u; ALTER TABLE u RENAME COLUMN v TO w, ADD x TEXT",
             "(w VARCHAR(80), x TEXT) CHARSET latin1",
         ),
-        ("ALTER TABLE t MODIFY v TEXT", "(v TEXT) CHARSET latin1"),
     ] {
         assert_eq!(then(changes, Some(&map), last, target).as_deref(), Ok("v:latin1 latin1"), "{changes}");
     }
     for (changes, last) in [
+        ("ALTER TABLE t MODIFY v TEXT", "(v TEXT) CHARSET latin1"),
         ("RENAME TABLE t TO u; ALTER TABLE u CONVERT TO CHARSET utf8mb4", "(v VARCHAR(80)) CHARSET utf8mb4"),
         (
             "ALTER TABLE t ADD x TEXT; ALTER TABLE t CHARSET utf8mb4",
@@ -216,12 +268,83 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
     }
 }
 
+/// Every charset before a MODIFY, every charset after it, both kinds of target, with and without collations in the binlog.
 #[test]
-fn a_substitute_in_one_column_is_not_taken_for_its_charset() {
+fn rows_of_a_redefined_column_get_its_old_charset_or_none() {
+    let texts = || COLLATIONS.into_iter().filter(|(_, name)| *name != "binary");
+    let charset = |collation: &str| collation.split('_').next().unwrap().to_owned();
+    let mut n_stops = 0;
+    for ((number, old), (_, new)) in texts().flat_map(|old| texts().map(move |new| (old, new))) {
+        let n_bytes = [10 * dm_ddl::table::max_bytes_per_char(&charset(old)).unwrap(), 0];
+        let types = [("VARCHAR(10)", (0x0f, &n_bytes[..])), ("TEXT", (0xfc, &[2][..]))];
+        for ((before, logged), to) in types.into_iter().flat_map(|it| [(it, Product::TiDb), (it, Product::MariaDb)]) {
+            let there = |collation| servers(to).target.nearest_collation(collation).unwrap();
+            for (after, is_logged) in [(before, false), (before, true), ("LONGTEXT", false), ("LONGTEXT", true)] {
+                let last = format!("(v {after}) COLLATE {new}");
+                let target = format!("(v {before} COLLATE {}) COLLATE {}", there(old), there(new));
+                let map = map_with(&[logged], &[3, 3, 0xfc, number as u8, 0][..if is_logged { 5 } else { 0 }]);
+                let case = format!("{old} {before} becomes {new} {after} in {to}, logged: {is_logged}");
+                match find(&format!("ALTER TABLE t MODIFY v {after}"), Some(&map), [&last, &target], to) {
+                    Ok(found) => assert_eq!(found.unwrap().column_charset(0), Some(&*charset(old)), "{case}"),
+                    Err(why) => {
+                        assert!(to == Product::TiDb && !is_logged && why.contains("which charset"), "{case}: {why}");
+                        n_stops += 1;
+                    }
+                }
+            }
+        }
+    }
+    assert!(n_stops > 0);
+}
+
+#[test]
+fn a_collation_that_is_no_substitute_tells_the_charset() {
     let (change, last) = ("ALTER TABLE t MODIFY v LONGTEXT", "(v LONGTEXT) CHARSET utf8mb4");
-    let with = |column: &str| then(change, None, last, &format!("(v {column}) CHARSET utf8mb4"));
-    assert_eq!(with("TEXT").as_deref(), Ok("v:utf8mb4 utf8mb4"));
-    assert!(with("TEXT CHARSET utf8mb4 COLLATE utf8mb4_bin").unwrap_err().contains("which charset"));
+    let with = |map, collation: &str| then(change, map, last, &format!("(v TEXT COLLATE {collation}) CHARSET utf8mb4"));
+    let text = map(&[(0xfc, &[2])]);
+    assert_eq!(with(Some(&text), "utf8mb4_0900_ai_ci").as_deref(), Ok("v:utf8mb4 utf8mb4"));
+    assert!(with(Some(&text), "utf8mb4_general_ci").unwrap_err().ends_with("may have been utf8mb4 or ucs2 or utf16"));
+    assert_eq!(with(None, "utf8mb4_general_ci").as_deref(), Ok("v:utf8mb4? utf8mb4"));
+}
+
+#[test]
+fn a_guess_is_stored_and_fits_no_rows() {
+    let tables = ["(v LONGTEXT) CHARSET utf8mb4", "(v VARCHAR(20)) CHARSET utf8mb4"];
+    let guess = find("ALTER TABLE t MODIFY v LONGTEXT", None, tables, Product::TiDb).unwrap().unwrap();
+    let stored = parse_create(&guess.to_create_sql(&TableName::new("d", "t")), SqlMode::default()).unwrap().2;
+    assert!(misfit(&stored, &map(&[VARCHAR_80_BYTES]), Flavor::MariaDb).unwrap().contains("is a guess"));
+}
+
+#[test]
+fn a_new_definition_that_fits_the_old_rows_does_not_give_them_their_meaning() {
+    let (bytes_16, blob) = ((0xfe, &[0xfe, 16][..]), (0xfc, &[2][..]));
+    for (logged, old, in_target, new) in [
+        (INT, "INT UNSIGNED", "INT UNSIGNED", "INT"),
+        (INT, "INT", "INT", "INT UNSIGNED"),
+        (blob, "BLOB", "BLOB", "TEXT"),
+        (blob, "TEXT CHARSET utf8mb3", "TEXT CHARSET utf8mb3", "BLOB"),
+        (bytes_16, "UUID", "CHAR(36)", "BINARY(16)"),
+        (bytes_16, "UUID", "CHAR(36)", "CHAR(36)"),
+        (bytes_16, "INET6", "VARCHAR(39)", "BINARY(16)"),
+        (bytes_16, "BINARY(16)", "BINARY(16)", "UUID"),
+    ] {
+        let tables = [new, in_target].map(|it| format!("(v {it}) CHARSET utf8mb4"));
+        let change = format!("ALTER TABLE t MODIFY v {new}");
+        let found = find(&change, Some(&map(&[logged])), [&tables[0], &tables[1]], Product::TiDb).unwrap().unwrap();
+        assert_eq!(traits(&found), traits(&structure(&format!("v {old}"))), "{old} becomes {new}");
+    }
+}
+
+#[test]
+fn a_copy_made_with_like_shows_the_charsets_that_it_has_kept() {
+    let changes = |clause: &str| {
+        format!("CREATE TABLE g LIKE t; ALTER TABLE g {clause}; RENAME TABLE t TO old, g TO t; DROP TABLE old")
+    };
+    let (map, target) = (map(&[VARCHAR_80_BYTES]), "(v VARCHAR(20)) CHARSET utf8mb4");
+    let last = "(v VARCHAR(20) CHARSET utf16, n INT) CHARSET latin1";
+    assert_eq!(then(&changes("ADD n INT"), Some(&map), last, target).as_deref(), Ok("v:utf16 latin1"));
+    let last = "(v VARCHAR(30)) CHARSET utf8mb4";
+    assert!(then(&changes("MODIFY v VARCHAR(30)"), Some(&map), last, target).unwrap_err().contains("which charset"));
 }
 
 #[test]
@@ -230,7 +353,7 @@ fn a_structure_is_found_without_rows() {
         ("ALTER TABLE t ADD b INT", "(a INT, b INT)", "(a INT, b INT, shard INT)", Some("a:-")),
         ("ALTER TABLE t ADD KEY (a); DROP INDEX k ON t", "(a INT, KEY a (a))", "(a INT, KEY k (a))", Some("a:- key:k")),
         ("ALTER TABLE t DROP b", "(a INT)", "(b INT, a INT, shard INT, KEY k (b))", Some("b:- a:- key:k")),
-        ("ALTER TABLE t MODIFY a BLOB", "(a BLOB) CHARSET gbk", "(a CHAR(3)) CHARSET utf8mb4", Some("a:gbk gbk")),
+        ("ALTER TABLE t MODIFY a BLOB", "(a BLOB) CHARSET gbk", "(a CHAR(3)) CHARSET utf8mb4", Some("a:gbk? gbk")),
         ("CREATE TABLE t (a INT)", "(a INT)", "(a INT)", Some("none")),
         ("RENAME TABLE u TO t", "(a INT)", "(a INT)", Some("none")),
         ("ALTER TABLE t DROP b", "(a INT)", "(a INT)", None),

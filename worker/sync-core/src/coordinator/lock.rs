@@ -173,8 +173,11 @@ fn identify<'a>(
     if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == structure) {
         return id.clone();
     }
-    let id = structure.hash();
-    all.entry(id.clone()).or_insert_with(|| structure.clone());
+    // Shards do not differ by what is known about them.
+    let mut plain = structure.clone();
+    plain.columns.iter_mut().for_each(|column| column.charset_guessed = false);
+    let id = plain.hash();
+    all.entry(id.clone()).or_insert(plain);
     recent.push((structure, id.clone()));
     id
 }

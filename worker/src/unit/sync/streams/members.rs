@@ -53,7 +53,7 @@ pub(super) async fn learn(
                 .columns
                 .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
         }
-        match SourceStructure::new(&table, now, &later).structure_without_rows(&table, there.as_ref()) {
+        match SourceStructure::new(&table, now, &later).structure_without_rows(&table, there.as_ref(), config) {
             Ok(None) => {}
             Ok(structure) => {
                 learned.push(StoredStructure {

@@ -24,6 +24,13 @@ impl Judge<'_> {
             schema: table.as_ref().and_then(|table| self.structures.schema_defaults(&table.schema)),
             target: target.as_ref(),
         };
+        if let (Some(table), Some(before)) = (&table, subject.before)
+            && let Some(column) = before.columns.iter().find(|column| column.charset_guessed)
+            && self.config.translator.needs_charsets(piece, before)
+        {
+            let why = format!("the source does not show any more which charset column `{}` had", column.name);
+            return Err(Error::DdlUndecided { table: table.clone(), why });
+        }
         let translation = self.config.translator.translate(piece, subject)?;
         let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
         warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));

@@ -77,7 +77,7 @@ impl Reader {
             target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
         }
         let answer = self.answer_from(table, self.stream.transaction_location())?;
-        let found = answer.columns_and_keys(table, target.as_ref()).and_then(|structure| {
+        let found = answer.columns_and_keys(table, target.as_ref(), &self.config).and_then(|structure| {
             let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
             with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
         });

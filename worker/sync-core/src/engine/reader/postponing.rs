@@ -44,7 +44,7 @@ impl Reader {
         let structure = match self.structures.knowledge(&routed.source) {
             Knowledge::Known(structure) if fits(&structure) => structure,
             Knowledge::Answered(answer) => {
-                let Ok(structure) = answer.structure(&routed.source, map, None, self.config.flavor) else {
+                let Ok(structure) = answer.structure(&routed.source, map, None, &self.config) else {
                     return wait;
                 };
                 if self.config.cascades && answer.foreign_keys.needs_target() {

@@ -418,7 +418,7 @@ impl Reader {
                 return Ok(self.ask_source(&routed.source));
             }
         };
-        let structure = answer.structure(&routed.source, map, target, self.config.flavor).map_err(|why| {
+        let structure = answer.structure(&routed.source, map, target, &self.config).map_err(|why| {
             let table = routed.source.clone();
             // Such a table has hidden columns, so no structure fits its rows.
             self.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
