@@ -10,6 +10,7 @@ pub mod applier;
 pub mod chunk;
 pub mod current_structure;
 pub mod ddl;
+mod ddl_waiting;
 pub mod intent;
 mod lost_commit;
 pub mod merged_table;
@@ -44,6 +45,7 @@ use crate::{Connector, Purpose, text};
 
 pub use applier::{Applier, SqlWrite, TimedPart};
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl};
+pub use ddl_waiting::DdlWaiting;
 pub use outcome::ApplierOutcome;
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};
@@ -67,6 +69,7 @@ pub struct FenceTarget {
     n_unknown: Arc<AtomicUsize>,
     /// The commits that all appliers know of.
     acknowledged: Arc<Mutex<Acknowledged>>,
+    left_answers: ddl_waiting::LeftAnswers,
 }
 
 impl FenceTarget {
@@ -91,6 +94,7 @@ impl FenceTarget {
             lost_commits: lost_commit::Listener::default(),
             n_unknown: Arc::default(),
             acknowledged: Arc::default(),
+            left_answers: ddl_waiting::LeftAnswers::default(),
         }
     }
 

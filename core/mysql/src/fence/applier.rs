@@ -57,6 +57,7 @@ pub struct Applier {
     pub(super) ahead: u64,
     pub(super) max_packet_bytes: usize,
     pub(super) answer_timeout: Duration,
+    pub(super) waiting: super::DdlWaiting,
     spent: Vec<(TimedPart, Duration)>,
 }
 
@@ -117,6 +118,7 @@ impl Applier {
                 Self::PACKET_BYTES
             }),
             answer_timeout: Self::ANSWER_TIMEOUT,
+            waiting: super::DdlWaiting::default(),
             spent: Vec::new(),
         }
     }

@@ -9,18 +9,24 @@ mod watch;
 
 use std::time::Duration;
 
-use dm_fence::{DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber};
+use dm_fence::{
+    DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
+    judge_sent,
+};
 use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    ApplierOutcome, SqlWrite,
+    ApplierOutcome, DdlWaiting, SqlWrite,
     activity::{self, Activity},
     applier::{Applier, ApplierConnection, Fence, closed},
     intent,
     running_ddl::{self, StatementState},
 };
 use crate::{Error, ddl_jobs, error_number, fail_point, text::literal};
+
+/// Somebody ended the statement (KILL QUERY).
+const INTERRUPTED: u16 = 1317;
 
 /// One piece of a DDL, for one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +138,7 @@ impl Applier {
                         return self.withdraw(piece, finish, outcome).await;
                     }
                 },
-                DdlStep::Look { sent } => match self.look(piece, sent, tell).await {
+                DdlStep::Look { sent } => match self.wait_or_look(piece, sent, tell).await {
                     Err(failed @ ApplierOutcome::Data { .. }) => {
                         run.answer(DdlAnswer::NotExecuted);
                         return self.withdraw(piece, finish, failed).await;
@@ -147,6 +153,11 @@ impl Applier {
                 Err(outcome) => return outcome,
             }
         }
+    }
+
+    /// By this, the owner can leave the applier behind in a DDL.
+    pub fn ddl_waiting(&self) -> DdlWaiting {
+        self.waiting.clone()
     }
 
     /// Completes a piece without executing it, on a user's request: its intent becomes `skipped`. `found` is the intent
@@ -262,6 +273,26 @@ impl Applier {
         }
     }
 
+    async fn wait_or_look(
+        &mut self,
+        piece: &DdlPiece,
+        sent: &Intent,
+        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+    ) -> Result<DdlAnswer, ApplierOutcome> {
+        self.waiting.set(true);
+        let answer = self.look(piece, sent, tell).await;
+        self.waiting.set(false);
+        if self.waiting.is_left() && !matches!(answer, Ok(DdlAnswer::Running)) {
+            return Err(self.left_behind());
+        }
+        answer
+    }
+
+    fn left_behind(&mut self) -> ApplierOutcome {
+        self.connected = None;
+        ApplierOutcome::NotCommitted { error: Error::Query { doing: "complete a DDL", source: closed() } }
+    }
+
     /// Waits for a statement that began until it is over. Its connection is not killed: the statement continues without
     /// its client. `Data` means that its job failed.
     async fn look(
@@ -292,7 +323,15 @@ impl Applier {
                 }
                 StatementState::Over => {
                     let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
-                    return Ok(Ok(DdlAnswer::Over(now)));
+                    return Ok(match self.target.left_answers.of(sent, &facts.run()) {
+                        Some(Ok(())) => Ok(DdlAnswer::Executed),
+                        Some(Err((number, message))) if judge_sent(sent, &now) != TableEvidence::Done => match number {
+                            // It is not repeated automatically, or nobody could end it.
+                            INTERRUPTED => Err(refusal(piece, number, message)),
+                            _ => failed_job(piece, number, message),
+                        },
+                        Some(Err(_)) | None => Ok(DdlAnswer::Over(now)),
+                    });
                 }
             };
             let age = intent::age(conn, &self.target, sent).await?;
@@ -369,9 +408,13 @@ fn failed_job(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswe
     if piece.ignorable.contains(&number) {
         return Ok(DdlAnswer::Executed);
     }
+    Err(refusal(piece, number, message))
+}
+
+fn refusal(piece: &DdlPiece, number: u16, message: String) -> ApplierOutcome {
     let said = mysql_async::ServerError { code: number, message, state: "HY000".to_owned() };
     let error = Error::execute(&piece.statement)(mysql_async::Error::Server(said));
-    Err(ApplierOutcome::Data { number, statement: 0, error })
+    ApplierOutcome::Data { number, statement: 0, error }
 }
 
 fn settings_sql(settings: &DdlSettings) -> Vec<String> {

@@ -89,6 +89,29 @@ pub(crate) async fn age(conn: &mut Conn, target: &FenceTarget, intent: &Intent) 
     Ok(Duration::from_secs(u64::try_from(seconds.flatten().unwrap_or_default()).unwrap_or_default()))
 }
 
+/// The statements from number `first` on that MySQL or MariaDB executes for any source of the task, for at least
+/// `min_age`. Each with its number and its table.
+pub async fn running_in_task(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    first: SequenceNumber,
+    min_age: Duration,
+) -> Result<Vec<(SequenceNumber, TableName, String)>> {
+    let sql = format!(
+        "SELECT sequence_number, target_schema, target_table, stmt FROM {} WHERE task = {} AND sequence_number >= {first} \
+         AND state = 'sent' AND started_at <= NOW(6) - INTERVAL {} SECOND AND IS_USED_LOCK(CONCAT('dm:', uuid)) IS NOT NULL",
+        target.table(tables::INTENT),
+        literal(target.subtask.task.as_str()),
+        min_age.as_secs()
+    );
+    let rows: Vec<(u64, String, String, String)> =
+        conn.query(sql).await.map_err(Error::query("read the DDL intents"))?;
+    Ok(rows
+        .into_iter()
+        .map(|(number, schema, table, sql)| (SequenceNumber(number), TableName::new(schema, table), sql))
+        .collect())
+}
+
 /// Intents of transactions above the main stream's watermark, all of other streams, and all that are sent, in order.
 pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> {
     const TABLE: &str = tables::INTENT;

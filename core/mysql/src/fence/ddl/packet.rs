@@ -1,15 +1,15 @@
 //! The packet that begins a DDL under the fence, and the meaning of its results.
 //!
 //! The statement first commits the fence's UPDATE and `state = sent`, and does not run if that fails. So a former
-//! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`, and is one
-//! transaction with the fence.
+//! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`. One that
+//! writes is one transaction with the fence.
 
 use std::time::{Duration, Instant};
 
 use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, judge_sent};
 use mysql_async::prelude::Queryable;
 
-use super::{DdlPiece, Executed, RunningDdl, settings_sql, watch::watch};
+use super::{DdlPiece, Executed, INTERRUPTED, RunningDdl, settings_sql, watch::watch};
 use crate::{
     Error, Product, ServerFacts, error_number, fail_point,
     fence::{
@@ -26,8 +26,7 @@ use dm_model::{Flavor, KnownFault};
 
 /// No limit: a DDL may take days, and TCP detects a server that is gone.
 const FOR_EVER: Duration = Duration::from_secs(u32::MAX as u64);
-/// Somebody ended the statement (KILL QUERY).
-const INTERRUPTED: u16 = 1317;
+const SCHEMA_EXISTS: u16 = 1007;
 
 /// The packet's statements, by their place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +47,7 @@ impl Failed {
             0 if product == Product::TiDb => Self::Ddl,
             2 => Self::Check,
             // A step that reads or writes rows can also fail after its result has begun, or at its COMMIT.
-            4 | 5 => Self::Ddl,
+            4..=6 => Self::Ddl,
             _ => Self::Lead,
         }
     }
@@ -75,6 +74,10 @@ impl Applier {
         finish: &FenceUpdate,
         tell: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Executed {
+        // The server would only say so after all DDLs that run in the schema, and let later ones wait meanwhile.
+        if piece.ignorable == [SCHEMA_EXISTS] && announced.before.hash.is_some() {
+            return Executed::Yes;
+        }
         if let Err(outcome) = self.prepare(piece, announced).await {
             return Executed::No(outcome);
         }
@@ -92,11 +95,15 @@ impl Applier {
         };
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
         let sent = intent::sent_sql(&self.target, announced);
+        let step = piece.statement.strip_suffix("; COMMIT");
+        // A query may take long, and need not keep the progress row locked.
+        let query = step.filter(|step| step.starts_with("SELECT"));
         // On TiDB a new owner spares marked statements. It must be able to kill one that locks the progress row.
-        let statement = if facts.is_tidb && piece.statement.ends_with("; COMMIT") {
-            piece.statement.clone()
-        } else {
-            format!("/* {} */ {}", announced.lock_name(), piece.statement)
+        let mark =
+            if facts.is_tidb && step.is_some() { String::new() } else { format!("/* {} */ ", announced.lock_name()) };
+        let statement = match query {
+            Some(query) => format!("COMMIT;{mark}{query}"),
+            None => format!("{mark}{}", piece.statement),
         };
         let all = ["BEGIN", &fence, check_sql(facts), &sent, &statement].join(";");
         let (product, id, since) = (facts.product(), session.connection, Instant::now());
@@ -107,11 +114,25 @@ impl Applier {
         };
         show(Activity::Unknown);
         self.target.sent();
+        self.waiting.set(step.is_none() || query.is_some());
         let results = tokio::select! {
             biased;
             results = fail_point::sent("ddl", packet::run(conn, all.into_bytes(), FOR_EVER)) => results,
             never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => match never {},
         };
+        self.waiting.set(false);
+        if self.waiting.is_left() {
+            let answer = match results.error {
+                None => Some(Ok(())),
+                Some(mysql_async::Error::Server(error)) => Some(Err((error.code, error.message))),
+                Some(_) => None,
+            };
+            if let Some(answer) = answer {
+                self.target.left_answers.put(announced, facts.run(), answer);
+                self.target.known();
+            }
+            return Executed::Open(self.left_behind());
+        }
         let Some(source) = results.error else {
             self.ahead += 1;
             self.target.known();
