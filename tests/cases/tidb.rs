@@ -5,6 +5,8 @@
 mod cluster;
 #[path = "tidb/jobs.rs"]
 mod jobs;
+#[path = "tidb/long_ddls.rs"]
+mod long_ddls;
 #[path = "tidb/recording.rs"]
 mod recording;
 #[path = "tidb/replayed.rs"]

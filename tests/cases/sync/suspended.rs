@@ -1,6 +1,6 @@
 //! Tables that an operator or a refusal suspends while the others go on.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use dm_model::TableName;
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
 use dm_worker::{assignment::TableAction, status::AwayState};
@@ -125,41 +125,6 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
 }
 
 on_pairs!(what_depends_on_a_suspended_table_waits_with_it:
-    mariadb_to_mariadb = (MariaDb, MariaDb, true),
-    mysql_to_mysql = (MySql, MySql, true),
-);
-
-async fn a_table_waits_alone_for_its_running_ddl(bench: Bench) -> Result<()> {
-    let run = bench.begin().await?;
-    script(&bench, "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT)").await?;
-    bench.settle(&run).await?;
-    let mut reader = reader(&bench, "app.a").await?;
-    // `script` begins with a DDL of the schema, which would wait for the reader, too.
-    let mut source = bench.source.connect().await?;
-    source.query_drop("USE app; ALTER TABLE a ADD UNIQUE (v)").await?;
-    for id in 1..=50 {
-        source.query_drop(format!("INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20))")).await?;
-    }
-    source.query_drop("UPDATE a SET big = '' WHERE id = 1; INSERT INTO other VALUES (1)").await?;
-    until_blocked(&run, "(ALTER TABLE a ADD UNIQUE (v))").await?;
-    until_blocked(&run, "`dmctl table suspend t app.a -s one` and then `dmctl table resume t app.a -s one`").await?;
-    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.other").await? == 0, "the source did not wait");
-    for action in [TableAction::Suspend, TableAction::Resume] {
-        command(&run, "a", action).await?;
-    }
-    run.until("a catch-up stream has the DDL", |view| !view.away.is_empty() && !view.running_ddls.is_empty()).await?;
-    source.query_drop("INSERT INTO other VALUES (2)").await?;
-    until_rows(&bench, "other", 2).await?;
-    reader.query_drop("ROLLBACK").await?;
-    bench.settle(&run).await?;
-    let n_keys = "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND column_name = 'v'";
-    ensure!(bench.number_on_target(n_keys).await? == 1, "the DDL has not run exactly once");
-    ensure!(bench.number_on_target("SELECT SUM(LENGTH(big)) FROM app.a").await? == 49 << 20);
-    until_rows(&bench, "a", 50).await?;
-    run.drain().await
-}
-
-on_pairs!(a_table_waits_alone_for_its_running_ddl:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

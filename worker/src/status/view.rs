@@ -111,12 +111,15 @@ pub enum AwayState {
     /// It waits for `table resume` or `table copy`.
     Suspended,
     WaitingForLock,
+    /// The target executes a long DDL.
+    WaitingForDdl,
     Copying,
     CatchingUp,
 }
 
 impl AwayState {
-    pub const ALL: [Self; 5] = [Self::SetAside, Self::Suspended, Self::WaitingForLock, Self::Copying, Self::CatchingUp];
+    pub const ALL: [Self; 6] =
+        [Self::SetAside, Self::Suspended, Self::WaitingForLock, Self::WaitingForDdl, Self::Copying, Self::CatchingUp];
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]

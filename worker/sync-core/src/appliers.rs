@@ -130,10 +130,18 @@ impl Appliers {
         self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Batch(_))).count()
     }
 
+    pub fn n_with_ddls(&self) -> usize {
+        self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count()
+    }
+
     /// DDLs may occupy half of the appliers, so that waiting DDLs leave some for rows.
     pub fn has_room_for_ddl(&self) -> bool {
-        let n_ddls = self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count();
-        n_ddls < usize::from(self.n_max / 2).max(1)
+        self.n_with_ddls() < usize::from(self.n_max / 2).max(1)
+    }
+
+    /// This only happens where a single applier is allowed.
+    pub fn are_all_with_ddls(&self) -> bool {
+        self.n_with_ddls() >= usize::from(self.n_max)
     }
 
     pub fn is_opening(&self) -> bool {

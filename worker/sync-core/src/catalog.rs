@@ -17,6 +17,7 @@ use dm_rules::online_ddl::TableKind;
 
 use crate::{
     config::Config,
+    ddl_scope::DdlSubject,
     graph::Resource,
     mapping::{Mapping, Spec},
     stop::Error,
@@ -63,6 +64,7 @@ pub struct Catalog {
     /// Targets that the shard-DDL lock knows as merged.
     merged: BTreeSet<TableName>,
     resources: BTreeMap<(String, Option<String>), Resource>,
+    ddl_resources: BTreeMap<DdlSubject, Resource>,
 }
 
 /// A mapping with the table map for which its structure was checked.
@@ -113,6 +115,11 @@ impl Catalog {
 
     pub fn table_resource(&mut self, table: &TableName) -> Resource {
         self.resource((table.schema.clone(), Some(table.table.clone())))
+    }
+
+    pub(crate) fn ddl_resource(&mut self, subject: &DdlSubject) -> Resource {
+        let next = self.next_resource();
+        *self.ddl_resources.entry(subject.clone()).or_insert(next)
     }
 
     /// The resources of a target table for which a route is known: its schema and the table itself.
@@ -229,6 +236,11 @@ impl Catalog {
         self.merged.insert(table);
     }
 
+    /// Whether the shard-DDL lock knows the target as merged.
+    pub fn is_merged(&self, target: &TableName) -> bool {
+        self.merged.contains(target)
+    }
+
     /// True when another known source table has the same target.
     pub fn is_shared(&self, source: &TableName, target: &TableName) -> bool {
         self.merged.contains(target) || self.shards_of(target).any(|routed| routed.source != *source)
@@ -248,8 +260,12 @@ impl Catalog {
     }
 
     fn resource(&mut self, name: (String, Option<String>)) -> Resource {
-        let next = Resource(self.resources.len() as u32);
+        let next = self.next_resource();
         *self.resources.entry(name).or_insert(next)
+    }
+
+    fn next_resource(&self) -> Resource {
+        Resource((self.resources.len() + self.ddl_resources.len()) as u32)
     }
 }
 

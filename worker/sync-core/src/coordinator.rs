@@ -6,6 +6,7 @@
 
 mod copy;
 mod lock;
+mod long_ddls;
 mod meeting;
 mod refusal;
 #[cfg(test)]
@@ -25,7 +26,8 @@ use dm_shard::MergedTable;
 use self::{copy::Attempts, refusal::Retries};
 pub use self::{
     copy::{CopyStep, CopyWait},
-    lock::{LockChanges, execution_number},
+    lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
+    long_ddls::{DdlWait, LONG_DDL},
     meeting::Meeting,
     refusal::{Reaction, RefusalKind, StreamFailure},
 };
@@ -50,6 +52,8 @@ pub struct Coordinator {
     versions: BTreeMap<TableName, u64>,
     /// What the lock says that tables wait for.
     waits: BTreeMap<TableName, String>,
+    /// Running DDLs, each with its statement and the tables that wait for its end.
+    ddl_waits: BTreeMap<SequenceNumber, (String, BTreeSet<TableName>)>,
     retries: BTreeMap<TableName, Retries>,
     copies: BTreeMap<TableName, Attempts>,
     /// Counts the commits that it was told.
@@ -74,6 +78,7 @@ impl Coordinator {
             versions: merged.iter().map(|it| (it.target.clone(), 0)).collect(),
             merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
             waits: BTreeMap::new(),
+            ddl_waits: BTreeMap::new(),
             retries: BTreeMap::new(),
             copies: BTreeMap::new(),
             revision: 0,
@@ -241,6 +246,7 @@ impl Coordinator {
 
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
         !row.reason.is_paused
+            && self.awaited_ddl(&row.table).is_none()
             && match row.reason.state {
                 TableState::Ready | TableState::AtJointDdl => true,
                 TableState::DuplicateKey(_) => self.retries.get(&row.table).is_none_or(|it| it.is_due(now)),

@@ -1,92 +1,191 @@
-//! What has to wait for a DDL.
+//! What a DDL has in common with other DDLs, and whether rows wait for it.
 //!
-//! On TiDB a DDL may be paused, queued or busy for hours, so as little as possible waits for it there. The scope is read
-//! from the statement that the target gets. In case of doubt it is the widest.
+//! A DDL may be blocked or busy for hours, so it waits only for what it depends on. The scope is read from the
+//! statements that the target gets, and from the foreign keys of their tables. In case of doubt it is wider.
 
 use dm_ddl::{
-    ParseContext, SqlMode,
+    ParseContext, SqlMode, Statement, StatementKind,
     alter::Change,
     index::{Constraint, IndexDef},
-    statement::Body,
+    statement::{Body, Database, TableRole},
     table::{IndexKind, IndexOn},
 };
+use dm_model::TableName;
 
-/// From the narrowest to the widest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum DdlScope {
-    /// It adds indexes that refuse no row. TiDB takes rows meanwhile, so only later DDLs of its table wait.
-    Index,
-    /// Later rows and DDLs of its table wait.
-    Table,
-    /// DDLs of other tables may depend on it, or it on them (a schema, a foreign key, a rename). It keeps its place
-    /// among all DDLs, and later rows of its tables wait.
-    AllDdls,
+use crate::{graph::Access, literal::Dialect};
+
+/// Something in the target by which DDLs depend on each other. Names are in lower case: the target may ignore case.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DdlSubject {
+    /// The name of a table, and its definition.
+    Table(TableName),
+    /// A schema with all that it holds.
+    Schema(String),
+    /// That a schema exists.
+    SchemaCreation(String),
+    /// The charset that a schema gives to its tables.
+    SchemaDefaults(String),
+    /// The name of a foreign key, which is unique in its schema.
+    ForeignKeyName(TableName),
+    /// All names of CHECK constraints in a schema. Structures do not have them.
+    CheckNames(String),
+    /// The foreign keys of tables whose structure is not known. They may refer to any table.
+    UnknownForeignKeys,
+    Everything,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct DdlScope {
+    dialect: Dialect,
+    pub(crate) subjects: Vec<(DdlSubject, Access)>,
+    /// False if the rows of its tables and schemas may be written before, during and after it.
+    pub(crate) stops_rows: bool,
+    /// A statement names the parent of a foreign key.
+    pub(crate) adds_foreign_key: bool,
 }
 
 impl DdlScope {
-    pub(crate) fn on_tidb(sql: &str, sql_mode: SqlMode) -> Self {
-        let Ok(statement) = dm_ddl::parse(sql, &ParseContext { sql_mode, ..ParseContext::default() }) else {
-            return Self::AllDdls;
-        };
-        // The check of a table's values before an ALTER.
-        if statement.queried_table().is_some() {
-            return Self::Table;
-        }
-        if statement.tables.len() != 1 {
-            return Self::AllDdls;
-        }
-        match &statement.body {
-            Body::AlterTable(alter) => {
-                alter.clauses.iter().map(|clause| Self::of_change(&clause.change)).max().unwrap_or(Self::Table)
+    /// Of a DDL without statements.
+    pub(crate) fn new(dialect: Dialect) -> Self {
+        let subjects = vec![(DdlSubject::Everything, Access::Shared), (DdlSubject::UnknownForeignKeys, Access::After)];
+        Self { dialect, subjects, stops_rows: false, adds_foreign_key: false }
+    }
+
+    /// A statement that changes these tables or schemas of the target.
+    pub(crate) fn add_statement(&mut self, sql: &str, sql_mode: SqlMode, tables: &[TableName], schemas: &[String]) {
+        tables.iter().for_each(|table| self.add_table(table, Access::Exclusive));
+        let statement = dm_ddl::parse(sql, &ParseContext { sql_mode, ..ParseContext::default() }).ok();
+        match statement.as_ref().map(|statement| (statement, &statement.body)) {
+            Some((statement, Body::Database(database))) => {
+                schemas.iter().for_each(|schema| self.add_schema_ddl(statement, database, schema));
             }
-            Body::CreateIndex { or_replace: false, def } if refuses_no_row(def) => Self::Index,
-            Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::CreateTable(_) | Body::TruncateTable => {
-                Self::Table
+            // A step that checks or changes the rows of its table.
+            Some((statement, Body::Head)) if statement.kind == StatementKind::Dml && !tables.is_empty() => {
+                self.stops_rows = true;
             }
-            Body::Database(_) | Body::DropTable { .. } | Body::RenameTable { .. } | Body::Head => Self::AllDdls,
+            // Any table may use a sequence, for example.
+            Some((_, Body::Head)) | None => {
+                self.add(DdlSubject::Everything, Access::Exclusive);
+                self.stops_rows = true;
+            }
+            Some((statement, _)) => self.add_table_ddl(statement, tables),
         }
     }
 
-    fn of_change(change: &Change) -> Self {
-        let adds_index = matches!(change, Change::AddConstraint(Constraint::Index(def)) if refuses_no_row(def));
-        if adds_index || *change == Change::Hint {
-            Self::Index
-        } else if matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. } | Change::NotModelled)
-        {
-            Self::AllDdls
+    pub(crate) fn add_table(&mut self, table: &TableName, access: Access) {
+        let table = lower(&table.schema, &table.table);
+        self.add(DdlSubject::Schema(table.schema.clone()), Access::Shared);
+        self.add(DdlSubject::SchemaCreation(table.schema.clone()), Access::After);
+        self.add(DdlSubject::Table(table), access);
+    }
+
+    /// A foreign key that a changed table has before or after the DDL. A server refuses some DDLs of the parent while
+    /// the key exists, and others change the child's definition.
+    pub(crate) fn add_foreign_key(&mut self, child: &TableName, name: Option<&str>, parent: &TableName) {
+        self.add_table(parent, Access::Shared);
+        let Some(name) = name else { return };
+        // The name that a server gives to a key of that table.
+        if let Some((table, _)) = name.rsplit_once("_ibfk_") {
+            self.add_table(&TableName::new(child.schema.as_str(), table), Access::Shared);
+        }
+        self.add(DdlSubject::ForeignKeyName(lower(&child.schema, name)), Access::Exclusive);
+    }
+
+    pub(crate) fn add(&mut self, subject: DdlSubject, access: Access) {
+        self.subjects.push((subject, access));
+    }
+
+    /// Whether other DDLs wait for it, or it for them, only because too little is known.
+    pub(crate) fn is_guessed(&self) -> bool {
+        self.subjects.iter().any(|(subject, access)| {
+            matches!(subject, DdlSubject::UnknownForeignKeys | DdlSubject::Everything) && *access == Access::Exclusive
+        })
+    }
+
+    fn add_schema_ddl(&mut self, statement: &Statement, database: &Database, schema: &str) {
+        let schema = schema.to_lowercase();
+        let sets_charset = database.charset.is_some() || database.collation.is_some();
+        self.add(DdlSubject::Schema(schema.clone()), Access::Shared);
+        if statement.kind == StatementKind::CreateDatabase && !database.or_replace {
+            // Tables that came before it show that the schema exists, and then it changes nothing.
+            self.add(DdlSubject::SchemaCreation(schema), Access::Exclusive);
+        } else if statement.kind == StatementKind::AlterDatabase && sets_charset && !has_word(statement, "ONLY") {
+            self.add(DdlSubject::SchemaCreation(schema.clone()), Access::After);
+            self.add(DdlSubject::SchemaDefaults(schema), Access::Exclusive);
         } else {
-            Self::Table
+            self.add(DdlSubject::Schema(schema), Access::Exclusive);
+            self.stops_rows = true;
+        }
+    }
+
+    fn add_table_ddl(&mut self, statement: &Statement, tables: &[TableName]) {
+        for named in &statement.tables {
+            let schema = named.schema.as_ref().or(tables.first().map(|table| &table.schema));
+            self.add_table(&TableName::new(schema.cloned().unwrap_or_default(), named.table.as_str()), Access::Shared);
+            self.adds_foreign_key |= named.role == TableRole::ForeignKeyParent;
+        }
+        let changes: Vec<&Change> = match &statement.body {
+            Body::AlterTable(alter) => alter.clauses.iter().map(|clause| &clause.change).collect(),
+            _ => Vec::new(),
+        };
+        let has = |is_it: fn(&Change) -> bool| changes.iter().any(|change| is_it(change));
+        self.stops_rows |= self.dialect != Dialect::TiDb || !only_adds_indexes(&statement.body);
+
+        let renames_table = statement.tables.iter().any(|named| named.role == TableRole::RenameTo);
+        let renames_column = has(|it| matches!(it, Change::RenameColumn { .. } | Change::ChangeColumn { .. }));
+        // It changes the definitions of its children. A successor would take that for the effect of a child's own DDL.
+        if (renames_table || renames_column) && self.dialect != Dialect::TiDb {
+            self.add(DdlSubject::UnknownForeignKeys, Access::Shared);
+        }
+        let takes_defaults = statement.kind == StatementKind::CreateTable
+            || has(|it| {
+                matches!(it, Change::ConvertCharset { charset: None, .. } | Change::Options(_) | Change::NotModelled)
+            });
+        let moves_table = renames_table && tables.iter().any(|table| table.schema != tables[0].schema);
+        let takes_check_name = moves_table || (has_word(statement, "CONSTRAINT") && has_word(statement, "CHECK"));
+        let frees_check_name = renames_table
+            || statement.kind == StatementKind::DropTable
+            || has(|it| {
+                matches!(
+                    it,
+                    Change::Check | Change::DropConstraint { .. } | Change::DropColumn { .. } | Change::NotModelled
+                )
+            });
+        for schema in tables.iter().map(|table| table.schema.to_lowercase()) {
+            if takes_defaults {
+                self.add(DdlSubject::SchemaDefaults(schema.clone()), Access::Shared);
+            }
+            // In MariaDB such a name belongs to its table.
+            if (takes_check_name || frees_check_name) && self.dialect != Dialect::MariaDb {
+                let access = if takes_check_name { Access::Exclusive } else { Access::Shared };
+                self.add(DdlSubject::CheckNames(schema), access);
+            }
         }
     }
 }
 
-fn refuses_no_row(def: &IndexDef) -> bool {
-    def.index.kind == IndexKind::Key && def.index.parts.iter().all(|part| matches!(part.on, IndexOn::Column(_)))
+fn lower(schema: &str, name: &str) -> TableName {
+    TableName::new(schema.to_lowercase(), name.to_lowercase())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// It may also be a name, or stand in a string.
+fn has_word(statement: &Statement, word: &str) -> bool {
+    statement.text().split(|it: char| !it.is_alphanumeric() && it != '_').any(|it| it.eq_ignore_ascii_case(word))
+}
 
-    #[test]
-    fn each_statement_has_its_scope() {
-        for (scope, sql) in [
-            (DdlScope::Index, "ALTER TABLE s.t ADD INDEX (a), ADD KEY k (b(3), c), ALGORITHM=INPLACE"),
-            (DdlScope::Index, "CREATE INDEX i ON s.t (a)"),
-            (DdlScope::Table, "CREATE UNIQUE INDEX i ON s.t (a)"),
-            (DdlScope::Table, "ALTER TABLE s.t ADD INDEX ((a + 1))"),
-            (DdlScope::Table, "ALTER TABLE s.t ADD INDEX (a), DROP INDEX u"),
-            (DdlScope::Table, "TRUNCATE s.t"),
-            (DdlScope::Table, "CREATE TABLE s.t (a INT)"),
-            (DdlScope::AllDdls, "CREATE TABLE s.t LIKE s.u"),
-            (DdlScope::AllDdls, "ALTER TABLE s.t ADD FOREIGN KEY (a) REFERENCES s.u (a)"),
-            (DdlScope::AllDdls, "ALTER TABLE s.t DROP FOREIGN KEY f"),
-            (DdlScope::AllDdls, "ALTER TABLE s.t RENAME TO s.u"),
-            (DdlScope::AllDdls, "DROP TABLE s.t"),
-            (DdlScope::AllDdls, "CREATE DATABASE s"),
-            (DdlScope::AllDdls, "nonsense"),
-        ] {
-            assert_eq!(DdlScope::on_tidb(sql, SqlMode::default()), scope, "{sql}");
-        }
+/// TiDB takes rows while it builds indexes, and these refuse no row.
+fn only_adds_indexes(body: &Body) -> bool {
+    let refuses_no_row = |def: &IndexDef| {
+        def.index.kind == IndexKind::Key && def.index.parts.iter().all(|part| matches!(part.on, IndexOn::Column(_)))
+    };
+    let adds_index = |change: &Change| match change {
+        Change::AddConstraint(Constraint::Index(def)) => refuses_no_row(def),
+        other => *other == Change::Hint,
+    };
+    match body {
+        Body::AlterTable(alter) => !alter.clauses.is_empty() && alter.clauses.iter().all(|it| adds_index(&it.change)),
+        Body::CreateIndex { or_replace, def } => !or_replace && refuses_no_row(def),
+        _ => false,
     }
 }

@@ -12,6 +12,7 @@ mod command;
 mod committer;
 mod ddl;
 mod input;
+mod long_ddl;
 mod look_ahead;
 mod reader;
 mod status;
@@ -26,9 +27,10 @@ pub use self::{
     command::Command,
     ddl::{MergedStep, merged_steps},
     input::{DdlOutcome, Input},
+    long_ddl::LongDdl,
     look_ahead::{LookAhead, RollbackSearch},
     reader::PrepareSearch,
-    status::{AwaitedDdl, Blocked, Counters, Lag, Status},
+    status::{Blocked, Counters, Lag, Status},
     streams::{DdlId, ReaderPause},
 };
 use self::{

@@ -26,8 +26,17 @@ impl Families {
         config: &Config,
         tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
     ) -> Self {
+        Self::by_keys(config, tables, |key| connects(config, key))
+    }
+
+    /// Replicated tables that some of their foreign keys connect.
+    pub(crate) fn by_keys<'a>(
+        config: &Config,
+        tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
+        counts: impl Fn(&ForeignKey) -> bool,
+    ) -> Self {
         let pairs = tables.flat_map(|(child, structure)| {
-            let keys = structure.foreign_keys.iter().filter(|key| connects(config, key));
+            let keys = structure.foreign_keys.iter().filter(|key| counts(key));
             keys.map(move |key| (child.clone(), Spelling::new(config).of_table(&key.parent(child))))
         });
         Self::new(pairs.filter(|(child, parent)| is_replicated(config, child) && is_replicated(config, parent)))

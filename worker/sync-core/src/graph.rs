@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::SequenceNumber;
 
-/// A structure that transactions share: a target schema or a target table, identified by a number.
+/// Something that transactions share, identified by a number: a target schema, a target table, or a subject of DDLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resource(pub u32);
 
@@ -20,6 +20,8 @@ pub enum Access {
     Shared,
     /// Changes the structure.
     Exclusive,
+    /// Waits for earlier changes of the structure. Later ones do not wait for it.
+    After,
 }
 
 /// What a transaction contains, for choosing among ready ones.
@@ -39,8 +41,6 @@ pub struct Relaxed {
     /// Keys under which it only inserts rows. It does not wait for others that do the same: two inserts either both
     /// succeed, as in a table without a key, or one is refused in either order.
     pub inserted_keys: BTreeSet<u64>,
-    /// It is a DDL that waits for other such DDLs only if they have a key or a structure in common.
-    pub is_independent_ddl: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -70,17 +70,11 @@ pub struct Graph {
     holders: BTreeMap<Resource, Holders>,
     pub(crate) ready: BTreeSet<SequenceNumber>,
     ready_solo: BTreeSet<SequenceNumber>,
-    last_solo: Option<SequenceNumber>,
-    /// The DDLs since `last_solo` that may pass each other.
-    independent_ddls: BTreeSet<SequenceNumber>,
     n_ready_rows: usize,
 }
 
 impl Graph {
     /// Adds a transaction. Numbers must be ascending; one that is already in the graph is ignored.
-    ///
-    /// Solo transactions also wait for the solo transaction before them: DDLs keep their order, since one may depend on
-    /// another (a foreign key's parent, a schema) without naming it as its own table.
     pub fn add(
         &mut self,
         transaction: SequenceNumber,
@@ -127,14 +121,8 @@ impl Graph {
                     before.extend(std::mem::take(&mut holders.shared));
                     holders.exclusive = Some(transaction);
                 }
+                Access::After => {}
             }
-        }
-        if relaxed.is_independent_ddl {
-            before.extend(self.last_solo);
-            self.independent_ddls.insert(transaction);
-        } else if load == TransactionLoad::Solo {
-            before.extend(std::mem::take(&mut self.independent_ddls));
-            before.extend(self.last_solo.replace(transaction));
         }
         before.sort_unstable();
         before.dedup();
@@ -232,7 +220,6 @@ impl Graph {
         let Some(node) = self.nodes.remove(&transaction) else { return };
         self.ready.remove(&transaction);
         self.ready_solo.remove(&transaction);
-        self.independent_ddls.remove(&transaction);
         for key in &node.keys {
             self.inserters.remove(&(*key, transaction));
             if self.last_writer.get(key) == Some(&transaction) {
@@ -248,7 +235,6 @@ impl Graph {
                 }
             }
         }
-        self.last_solo = self.last_solo.filter(|number| *number != transaction);
         for successor in node.successors {
             if let Some(next) = self.nodes.get_mut(&successor) {
                 next.n_waiting = next.n_waiting.saturating_sub(1);
@@ -263,6 +249,15 @@ impl Graph {
     /// True when a transaction in flight changes the structure of `resource`.
     pub fn is_changing(&self, resource: Resource) -> bool {
         self.holders.get(&resource).is_some_and(|holders| holders.exclusive.is_some())
+    }
+
+    /// The transactions that wait for this one directly.
+    pub(crate) fn successors(&self, transaction: SequenceNumber) -> &[SequenceNumber] {
+        self.nodes.get(&transaction).map_or(&[], |node| &node.successors)
+    }
+
+    pub(crate) fn uses_any(&self, transaction: SequenceNumber, resources: &BTreeSet<Resource>) -> bool {
+        self.nodes.get(&transaction).is_some_and(|node| node.uses.iter().any(|(it, _)| resources.contains(it)))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -364,13 +359,15 @@ mod tests {
     }
 
     #[test]
-    fn structure_changes_keep_their_order_also_on_different_tables() {
+    fn a_change_does_not_wait_for_those_that_only_come_after_earlier_ones() {
         let mut graph = Graph::default();
-        graph.add(transaction(1), TransactionLoad::Solo, vec![], vec![(Resource(0), Access::Exclusive)]);
-        graph.add(transaction(2), TransactionLoad::Solo, vec![], vec![(Resource(1), Access::Exclusive)]);
-        assert_eq!(graph.take_solo(), Some(transaction(1)));
-        assert_eq!(graph.take_solo(), None);
+        for (number, access) in [(1, Access::After), (2, Access::Exclusive), (3, Access::After)] {
+            graph.add(transaction(number), TransactionLoad::Solo, vec![], vec![(Resource(0), access)]);
+        }
+        assert_eq!([(); 3].map(|()| graph.take_solo()), [Some(transaction(1)), Some(transaction(2)), None]);
         graph.commit(transaction(1));
-        assert_eq!(graph.take_solo(), Some(transaction(2)));
+        assert_eq!(graph.take_solo(), None);
+        graph.commit(transaction(2));
+        assert_eq!(graph.take_solo(), Some(transaction(3)));
     }
 }

@@ -194,7 +194,7 @@ fn trim_fraction(literal: &mut Vec<u8>) {
     }
 }
 
-/// A key that orders the DDLs of a table, and that none of its rows has.
+/// A key that stands for the DDLs of a table, and that none of its rows has.
 pub(crate) fn ddl_key(table: &TableName) -> u64 {
     seed(table, &["\0ddl"]).finish()
 }

@@ -53,9 +53,9 @@ impl SchemaVersions {
         self.sent.insert(applier, structures.to_vec());
     }
 
-    /// What appliers are storing and have not committed yet.
-    pub fn sent(&self) -> impl Iterator<Item = &StoredStructure> {
-        self.sent.values().flatten()
+    /// What appliers are storing and have not committed yet, by applier.
+    pub fn sent(&self) -> impl Iterator<Item = (u16, &StoredStructure)> {
+        self.sent.iter().flat_map(|(applier, rows)| rows.iter().map(|row| (*applier, row)))
     }
 
     /// The applier's transaction is committed. Returns what it has stored, but only once.

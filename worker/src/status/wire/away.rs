@@ -35,6 +35,7 @@ fn table(table: &AwayTable) -> pb::AwayTable {
         AwayState::SetAside => pb::AwayState::SetAside,
         AwayState::Suspended => pb::AwayState::Suspended,
         AwayState::WaitingForLock => pb::AwayState::WaitingForLock,
+        AwayState::WaitingForDdl => pb::AwayState::WaitingForDdl,
         AwayState::Copying => pb::AwayState::Copying,
         AwayState::CatchingUp => pb::AwayState::CatchingUp,
     };

@@ -4,6 +4,8 @@
 //! deadlock), the applier tries again. If the target has lost commits, the applier ends, and the target
 //! ownership with it.
 
+mod left_ddl;
+
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -36,6 +38,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+pub(super) use self::left_ddl::LeftDdl;
 use super::{
     cascade,
     config::BUG,
@@ -124,6 +127,8 @@ pub(super) struct Shared {
     /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not checked.
     pub(super) foreign_key_checks: Option<String>,
     pub(super) kill: CancellationToken,
+    /// Takes the appliers that are killed while they wait for a DDL.
+    pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
 }
 
 /// An applier's task.
@@ -150,14 +155,22 @@ impl ApplierTask {
     /// Connects, then works until the channel of jobs closes or the applier ends. Closes its connection at the end,
     /// unless it is killed.
     pub(super) async fn run(mut self, mut jobs: mpsc::Receiver<ApplierJob>) {
-        let kill = self.shared.kill.clone();
-        tokio::select! {
-            biased;
-            () = kill.cancelled() => {}
-            () = self.work(&mut jobs) => {
+        let (shared, number, waiting) = (Arc::clone(&self.shared), self.applier.number(), self.applier.ddl_waiting());
+        let mut work = Box::pin(async move {
+            self.work(&mut jobs).await;
+            if !self.applier.ddl_waiting().is_left() {
                 crate::fail_point::pass("drained");
                 self.applier.close().await;
             }
+        });
+        tokio::select! {
+            biased;
+            () = shared.kill.cancelled() => {}
+            () = &mut work => return,
+        }
+        if let Some(ddl) = shared.running_ddls.of(number).filter(|_| waiting.leave()) {
+            // if nobody takes it, its connection closes
+            let _ = shared.left_ddls.send(LeftDdl::new(ddl, number, Arc::clone(&shared), work));
         }
     }
 
@@ -326,7 +339,7 @@ impl ApplierTask {
         let also = structures::put(&self.shared.target, &command.structures, &command.obsolete);
         let update = self.update(None, command.done.clone())?;
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
-        let tell = move |ddl: RunningDdl| shared.running_ddls.begin(number, ddl);
+        let tell = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
         // `binlog replace` numbers its statements from 0 again, also if some steps of the replaced DDL are done.
         let found = self.shared.intents.get(&(command.transaction, command.piece));
@@ -335,6 +348,9 @@ impl ApplierTask {
         let mut retry = TransactionRetries::new(None);
         let outcome = loop {
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
+                outcome if self.applier.ddl_waiting().is_left() => {
+                    return Err(ApplierEnd::Failed { batch: None, report: report_of(&outcome) });
+                }
                 ApplierOutcome::Committed { batch_crc, .. } => {
                     self.row.apply(&update, Some(batch_crc));
                     break DdlOutcome::Committed;

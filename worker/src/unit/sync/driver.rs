@@ -24,7 +24,7 @@ use dm_model::{
 use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_checks};
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
-    coordinator::RefusalKind,
+    coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
     reconnect::{DisconnectCause, ReconnectStep, Reconnects},
     sharing::TargetObject,
@@ -37,9 +37,9 @@ use tokio::{
 use tracing::{info, warn};
 
 use self::handle::Request;
-pub(super) use self::handle::{Handle, StreamEnd, StreamEvent};
+pub(super) use self::handle::{Handle, StreamEnd, StreamEvent, TargetWaits};
 use super::{
-    applier::{ApplierAnswer, ApplierEnd, ApplierJob, ApplierTask, FromApplier, Shared},
+    applier::{ApplierAnswer, ApplierEnd, ApplierJob, ApplierTask, FromApplier, LeftDdl, Shared},
     divergence::DivergenceLog,
     look_ahead::LogAhead,
     meter::Meter,
@@ -96,6 +96,8 @@ pub(super) struct Driver {
     shared: Arc<Shared>,
     rows: BTreeMap<u16, ProgressRow>,
     appliers: BTreeMap<u16, mpsc::Sender<ApplierJob>>,
+    /// Since when appliers work on their batches.
+    batches: BTreeMap<u16, Instant>,
     applier_answers: (mpsc::Sender<FromApplier>, mpsc::Receiver<FromApplier>),
     questions: mpsc::UnboundedSender<StructureQuestion>,
     structure_answers: mpsc::Receiver<structures::StructureAnswer>,
@@ -133,6 +135,7 @@ pub(super) struct Setup {
     pub(super) intents: Vec<Intent>,
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
+    pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
 }
 
 impl Driver {
@@ -143,7 +146,7 @@ impl Driver {
         stop: &Stop,
         told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     ) -> Handle {
-        let Setup { config, start, intents, source_zone } = setup;
+        let Setup { config, start, intents, source_zone, left_ddls } = setup;
         let (tasks, stream) = (Tasks::new(), start.role.stream);
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
         let above = start.resume.committed_above_gtid.clone();
@@ -160,6 +163,7 @@ impl Driver {
             source_zone,
             foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
             kill: stop.kill.clone(),
+            left_ddls,
         });
         let (questions, asked) = mpsc::unbounded_channel();
         let (answers, structure_answers) = mpsc::channel(ANSWER_QUEUE);
@@ -186,6 +190,7 @@ impl Driver {
             shared,
             rows,
             appliers: BTreeMap::new(),
+            batches: BTreeMap::new(),
             applier_answers: mpsc::channel(ANSWER_QUEUE),
             questions,
             structure_answers,
@@ -324,6 +329,7 @@ impl Driver {
 
     fn on_applier(&mut self, from: FromApplier) -> Result<(), EarlyEnd> {
         let applier = from.applier;
+        self.batches.remove(&applier);
         self.meter.answered(applier, &from.answer, &from.spent);
         if let Some(diverged) = &from.spent.diverged {
             self.divergence_log.report(diverged, std::time::Instant::now());
@@ -481,6 +487,9 @@ impl Driver {
             return;
         };
         self.meter.given(applier, &job);
+        if matches!(job, ApplierJob::Run(_)) {
+            self.batches.insert(applier, Instant::now());
+        }
         // an applier that has ended has reported why, and that ends the run
         if jobs.try_send(job).is_err() {
             info!(applier, "an applier takes no more work");
@@ -488,8 +497,12 @@ impl Driver {
     }
 
     fn show(&self) {
-        let (status, running_ddls) = (Box::new(self.engine.status()), self.shared.running_ddls.texts());
-        self.tell(StreamEvent::Status { status, running_ddls });
+        let waits = TargetWaits {
+            running_ddls: self.shared.running_ddls.texts(),
+            long_ddls: self.engine.long_ddls(&self.shared.running_ddls.older_than(LONG_DDL)),
+            has_slow_batch: self.batches.values().any(|since| since.elapsed() >= LONG_DDL),
+        };
+        self.tell(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
     }
 
     /// Waits until every task has ended. Appliers end when they have finished their present work, or when they are

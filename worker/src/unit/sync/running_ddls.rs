@@ -4,12 +4,13 @@
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use dm_fence::JobState;
-use dm_model::UnixMillis;
+use dm_fence::{JobState, SequenceNumber};
+use dm_model::{TableName, UnixMillis};
 use dm_mysql::fence::{
-    RunningDdl,
+    DdlPiece, RunningDdl,
     activity::{Activity, TargetClient},
 };
 use dm_runtime::clock;
@@ -19,8 +20,10 @@ use dm_runtime::clock;
 pub(super) struct DdlStatuses(Mutex<BTreeMap<u16, ShownDdl>>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct ShownDdl {
-    statement: String,
+pub(super) struct ShownDdl {
+    pub(super) number: SequenceNumber,
+    pub(super) target: TableName,
+    pub(super) statement: String,
     connection: Option<u64>,
     since: UnixMillis,
     is_adopted: bool,
@@ -29,10 +32,12 @@ struct ShownDdl {
 
 impl DdlStatuses {
     /// The target is executing the statement. Calling it again for the same statement keeps its start time.
-    pub(super) fn begin(&self, applier: u16, ddl: RunningDdl) {
+    pub(super) fn begin(&self, applier: u16, piece: &DdlPiece, ddl: RunningDdl) {
         let age = i64::try_from(ddl.age.as_millis()).unwrap_or_default();
         let since = UnixMillis(clock::wall().0.saturating_sub(age));
         let shown = ShownDdl {
+            number: piece.transaction,
+            target: piece.target.clone(),
             statement: ddl.statement,
             connection: ddl.connection,
             since,
@@ -52,6 +57,16 @@ impl DdlStatuses {
         self.lock().remove(&applier);
     }
 
+    pub(super) fn of(&self, applier: u16) -> Option<ShownDdl> {
+        self.lock().get(&applier).cloned()
+    }
+
+    /// The appliers whose statement has begun at least this long ago.
+    pub(super) fn older_than(&self, age: Duration) -> Vec<u16> {
+        let latest = clock::wall().0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        self.lock().iter().filter(|(_, ddl)| ddl.since.0 <= latest).map(|(applier, _)| *applier).collect()
+    }
+
     pub(super) fn texts(&self) -> Vec<String> {
         self.lock().values().map(text).collect()
     }
@@ -61,7 +76,7 @@ impl DdlStatuses {
     }
 }
 
-fn text(ddl: &ShownDdl) -> String {
+pub(super) fn text(ddl: &ShownDdl) -> String {
     let since = jiff::Timestamp::from_second(ddl.since.0.div_euclid(1_000)).unwrap_or_default();
     let mut parts = vec![format!("the target executes it since {since}")];
     parts.extend(describe(&ddl.activity));
@@ -127,13 +142,13 @@ fn transaction_of(TargetClient { connection, account }: &TargetClient) -> String
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn a_running_ddl_says_since_when_and_how_to_end_it() {
         let shown = ShownDdl {
+            number: SequenceNumber(1),
+            target: TableName::new("s", "t"),
             statement: "ALTER TABLE `s`.`t` ADD INDEX (`a`)".to_owned(),
             connection: Some(12),
             since: UnixMillis(1_767_225_600_000),
@@ -161,9 +176,20 @@ mod tests {
             activity: Activity::Unknown,
             is_adopted: false,
         };
-        ddls.begin(0, ddl(3_600));
+        let piece = DdlPiece {
+            transaction: SequenceNumber(1),
+            piece: 0,
+            statement: "A".to_owned(),
+            target: TableName::new("s", "t"),
+            effect: dm_fence::DdlEffect::Structure,
+            position: dm_model::BinlogPosition::default(),
+            settings: dm_mysql::fence::DdlSettings::default(),
+            ignorable: &[],
+        };
+        ddls.begin(0, &piece, ddl(3_600));
         let first = ddls.texts();
-        ddls.begin(0, ddl(60));
+        ddls.begin(0, &piece, ddl(60));
+        assert_eq!([600, 6_000].map(|age| ddls.older_than(Duration::from_secs(age))), [vec![0], vec![]]);
         assert_eq!(ddls.texts(), first);
         ddls.end(0);
         assert!(ddls.texts().is_empty());

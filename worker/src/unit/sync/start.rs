@@ -232,15 +232,24 @@ async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut
 
 /// The rows of the control stream. They are created when a table may first leave the main stream.
 async fn control_rows(ownership: &Ownership, main_rows: &mut [ProgressRow]) -> Result<Vec<ProgressRow>, EarlyEnd> {
-    /// One moves tables. The others execute the DDL of that many merged tables at one time.
-    const N_APPLIERS: u16 = 4;
-    let Ownership { config, context, target, control_rows, .. } = ownership;
+    let Ownership { config, context, control_rows, .. } = ownership;
     let is_needed = config.is_sharded()
         || [config.on_refused_row, config.on_refused_ddl].contains(&OnRefused::Suspend)
         || !context.desired.borrow().table_commands.is_empty();
-    let Some(row) = main_rows.first_mut().filter(|_| is_needed && control_rows.is_empty()) else {
-        return Ok(control_rows.clone());
-    };
+    match main_rows.first_mut().filter(|_| is_needed && control_rows.is_empty()) {
+        Some(row) => create_control_rows(ownership, row).await,
+        None => Ok(control_rows.clone()),
+    }
+}
+
+/// `row` fences it: a row of the main stream that no applier uses now.
+pub(super) async fn create_control_rows(
+    ownership: &Ownership,
+    row: &mut ProgressRow,
+) -> Result<Vec<ProgressRow>, EarlyEnd> {
+    /// One moves tables. The others execute the DDL of that many merged tables at one time.
+    const N_APPLIERS: u16 = 4;
+    let target = &ownership.target;
     let (progress, slicing) = (unchanged(row), row.slicing);
     write(
         ownership,
@@ -426,7 +435,7 @@ async fn write(
 
 /// What follows from the tables that the source has now.
 pub(super) struct StartTables {
-    replicated: Vec<TableName>,
+    pub(super) replicated: Vec<TableName>,
     merges: Merges,
     /// Where their rows go.
     targets: BTreeSet<TableName>,

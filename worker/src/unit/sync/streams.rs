@@ -8,6 +8,7 @@ mod catch_up;
 mod control;
 mod copy;
 mod lock;
+mod long_ddls;
 mod members;
 mod suspension;
 mod view;
@@ -23,7 +24,7 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
-use dm_mysql::fence::{SqlWrite, merged_table, task_fact};
+use dm_mysql::fence::{SqlWrite, merged_table, stream, task_fact};
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
     batch::Metadata,
@@ -43,11 +44,12 @@ use self::{
     control::{Control, StoredStream},
     copy::RunningCopy,
     lock::{LockEvent, LockWork},
+    long_ddls::LongDdls,
 };
 use super::{
     config::{self, BUG},
     driver::{Driver, Handle, Setup, StreamEnd, StreamEvent},
-    start::{EngineStart, StartTables},
+    start::{self, EngineStart, StartTables},
     status::Totals,
     structures,
     trailing_copy::TrailingCopy,
@@ -80,6 +82,7 @@ pub(super) struct Streams {
     core: Coordinator,
     control: Control,
     lock: LockWork,
+    long_ddls: LongDdls,
     snapshots: &'static dyn Snapshots,
     copy: Option<RunningCopy>,
     /// What the main stream begins with, unless something has changed since.
@@ -124,7 +127,9 @@ impl Streams {
             last_command =
                 task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
             let _closed = conn.disconnect().await;
-            let learned = members::learn(&ownership, &config, &begin).await?;
+            let known = begin.structures.iter().map(|it| &it.table).chain(begin.away.iter().map(|it| &it.table));
+            let start = members::Known { resume: &begin.resume, copied: &begin.copied, tables: known.collect() };
+            let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
             control.write(&structures::put(target, &learned, &[])).await?;
             begin.structures.extend(learned);
         }
@@ -144,6 +149,7 @@ impl Streams {
             source_zone: begin.source_zone,
             control,
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
+            long_ddls: LongDdls::new(),
             snapshots,
             copy: None,
             first: Some(StoredStream { resume, rows, structures, prepared, intents }),
@@ -221,6 +227,7 @@ impl Streams {
     async fn step(&mut self) -> Result<(), EarlyEnd> {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
+        Box::pin(self.steer_long_ddls()).await?;
         if !self.running.contains_key(&StreamId::MAIN) {
             self.open_main().await?;
         }
@@ -266,9 +273,42 @@ impl Streams {
             prepared,
             role,
         };
-        let setup = Setup { config, start, intents, source_zone: self.source_zone.clone() };
+        let setup = Setup {
+            config,
+            start,
+            intents,
+            source_zone: self.source_zone.clone(),
+            left_ddls: self.long_ddls.left_tx.clone(),
+        };
         self.running
             .insert(stream, Driver::spawn(Arc::clone(&self.ownership), setup, &self.stop, self.events_tx.clone()));
+    }
+
+    /// Prepares the first move of a table, unless the start has done that. Then the main stream is ended, because one
+    /// of its progress rows has to fence the new ones.
+    async fn begin_control(&mut self) -> Result<(), EarlyEnd> {
+        if self.control.has_row() {
+            return Ok(());
+        }
+        self.end(StreamId::MAIN).await;
+        let (mut conn, ownership) = (self.control.connect().await?, Arc::clone(&self.ownership));
+        let mut rows = stream::rows(&mut conn, &ownership.target, StreamId::MAIN).await?;
+        let _closed = conn.disconnect().await;
+        let Some(row) = rows.first_mut() else { return Ok(()) };
+        let created = start::create_control_rows(&ownership, row).await?;
+        self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
+        let resume = self.close_stream(StreamId::MAIN).await?;
+        let stored = self.control.load(StreamId::MAIN).await?.structures;
+        let known = members::Known {
+            resume: &resume,
+            copied: &self.copied,
+            tables: stored.iter().map(|it| &it.table).collect(),
+        };
+        let replicated = StartTables::of_source(&ownership).await?.replicated;
+        let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
+        self.control.write(&structures::put(&ownership.target, &learned, &[])).await?;
+        self.core.committed(Metadata { structures: learned, suspended: Vec::new() });
+        Ok(())
     }
 
     /// Ends a stream, and takes all that it has told. What it has sent may still be committed.
@@ -320,7 +360,7 @@ impl Streams {
     fn note(&mut self, stream: StreamId, event: StreamEvent) {
         match event {
             StreamEvent::Committed(metadata) => self.core.committed(metadata),
-            StreamEvent::Status { status, running_ddls } => self.on_status(stream, *status, running_ddls),
+            StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),
             StreamEvent::Ended(end) => drop(self.ended.insert(stream, *end)),
         }
     }
@@ -333,6 +373,7 @@ impl Streams {
         }
         join_all(self.running.values_mut().map(Handle::close)).await;
         self.note_all();
+        self.long_ddls.close().await;
         let Self { control, source_end, tasks, stop, .. } = self;
         stop.kill.run_until_cancelled(control.close()).await;
         drop(source_end);

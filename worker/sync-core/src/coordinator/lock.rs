@@ -31,9 +31,12 @@ pub struct LockChanges {
     pub changed: Vec<TableName>,
 }
 
+/// No [`execution_number`] is smaller.
+pub const FIRST_EXECUTION_NUMBER: SequenceNumber = SequenceNumber(1 << 62);
+
 /// The number under which the intents of executions on a target are stored. No transaction ever has it.
 pub fn execution_number(target: &TableName) -> SequenceNumber {
-    SequenceNumber((ddl_key(target) >> 2) | (1 << 62))
+    SequenceNumber((ddl_key(target) >> 2) | FIRST_EXECUTION_NUMBER.0)
 }
 
 impl Coordinator {

@@ -10,7 +10,7 @@ use super::*;
 use crate::{
     batch::StoredStructure,
     engine::{
-        Error, Reached,
+        Error, LongDdl, Reached,
         testbed::{Shape, config, structure},
     },
     table_stream::TargetRows,
@@ -169,4 +169,39 @@ fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl(
     assert_eq!(held_back(vec![shard.clone(), row("m1", TableState::Ready, &[])]), "");
     assert_eq!(held_back(vec![shard, row("m1", TableState::AtJointDdl, &["m1", "m2"])]), "m1<m2");
     assert_eq!(held_back(vec![child, row("parent", TableState::Ready, &[])]), "parent<child");
+}
+
+fn long_ddl(table: &str, holds_back_others: bool) -> [LongDdl; 1] {
+    let (number, statement, tables) = (SequenceNumber(7), "ALTER".to_owned(), vec![name(table)]);
+    [LongDdl { number, statement, tables, is_of_schema: false, stops_reading: false, holds_back_others }]
+}
+
+#[test]
+fn a_table_leaves_the_main_stream_for_others_and_a_catch_up_stream_always() {
+    let stream = StreamId::CATCH_UP[0];
+    let core = coordinator(vec![row("away", TableState::Applied(stream), &[])]);
+    let n_leaving = |stream, ddls: [LongDdl; 1], is_awaited| core.leaving(stream, &ddls, is_awaited).len();
+    assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", false), false), 0);
+    assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", true), false), 1);
+    assert_eq!(n_leaving(StreamId::MAIN, long_ddl("a", false), true), 1);
+    assert_eq!(n_leaving(StreamId::MAIN, long_ddl("away", true), false), 0);
+    assert_eq!(n_leaving(stream, long_ddl("away", false), false), 1);
+}
+
+#[test]
+fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
+    let mut core = coordinator(Vec::new());
+    let wait = core.leaving(StreamId::MAIN, &long_ddl("parent", true), false).remove(0);
+    assert_eq!(wait.tables, [name("child"), name("parent")]);
+    core.wait_for_ddl(wait);
+    core.wait_for_ddl(core.shards_behind(SequenceNumber(8), String::new(), &name("m")));
+    let suspended = ["child", "m1", "m2", "other", "parent"].map(|table| row(table, TableState::Ready, &[])).into();
+    core.committed(Metadata { structures: Vec::new(), suspended });
+    let next = |core: &Coordinator| {
+        let rows = core.catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
+        Vec::from_iter(rows.iter().map(|row| row.table.table.as_str())).join(" ")
+    };
+    assert_eq!((next(&core).as_str(), core.awaited_ddl(&name("child"))), ("other", Some("ALTER")));
+    core.ddl_ended(SequenceNumber(7));
+    assert_eq!(next(&core), "child other parent");
 }

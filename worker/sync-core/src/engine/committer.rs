@@ -6,6 +6,7 @@
 
 mod answers;
 mod dispatch;
+mod long_ddls;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -17,16 +18,13 @@ use dm_model::UnixMillis;
 
 pub(super) use self::dispatch::IdleProgress;
 use super::{
-    AwaitedDdl, Blocked, Command, Config, Counters, Reached, Start,
+    Blocked, Command, Config, Counters, Reached, Start,
     reader::{Ddl, Numbered, Read, Work},
 };
 use crate::{
     appliers::{Appliers, n_used},
     batch::{Metadata, ObsoleteVersions, StoredStructure},
-    catalog::is_replicated,
-    ddl_scope::DdlScope,
     graph::{Graph, Relaxed, TransactionLoad},
-    keys::ddl_key,
     literal::Dialect,
     schema_versions::SchemaVersions,
     table_stream::TableStream,
@@ -49,7 +47,9 @@ pub(super) struct Committer {
     appliers: Appliers,
     /// Structures that the next commit stores.
     unsaved: Vec<StoredStructure>,
-    /// Those that the target has already.
+    /// By applier: the pieces of DDLs that are not slow yet, with their start and the unsaved structures that they store.
+    fresh_pieces: BTreeMap<u16, (UnixMillis, Vec<StoredStructure>)>,
+    /// The structures that the target has already.
     stored: SchemaVersions,
     /// Another stream may still need old structures.
     pub(super) keeps_history: bool,
@@ -64,6 +64,7 @@ pub(super) struct Committer {
 /// When something was last done.
 #[derive(Debug, Default)]
 struct Clock {
+    dispatch_at: UnixMillis,
     progress_at: Option<UnixMillis>,
     report_at: Option<UnixMillis>,
     reported: Option<Reached>,
@@ -91,6 +92,7 @@ impl Committer {
                 resume.source_uuid.clone(),
             ),
             unsaved: Vec::new(),
+            fresh_pieces: BTreeMap::new(),
             stored,
             keeps_history: true,
             suspending: BTreeMap::new(),
@@ -139,9 +141,7 @@ impl Committer {
                 self.postponed.insert(number, n_bytes);
             }
             Work::Ddl { ddl, uses } => {
-                let relaxed = Relaxed { is_independent_ddl: ddl.scope != DdlScope::AllDdls, ..Relaxed::default() };
-                let keys = ddl.pieces.iter().flat_map(|part| &part.targets).map(ddl_key).collect();
-                self.graph.add_relaxed(number, TransactionLoad::Solo, keys, uses, &relaxed);
+                self.graph.add(number, TransactionLoad::Solo, Vec::new(), uses);
                 self.ddls.insert(number, *ddl);
             }
         }
@@ -165,30 +165,6 @@ impl Committer {
         // If nothing is in flight, waiting would free no space, so the transaction is read to its end.
         let is_full = self.n_bytes > 0 && self.n_bytes + n_bytes >= self.config.limits.memory_bytes;
         is_full.then_some(Blocked::Memory)
-    }
-
-    /// The running DDL that causes this wait. While rows are being written, their commit may end the wait as well.
-    pub(super) fn awaited_ddl(&self, blocked: &Blocked) -> Option<AwaitedDdl> {
-        const MAX_CHARS: usize = 200;
-        let changed = if let Blocked::Ddl(target) = blocked { Some(target) } else { None };
-        let is_full = matches!(blocked, Blocked::Memory | Blocked::TooFarAhead);
-        if !(is_full || changed.is_some()) || self.appliers.n_with_batches() > 0 {
-            return None;
-        }
-        let running = self.ddls.iter().filter(|(number, _)| self.appliers.applier_of_ddl(**number).is_some());
-        // An index holds back rows only through a later DDL of its table.
-        let (_, ddl) = running.min_by_key(|(_, ddl)| {
-            let changes_it = ddl.pieces.iter().flat_map(|part| &part.targets).any(|target| Some(target) == changed);
-            (!changes_it, ddl.scope == DdlScope::Index)
-        })?;
-        let sql = &ddl.origin_sql;
-        Some(AwaitedDdl {
-            statement: sql
-                .char_indices()
-                .nth(MAX_CHARS)
-                .map_or_else(|| sql.clone(), |(end, _)| format!("{}…", &sql[..end])),
-            table: ddl.tables.iter().find(|table| is_replicated(&self.config, table)).cloned(),
-        })
     }
 
     /// The next command, in order.
@@ -220,8 +196,12 @@ impl Committer {
 
     /// The applier's transaction is committed, with all that it stores.
     fn finish(&mut self, applier: u16) {
-        self.committed.structures.extend(self.stored.committed(applier));
+        let stored = self.stored.committed(applier);
+        // Written once more, the copy from a slow piece could bring back a version that was removed.
+        self.unsaved.retain(|copy| !stored.contains(copy));
+        self.committed.structures.extend(stored);
         self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());
+        self.fresh_pieces.remove(&applier);
         self.appliers.finish(applier);
     }
 

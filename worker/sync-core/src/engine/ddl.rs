@@ -7,6 +7,7 @@
 
 mod before_copy;
 mod decision;
+mod dependencies;
 mod dropped_schema;
 mod merged;
 mod renames;
@@ -17,7 +18,7 @@ mod translation;
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{Piece, SqlMode, StatementKind};
+use dm_ddl::{Piece, StatementKind};
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
 
@@ -31,10 +32,8 @@ use super::{
     reader::{Ddl, DdlEvent, Flow, Need, Part, Reader, Work},
 };
 use crate::{
-    batch::{DdlSession, Metadata, StoredStructure},
-    ddl_scope::DdlScope,
-    graph::{Access, Resource},
-    literal::Dialect,
+    batch::{Metadata, StoredStructure},
+    graph::Access,
     structures::Runs,
 };
 
@@ -87,6 +86,7 @@ impl Reader {
             Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
         };
         self.sharing.forget();
+        let scope = self.scope_before(&decision, event);
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
         let mut structures = self.follow(&decision, transaction, runs);
         structures.extend(self.follow_online_change(&online));
@@ -113,7 +113,10 @@ impl Reader {
             return Ok(Flow::Done);
         }
         let ddl = Ddl {
-            scope: self.scope(&decision.parts, &event.text.session),
+            scope: self.scope_after(scope, &named.tables, &structures),
+            table_resources: named.tables.iter().map(|table| self.resource_of(table)).collect(),
+            schema: named.schema.clone(),
+            n_bytes_read: self.counters.n_bytes,
             pieces: decision.parts,
             tables: named.tables.clone(),
             warnings: decision.warnings,
@@ -125,7 +128,7 @@ impl Reader {
             structures,
         };
         let mut uses = self.resources(&ddl);
-        if has_streams && named.drops_schema() {
+        if has_streams && ddl.drops_schema() {
             // Shards whose target stays leave the lock only after their last rows.
             uses.extend(ddl.structures.iter().map(|entry| (self.resource_of(&entry.table), Access::Exclusive)));
         }
@@ -196,31 +199,5 @@ impl Reader {
         if let Some(table) = piece.target().filter(is_gone) {
             self.catalog.source_gone(&table);
         }
-    }
-
-    fn scope(&self, parts: &[Part], session: &DdlSession) -> DdlScope {
-        if self.config.dialect != Dialect::TiDb {
-            return DdlScope::AllDdls;
-        }
-        let sql_mode = SqlMode(session.sql_mode.unwrap_or_default());
-        parts.iter().map(|part| DdlScope::on_tidb(&part.sql, sql_mode)).max().unwrap_or(DdlScope::AllDdls)
-    }
-
-    /// Uses the tables that it changes exclusively and their schemas shared; uses schemas that it changes exclusively.
-    fn resources(&mut self, ddl: &Ddl) -> Vec<(Resource, Access)> {
-        let mut uses = Vec::new();
-        let access = if ddl.scope == DdlScope::Index { Access::Shared } else { Access::Exclusive };
-        for part in &ddl.pieces {
-            for table in &part.targets {
-                uses.push((self.catalog.schema_resource(&table.schema), Access::Shared));
-                uses.push((self.catalog.table_resource(table), access));
-            }
-            for schema in &part.target_schemas {
-                uses.push((self.catalog.schema_resource(schema), Access::Exclusive));
-            }
-        }
-        uses.sort_unstable();
-        uses.dedup();
-        uses
     }
 }

@@ -28,7 +28,7 @@ use std::{
 };
 
 use dm_binlog::Tables;
-use dm_ddl::ZoneUse;
+use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error, gtid::Gtid};
 
@@ -120,7 +120,13 @@ pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
     /// The source tables that it names.
     pub(super) tables: Vec<TableName>,
+    /// What the rows of these tables use.
+    pub(super) table_resources: Vec<Resource>,
+    /// The source's schema, if it is a DDL of that.
+    pub(super) schema: Option<(StatementKind, String)>,
     pub(super) scope: DdlScope,
+    /// How many bytes of events were read before it.
+    pub(super) n_bytes_read: u64,
     pub(super) warnings: Vec<String>,
     pub(super) origin_sql: String,
     pub(super) session: DdlSession,
@@ -128,6 +134,16 @@ pub(super) struct Ddl {
     pub(super) gtid: Option<Gtid>,
     pub(super) src_ts: Option<UnixMillis>,
     pub(super) structures: Vec<StoredStructure>,
+}
+
+impl Ddl {
+    pub(super) fn targets(&self) -> impl Iterator<Item = &TableName> {
+        self.pieces.iter().flat_map(|part| &part.targets)
+    }
+
+    pub(super) fn drops_schema(&self) -> bool {
+        matches!(self.schema, Some((StatementKind::DropDatabase, _)))
+    }
 }
 
 /// A piece to execute.
@@ -140,6 +156,13 @@ pub(super) struct Part {
     pub(super) zone_use: ZoneUse,
     pub(super) ignorable: &'static [u16],
     pub(super) if_unsupported: Option<dm_ddl::translate::Unsupported>,
+}
+
+impl Part {
+    /// It is one transaction with the fence.
+    pub(super) fn writes_rows(&self) -> bool {
+        self.sql.ends_with("; COMMIT") && !self.sql.starts_with("SELECT")
+    }
 }
 
 /// Whether the source's log still comes from the same server.

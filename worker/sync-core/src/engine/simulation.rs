@@ -7,6 +7,7 @@
 //! and sizes that still fail.
 
 mod copied;
+mod ddl_order;
 mod dice;
 mod history;
 mod mutants;

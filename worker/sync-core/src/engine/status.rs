@@ -27,23 +27,12 @@ pub struct Status {
     pub prepared: Vec<String>,
     /// Why no event is being read, if so.
     pub blocked_on: Option<Blocked>,
-    /// The DDL that has to end before reading goes on, if that is the cause.
-    pub awaited_ddl: Option<AwaitedDdl>,
     /// The error that ends this run once everything before it is committed.
     pub stopping: Option<Report>,
 }
 
 impl Status {
     pub const MAX_PREPARED: usize = 20;
-}
-
-/// A DDL that the target is executing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AwaitedDdl {
-    /// As the source has logged it. A long one is cut.
-    pub statement: String,
-    /// If this table is suspended, the stream goes on without the DDL. `None` for the DDL of a schema.
-    pub table: Option<TableName>,
 }
 
 /// Counts since this engine was made.
@@ -94,14 +83,17 @@ impl Engine {
         self.reader.counters().plus(self.committer.counters())
     }
 
+    pub(super) fn blocked_on(&self) -> Option<Blocked> {
+        match self.ending {
+            Ending::Running => self.reader.blocked_on().cloned().or_else(|| self.limit_reached()),
+            Ending::Draining | Ending::Stopping(_) | Ending::Ended => Some(Blocked::Ending),
+        }
+    }
+
     pub fn status(&self) -> Status {
         let stopping = match &self.ending {
             Ending::Stopping(stop) => Some(stop.report.clone()),
             Ending::Running | Ending::Draining | Ending::Ended => None,
-        };
-        let blocked_on = match self.ending {
-            Ending::Running => self.reader.blocked_on().cloned().or_else(|| self.limit_reached()),
-            Ending::Draining | Ending::Stopping(_) | Ending::Ended => Some(Blocked::Ending),
         };
         let (watermark, appliers) = (self.committer.watermark(), self.committer.appliers());
         Status {
@@ -120,8 +112,7 @@ impl Engine {
             n_appliers_busy: appliers.n_busy(),
             safe_mode: self.reader.is_in_safe_mode(),
             prepared: self.reader.prepared().names().take(Status::MAX_PREPARED).map(ToString::to_string).collect(),
-            awaited_ddl: blocked_on.as_ref().and_then(|blocked| self.committer.awaited_ddl(blocked)),
-            blocked_on,
+            blocked_on: self.blocked_on(),
             stopping,
         }
     }

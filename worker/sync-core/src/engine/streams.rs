@@ -3,7 +3,7 @@
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
 use dm_model::{TableName, gtid::Gtid};
 
-use super::{Blocked, Ending, Engine};
+use super::{Blocked, Ending, Engine, LongDdl};
 use crate::batch::{Metadata, StoredStructure};
 
 /// An engine that stands between two transactions and reads no further.
@@ -44,6 +44,11 @@ impl Engine {
             structures: self.reader.own_structures(),
             waits_at,
         })
+    }
+
+    /// What stands behind the DDLs of these appliers. The caller has seen that the target executes them for a long time.
+    pub fn long_ddls(&self, appliers: &[u16]) -> Vec<LongDdl> {
+        self.committer.long_ddls(appliers, self.blocked_on().as_ref(), self.reader.counters().n_bytes)
     }
 
     /// What was committed since the last call.

@@ -23,6 +23,7 @@ use crate::{
 
 mod ddl;
 mod halves;
+mod long_ddls;
 mod merged;
 mod online_ddl;
 mod replayed_cascades;

@@ -10,7 +10,7 @@ use dm_model::TableName;
 use dm_sync_core::{
     batch::Metadata,
     coordinator::RefusalKind,
-    engine::{Input, ReaderPause, Status},
+    engine::{Input, LongDdl, ReaderPause, Status},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -30,8 +30,18 @@ pub(super) enum Request {
 #[derive(Debug)]
 pub(crate) enum StreamEvent {
     Committed(Metadata),
-    Status { status: Box<Status>, running_ddls: Vec<String> },
+    Status { status: Box<Status>, waits: TargetWaits },
     Ended(Box<StreamEnd>),
+}
+
+/// What a stream's appliers wait for in the target.
+#[derive(Debug, Default)]
+pub(crate) struct TargetWaits {
+    /// As users see them.
+    pub(crate) running_ddls: Vec<String>,
+    pub(crate) long_ddls: Vec<LongDdl>,
+    /// A batch takes as long as a long DDL.
+    pub(crate) has_slow_batch: bool,
 }
 
 #[derive(Debug)]
@@ -50,7 +60,7 @@ pub(crate) struct Handle {
     last_read: Arc<AtomicU64>,
     /// The last one that the stream has told.
     pub(crate) status: Status,
-    pub(crate) running_ddls: Vec<String>,
+    pub(crate) waits: TargetWaits,
 }
 
 impl Handle {
@@ -61,7 +71,7 @@ impl Handle {
         last_read: Arc<AtomicU64>,
         status: Status,
     ) -> Self {
-        Self { requests: Some(requests), task: Some(task), kill, last_read, status, running_ddls: Vec::new() }
+        Self { requests: Some(requests), task: Some(task), kill, last_read, status, waits: TargetWaits::default() }
     }
 
     /// A stream that has ended ignores it.
@@ -84,7 +94,7 @@ impl Handle {
         self.task.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Its appliers drop their connections. A DDL that has begun goes on in the target.
+    /// Its appliers drop their connections, or are left behind in a DDL. A DDL that has begun goes on in the target.
     pub(crate) fn kill(&self) {
         self.kill.cancel();
     }

@@ -36,7 +36,6 @@ fn status(location: Location) -> Status {
         safe_mode: false,
         prepared: Vec::new(),
         blocked_on: None,
-        awaited_ddl: None,
         stopping: None,
     }
 }

@@ -42,6 +42,10 @@ impl Control {
         Self { writer: row.map(|row| ownership.writer(row)), ownership, used_at: Instant::now() }
     }
 
+    pub(super) fn has_row(&self) -> bool {
+        self.writer.is_some()
+    }
+
     /// Commits the statements under the fence, if there are any.
     pub(super) async fn write(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
         if statements.is_empty() { Ok(()) } else { self.transact(statements).await }

@@ -120,6 +120,8 @@ impl Streams {
     }
 
     async fn start_copy(&mut self, family: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
+        let targets: Vec<TableName> = family.iter().filter_map(|table| self.core.target_of(table)).collect();
+        self.long_ddls.give_up(|target| targets.contains(target)).await;
         // The rows may still say what an earlier owner has replayed.
         let replayed: Vec<TableName> =
             self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();

@@ -239,7 +239,7 @@ async fn run(
         };
         let found = intents.iter().find(is_it);
         if found.is_none_or(|intent| intent.state != IntentState::Done) {
-            let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, ddl)).await;
+            let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
             shown.end(applier);
             executed?;
         }

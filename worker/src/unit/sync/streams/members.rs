@@ -5,36 +5,48 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use dm_fence::Resume;
 use dm_model::TableName;
-use dm_sync_core::{batch::StoredStructure, engine::Config, name_case::Spelling, structures::SourceStructure};
+use dm_sync_core::{
+    batch::StoredStructure, engine::Config, name_case::Spelling, overlap_filter::Copied, structures::SourceStructure,
+};
 use tracing::warn;
 
-use super::{EngineStart, structures::StructureReader};
+use super::structures::StructureReader;
 use crate::{
     assignment::TableAction,
     unit::{end::EarlyEnd, ownership::Ownership, sync::look_ahead::LogAhead},
 };
 
+/// What the target has about the main stream.
+pub(super) struct Known<'a> {
+    pub(super) resume: &'a Resume,
+    pub(super) copied: &'a Copied,
+    /// Those that have a stored structure, or are away.
+    pub(super) tables: Vec<&'a TableName>,
+}
+
 /// The structures that are not stored yet, as of the main stream's watermark.
 pub(super) async fn learn(
     ownership: &Ownership,
     config: &Arc<Config>,
-    begin: &EngineStart,
+    begin: Known<'_>,
+    replicated: &[TableName],
 ) -> Result<Vec<StoredStructure>, EarlyEnd> {
-    let (resume, server) = (&begin.resume, &ownership.source.facts.server_uuid);
+    let (resume, server) = (begin.resume, &ownership.source.facts.server_uuid);
     // A copy has stored all structures. Positions of another server say nothing here.
     if begin.copied.timeline.oldest().is_some() || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
     }
     let spelling = Spelling::new(config);
-    let known = begin.structures.iter().map(|it| &it.table).chain(begin.away.iter().map(|it| &it.table));
     // A table that is added gets its structure from its copy.
     let commands = ownership.context.desired.borrow().table_commands.clone();
     let added = commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
-    let known: BTreeSet<TableName> = known.chain(added).map(|table| spelling.of_table(table)).collect();
+    let known: BTreeSet<TableName> =
+        begin.tables.into_iter().chain(added).map(|table| spelling.of_table(table)).collect();
     let mut source = StructureReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
-    for table in begin.replicated.iter().map(|table| spelling.of_table(table)).collect::<Vec<_>>() {
+    for table in replicated.iter().map(|table| spelling.of_table(table)).collect::<Vec<_>>() {
         if !known.contains(&table) && dm_sync_core::catalog::is_replicated(config, &table) {
             unknown.push((source.read(&table).await?, table));
         }

@@ -105,7 +105,7 @@ impl Streams {
     }
 
     /// Ends a stream so that nothing of it can be committed any more, and returns what is.
-    async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, EarlyEnd> {
+    pub(super) async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, EarlyEnd> {
         self.end(stream).await;
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;

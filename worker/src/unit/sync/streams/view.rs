@@ -9,7 +9,7 @@ use dm_model::{
 };
 use dm_runtime::clock;
 use dm_sync_core::{
-    engine::{AwaitedDdl, Status},
+    engine::{Blocked, Status},
     table_stream::{TableState, TableStream},
 };
 use tokio::time::timeout;
@@ -18,17 +18,17 @@ use tracing::warn;
 use super::{SourceEnd, Streams, config};
 use crate::{
     status::{AwayState, AwayTable, Pause, StatusCell, UnitView},
-    unit::sync::status,
+    unit::sync::{driver::TargetWaits, status},
 };
 
 /// If the appliers end within this time after an error, the error need not be shown earlier.
 const SOON: Duration = Duration::from_secs(2);
 
 impl Streams {
-    pub(super) fn on_status(&mut self, stream: StreamId, status: Status, running_ddls: Vec<String>) {
+    pub(super) fn on_status(&mut self, stream: StreamId, status: Status, waits: TargetWaits) {
         let Some(handle) = self.running.get_mut(&stream) else { return };
         let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
-        (handle.status, handle.running_ddls) = (status, running_ddls);
+        (handle.status, handle.waits) = (status, waits);
         if stream == StreamId::MAIN {
             return self.show();
         }
@@ -72,8 +72,9 @@ impl Streams {
             desired.table_commands.iter().map(|command| command.id).filter(|id| Some(*id) <= self.last_command),
         );
         let mut running_ddls = self.lock.running_ddls.texts();
-        running_ddls.extend(self.running.values().flat_map(|handle| handle.running_ddls.clone()));
-        let awaited_ddl = status.awaited_ddl.as_ref().map(|ddl| self.explain_ddl(ddl));
+        running_ddls.extend(self.running.values().flat_map(|handle| handle.waits.running_ddls.clone()));
+        self.long_ddls.show(&mut running_ddls);
+        let awaited_ddl = self.explain_standstill(&status, &main.waits);
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
@@ -89,14 +90,20 @@ impl Streams {
         });
     }
 
-    /// What the main stream waits for. After the two commands, a catch-up stream waits instead.
-    fn explain_ddl(&self, AwaitedDdl { statement, table }: &AwaitedDdl) -> String {
-        let Some(table) = table else { return format!("a DDL in the target ({statement}); all tables stand still") };
-        let (suspend, resume) = (self.command("suspend", table), self.command("resume", table));
-        format!(
-            "a DDL of {table} in the target ({statement}); all tables stand still. `{suspend}` and then `{resume}` let the \
-             others go on"
-        )
+    /// The long DDL for which the main stream waits.
+    fn explain_standstill(&self, status: &Status, waits: &TargetWaits) -> Option<String> {
+        if let Some(Blocked::TableAway(table)) = &status.blocked_on {
+            let statement = self.core.awaited_ddl(table)?;
+            return Some(format!(
+                "a DDL in the target ({statement}); all tables stand still, because the schema of {table} is dropped next"
+            ));
+        }
+        let ddl = waits.long_ddls.iter().find(|ddl| ddl.stops_reading)?;
+        let next = match ddl.tables.first() {
+            Some(table) => format!("the other tables go on without {table} in a moment"),
+            None => "all tables stand still until it ends".to_owned(),
+        };
+        Some(format!("a DDL in the target ({}); {next}", ddl.statement))
     }
 
     fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
@@ -156,9 +163,13 @@ impl Streams {
             TableState::Applied(stream) => {
                 (AwayState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
             }
-            TableState::Ready | TableState::AtJointDdl => {
-                (AwayState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new())
-            }
+            TableState::Ready | TableState::AtJointDdl => match self.core.awaited_ddl(&row.table) {
+                Some(statement) => {
+                    let reason = format!("it waits for a DDL in the target ({statement}), and then goes on by itself");
+                    (AwayState::WaitingForDdl, reason, String::new())
+                }
+                None => (AwayState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new()),
+            },
             TableState::AtShardDdl(_) => {
                 let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
                 (AwayState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))

@@ -114,7 +114,9 @@ impl CopyJob {
                 before_copy: Some(limit),
             },
         };
-        Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new() })
+        // It executes no DDL.
+        let (left_ddls, _) = mpsc::unbounded_channel();
+        Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new(), left_ddls })
     }
 
     fn resume(&self, rows: &[ProgressRow], stream: StreamId) -> Result<Resume, EarlyEnd> {

@@ -25,8 +25,12 @@ pub(in crate::engine) enum IdleProgress {
 impl Committer {
     /// How long ready rows wait for a busy applier before another one is opened.
     const LINGER_MS: i64 = 50;
+    /// A piece of a DDL is slow after this time.
+    const SLOW_DDL_MS: i64 = 250;
 
     pub(in crate::engine) fn dispatch(&mut self, now: UnixMillis, idle: IdleProgress) {
+        self.clock.dispatch_at = now;
+        self.note_slow_pieces(now);
         if self.appliers.n_open() == 0 && !self.appliers.is_opening() {
             self.open_applier();
         }
@@ -36,18 +40,45 @@ impl Committer {
         self.report(now);
     }
 
+    /// Other appliers store the structures that a slow piece would only store at its end.
+    fn note_slow_pieces(&mut self, now: UnixMillis) {
+        self.fresh_pieces.retain(|_, (since, structures)| {
+            let is_slow = ms_since(*since, now) >= Self::SLOW_DDL_MS;
+            if is_slow {
+                self.unsaved.splice(..0, std::mem::take(structures));
+            }
+            !is_slow
+        });
+    }
+
+    fn has_structures_beside_slow_piece(&self) -> bool {
+        !self.unsaved.is_empty() && self.appliers.n_with_ddls() > self.fresh_pieces.len()
+    }
+
     /// A successor must compute the same steps for a DDL, so the structure that they come from is stored before the first one.
     fn steps_wait_for_structures(&self) -> bool {
+        let is_soon_done = |applier: &u16| {
+            self.fresh_pieces.contains_key(applier)
+                || !matches!(self.appliers.work(*applier), Some(ApplierWork::Ddl { .. }))
+        };
+        let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, structure)| structure);
         self.graph.has_ready_solo()
             && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
-            && self.unsaved.iter().chain(self.stored.sent()).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
+            && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
+    }
+
+    /// MySQL and MariaDB gain nothing from several short DDLs at a time. There a DDL only passes slow ones.
+    fn may_start_ddl(&self) -> bool {
+        self.graph.has_ready_solo()
+            && self.appliers.has_room_for_ddl()
+            && (self.config.dialect == Dialect::TiDb || self.fresh_pieces.is_empty())
     }
 
     fn start_ddl(&mut self, now: UnixMillis) -> bool {
-        if self.steps_wait_for_structures() {
+        if !self.may_start_ddl() || self.steps_wait_for_structures() {
             return false;
         }
-        let Some(applier) = self.appliers.free().filter(|_| self.appliers.has_room_for_ddl()) else { return false };
+        let Some(applier) = self.appliers.free() else { return false };
         let Some(transaction) = self.graph.take_solo() else { return false };
         self.clock.progress_at = Some(now);
         self.start_piece(applier, transaction, 0);
@@ -63,6 +94,7 @@ impl Committer {
         let work = ApplierWork::Ddl { transaction, piece };
         let done = self.appliers.start(applier, work, transactions, ddl.src_ts, &self.watermark);
         let mut structures = std::mem::take(&mut self.unsaved);
+        self.fresh_pieces.insert(applier, (self.clock.dispatch_at, structures.clone()));
         if is_last {
             structures.extend(ddl.structures.iter().cloned());
         }
@@ -189,9 +221,8 @@ impl Committer {
         }
         let n_waiting = self.graph.n_ready_rows();
         let is_kept_waiting = n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
-        let ddl_waits =
-            self.config.dialect == Dialect::TiDb && self.graph.has_ready_solo() && self.appliers.has_room_for_ddl();
-        if is_kept_waiting || ddl_waits || n_waiting >= self.config.limits.batch_rows.max(1) {
+        let has_other_work = self.may_start_ddl() || self.has_structures_beside_slow_piece();
+        if is_kept_waiting || has_other_work || n_waiting >= self.config.limits.batch_rows.max(1) {
             self.open_applier();
         }
     }
@@ -208,6 +239,7 @@ impl Committer {
         let last = *self.clock.progress_at.get_or_insert(now);
         let is_wanted = idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
         let is_due = ms_since(last, now) >= self.config.limits.idle_progress_ms
+            || self.has_structures_beside_slow_piece()
             || (!self.unsaved.is_empty() && self.steps_wait_for_structures());
         if !is_wanted && !is_due && self.appliers.has_row() {
             return;

@@ -188,7 +188,7 @@ pub(super) fn effect(piece: &Piece) -> DdlEffect {
 /// done.
 pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     match &piece.statement().body {
-        Body::Database(_) if piece.kind() == StatementKind::CreateDatabase => &[1007],
+        Body::Database(database) if piece.kind() == StatementKind::CreateDatabase && !database.or_replace => &[1007],
         Body::Database(_) if piece.kind() == StatementKind::DropDatabase => &[1008],
         Body::CreateTable(_) => &[1050],
         Body::DropTable { .. } => &[1051],

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     batch::Metadata,
     catalog::{Route, is_replicated},
+    ddl_scope::DdlSubject,
     engine::Error,
     family::connects,
     graph::Access,
@@ -37,14 +38,10 @@ pub(super) struct DdlObjects {
     pub(super) tables: Vec<TableName>,
     /// These parents.
     parents: Vec<TableName>,
-    schema: Option<(StatementKind, String)>,
+    pub(super) schema: Option<(StatementKind, String)>,
 }
 
 impl DdlObjects {
-    pub(super) fn drops_schema(&self) -> bool {
-        matches!(self.schema, Some((StatementKind::DropDatabase, _)))
-    }
-
     fn includes(&self, table: &TableName) -> bool {
         self.tables.contains(table) || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
     }
@@ -110,6 +107,7 @@ impl Reader {
                 Owner::Nobody => copied = Some(table.clone()),
             }
         }
+        let former = if is_committed { Vec::new() } else { self.former_tables_of_targets(&own) };
         let mut suspended = Vec::new();
         if own.is_empty() || (is_committed && own.len() < named.tables.len()) {
             // Nothing of it is left for this stream.
@@ -119,16 +117,17 @@ impl Reader {
             if own.iter().any(|it| is_replicated(&self.config, it) && !named.parents.contains(it)) {
                 return Err(self.error(&Error::CopiedLater { table }).about(own));
             }
-        } else if is_split {
+        } else if is_split || !former.is_empty() {
             let family = match self.family(&own)? {
                 Need::Here(family) => family,
                 Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
             };
             // The first row names all partners, each further one the table before it.
-            let mut partners = named.tables.clone();
+            let mut partners = [named.tables.clone(), if is_split { Vec::new() } else { former }].concat();
+            let state = if is_split { TableState::AtJointDdl } else { TableState::Ready };
             for table in family {
                 if self.has_table(&table) {
-                    let mut row = self.suspend(table.clone(), number, TableState::AtJointDdl, src_ts);
+                    let mut row = self.suspend(table.clone(), number, state.clone(), src_ts);
                     row.reason.partners = std::mem::replace(&mut partners, vec![table]);
                     suspended.push(row);
                 }
@@ -138,6 +137,18 @@ impl Reader {
         }
         self.end_without_statement(Metadata { structures: Vec::new(), suspended }, src_ts);
         Ok(Some(Flow::Done))
+    }
+
+    /// Tables of other streams that are behind, and have the same target as one of `tables` although it is not merged.
+    /// The source may have dropped them by now, and their DROP TABLE must not take the rows of the new table along.
+    fn former_tables_of_targets(&self, tables: &[TableName]) -> Vec<TableName> {
+        let is_merged =
+            |target: &TableName| self.config.merges.targets.contains(target) || self.catalog.is_merged(target);
+        let targets: Vec<TableName> =
+            tables.iter().filter_map(|table| self.target_name(table)).filter(|target| !is_merged(target)).collect();
+        let behind =
+            self.away.catching_up().filter(|table| self.away.owner(table, self.intake.current()) == Owner::Other);
+        behind.filter(|table| self.target_name(table).is_some_and(|it| targets.contains(&it))).cloned().collect()
     }
 
     /// The first shard creates the target. Later ones have to ask the lock.
@@ -230,10 +241,13 @@ impl Reader {
             metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
         let mut uses: BTreeSet<_> = tables.map(|table| (self.resource_of(table), Access::Exclusive)).collect();
         uses.extend(self.away.uses());
-        // Otherwise another stream could write to the table before an earlier DROP DATABASE has run.
+        // Otherwise another stream could work on the table before an earlier DDL of its schema has run.
         for row in &metadata.suspended {
-            let target = self.catalog.target_of(&self.config, &row.table).ok().flatten();
-            uses.extend(target.map(|target| (self.catalog.schema_resource(&target.schema), Access::Shared)));
+            let Some(TableName { schema, .. }) = self.target_name(&row.table) else { continue };
+            uses.insert((self.catalog.schema_resource(&schema), Access::Shared));
+            for subject in [DdlSubject::SchemaCreation, DdlSubject::SchemaDefaults] {
+                uses.insert((self.catalog.ddl_resource(&subject(schema.to_lowercase())), Access::After));
+            }
         }
         self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());
         if uses.is_empty() || self.numbering.was_committed(self.intake.current()) {

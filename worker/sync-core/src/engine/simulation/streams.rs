@@ -1,7 +1,7 @@
 //! Real engines and the real coordinator move tables between streams: each change arrives once and in order.
 //!
 //! This module plays the worker's shell and an operator. Commits and their answers come in any order, streams are ended
-//! and refused, the worker dies, and the source fails over. Only after a failover may a run end with a refusal.
+//! and refused, DDLs take long, the worker dies, and the source fails over. Only after a failover may a run end with a refusal.
 //! The steps of a seed that fails are printed.
 
 mod source;
@@ -30,14 +30,14 @@ use crate::{
     batch::Metadata,
     coordinator::{Coordinator, Meeting},
     engine::{
-        Command, Config, Engine, Error, Input, ReaderPause, RunError, Start, StreamRole,
+        Blocked, Command, Config, Engine, Error, Input, ReaderPause, RunError, Start, StreamRole,
         testbed::{config, start},
     },
     table_stream::{TableState, TableStream},
 };
 
 const MAIN: StreamId = StreamId::MAIN;
-const SEEDS: u32 = 400;
+const SEEDS: u32 = 500;
 const MAX_STEPS: u32 = 30_000;
 /// Another order, and an XA transaction that the archive has under another number.
 const FAILOVER_ERRORS: [u32; 2] = [60027, 60025];
@@ -57,9 +57,19 @@ fn every_change_arrives_once_whichever_stream_has_its_table() {
     }
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    for kind in
-        ["crash", "refusal", "lock passed", "joint DDL", "archive", "return", "arrival", "failover", "other order"]
-    {
+    for kind in [
+        "crash",
+        "refusal",
+        "lock passed",
+        "joint DDL",
+        "archive",
+        "return",
+        "arrival",
+        "failover",
+        "other order",
+        "long DDL",
+        "long DDL again",
+    ] {
         assert!(counts.contains_key(kind), "no {kind} in any seed");
     }
 }
@@ -103,7 +113,12 @@ impl World {
         config.merges.targets.insert(TableName::new("s", "m"));
         (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, 1 + dice.roll(4));
         config.slicing.slice_rows = [1, 2, 1000, 1000][dice.roll(4)];
+        let has_long_ddls = seed % 4 == 2;
+        if has_long_ddls && dice.one_in(2) {
+            config.limits.memory_bytes = 500;
+        }
         let (config, source, mut target) = (Arc::new(config), Source::random(&mut dice), Target::new());
+        target.long_ddl_period = if has_long_ddls { 1 + dice.roll(3) as u64 } else { 0 };
         target.reset(MAIN, &TableProgress::of_stream(&start(SHAPE, &config).resume).start, config.slicing);
         Self {
             core: Coordinator::new(Arc::clone(&config), target.metadata(), Vec::new()),
@@ -131,6 +146,7 @@ impl World {
             if self.dice.one_in(8) {
                 self.steer()?;
             }
+            self.target.step(&self.source)?.into_iter().for_each(|number| self.core.ddl_ended(number));
             for stream in self.streams() {
                 self.turn(stream, laziness)?;
             }
@@ -163,7 +179,9 @@ impl World {
         }
         if !run.commands.is_empty() && self.dice.one_in(2 * laziness) {
             let command = run.commands.remove(self.dice.roll(run.commands.len()));
-            self.trace.extend(traced(stream, &command));
+            if !matches!(&command, Command::Ddl(ddl) if self.target.is_running(ddl.transaction)) {
+                self.trace.extend(traced(stream, &command));
+            }
             match self.target.execute(stream, command.clone(), &self.source)? {
                 Some(answer) => run.answers.push(answer),
                 None => run.commands.push(command),
@@ -287,6 +305,9 @@ impl World {
 
     /// One step of the shell.
     fn steer(&mut self) -> Result<(), String> {
+        if self.target.long_ddl_period > 0 && self.dice.one_in(5) {
+            self.streams().into_iter().try_for_each(|stream| self.leave(stream))?;
+        }
         self.open(MAIN);
         if let Some(stream) = self.meeting {
             if let Some((main, catch_up)) = self.held(stream) {
@@ -328,6 +349,33 @@ impl World {
         // These names exist only inside a RENAME.
         let spare: Vec<TableName> = self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();
         spare.into_iter().for_each(|table| self.end_wait(table));
+        Ok(())
+    }
+
+    /// Tables leave the stream because of its long DDLs.
+    fn leave(&mut self, stream: StreamId) -> Result<(), String> {
+        let Some(run) = self.running.get(&stream) else { return Ok(()) };
+        let applier = |command: &Command| match command {
+            Command::Ddl(ddl) if self.target.is_running(ddl.transaction) => Some(ddl.applier),
+            _ => None,
+        };
+        let ddls = run.engine.long_ddls(&Vec::from_iter(run.commands.iter().filter_map(applier)));
+        let is_awaited = self.running.values().any(|it| matches!(it.engine.blocked_on(), Some(Blocked::SchemaDdl(_))));
+        for wait in self.core.leaving(stream, &ddls, is_awaited) {
+            let mut closed = BTreeMap::new();
+            while let Some(stream) =
+                wait.tables.iter().filter_map(|it| self.core.stream_of(it)).find(|it| !closed.contains_key(it))
+            {
+                self.close(stream)?;
+                closed.insert(stream, self.target.resume(stream));
+            }
+            let rows = self.core.suspended(&wait.tables, &closed, self.now);
+            self.commit(if stream == MAIN { "long DDL" } else { "long DDL again" }, rows);
+            // Sometimes the connection that waits for the DDL breaks.
+            if !self.dice.one_in(4) {
+                self.core.wait_for_ddl(wait);
+            }
+        }
         Ok(())
     }
 

@@ -68,6 +68,29 @@ fn a_table_leaves_at_a_joint_ddl_only_after_the_ddls_of_its_schema() {
 }
 
 #[test]
+fn a_new_table_waits_for_a_former_table_of_its_target_that_is_behind() {
+    let mut binlog = Binlog::new(SHAPE);
+    for sql in ["DROP TABLE t", "CREATE TABLE t2 (id INT)"] {
+        binlog.statement("s", sql);
+    }
+    let rule = dm_rules::route::Rule {
+        schema_pattern: "s".into(),
+        table_pattern: "t*".into(),
+        target_schema: "s".into(),
+        target_table: "t".into(),
+        ..Default::default()
+    };
+    let router = dm_rules::route::Router::compile(&[rule], dm_rules::CaseSensitivity::Sensitive).unwrap();
+    let mut start = start(SHAPE, &config(SHAPE));
+    start.role.tables =
+        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    let mut script = read(Config { router, ..config(SHAPE) }, start, &binlog);
+    let rows = script.engine.take_committed().suspended;
+    assert!(matches!(&rows[..], [row] if row.table.table == "t2" && row.reason.partners.contains(&t())), "{rows:?}");
+    assert!(!script.log.contains("CREATE"), "{}", script.log);
+}
+
+#[test]
 fn a_postponed_row_that_does_not_fit_ends_the_run_after_all_earlier_transactions() {
     let (mut binlog, other) = (Binlog::new(SHAPE), TableName::new("s", "u"));
     one_insert(&mut binlog, &t(), 1);

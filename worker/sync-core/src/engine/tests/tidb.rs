@@ -29,30 +29,6 @@ fn a_waiting_ddl_stops_only_what_depends_on_it() {
     assert!(work.iter().all(|it| script.log.contains(it)), "{}", script.log);
 }
 
-#[test]
-fn the_status_names_the_ddl_behind_which_rows_fill_the_memory() {
-    let u = TableName::new("s", "u");
-    let awaited = |ddls: [&str; 2]| {
-        let mut binlog = Binlog::new(Shape::MariaDb);
-        ddls.iter().for_each(|sql| binlog.statement("s", sql));
-        (0..100).for_each(|id| one_insert(&mut binlog, &u, id));
-        let mut config = Config { dialect: Dialect::TiDb, ..config(Shape::MariaDb) };
-        (config.limits.n_appliers, config.limits.memory_bytes) = (16, 100);
-        let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
-        script.held = Some(Vec::new());
-        let location = script.engine.stream_location().clone();
-        let events = binlog.stream(&location.position);
-        script.input(Input::StreamStarted { location, server_uuid: "uuid-a".into() }).unwrap();
-        events.into_iter().for_each(|raw| script.input(Input::RawEvent(raw)).unwrap());
-        script.engine.status().awaited_ddl.map(|ddl| (ddl.statement, ddl.table))
-    };
-    let (other, index, unique) =
-        ("ALTER TABLE t ADD INDEX (v)", "ALTER TABLE u ADD INDEX (v)", "ALTER TABLE u ADD UNIQUE (v)");
-    assert_eq!(awaited([other, index]), None);
-    assert_eq!(awaited([other, unique]), Some((unique.to_owned(), Some(u.clone()))));
-    assert_eq!(awaited([index, unique]), Some((index.to_owned(), Some(u.clone()))));
-}
-
 /// The target commits nothing, so every batch stays in flight.
 #[test]
 fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {

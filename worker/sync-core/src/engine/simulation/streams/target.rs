@@ -16,6 +16,7 @@ use crate::{
 };
 
 pub(super) const N_APPLIERS: u16 = 3;
+const N_LONG_STEPS: usize = 500;
 
 #[derive(Default)]
 pub(super) struct Target {
@@ -25,6 +26,10 @@ pub(super) struct Target {
     pub(super) structures: Vec<StoredStructure>,
     pub(super) prepared: BTreeMap<Xid, Vec<u8>>,
     pub(super) archive: BTreeMap<(SequenceNumber, Xid), Vec<u8>>,
+    /// The intents of DDLs that take long: the statement and how many steps it still runs, or `None` when it is over.
+    pub(super) long_ddls: BTreeMap<SequenceNumber, Option<(String, usize)>>,
+    /// Every so many statements of the history, one takes long. 0: none does.
+    pub(super) long_ddl_period: u64,
     /// All target tables have all columns from the start.
     widest: Table,
 }
@@ -80,7 +85,16 @@ impl Target {
                 Input::Ack { applier, batch }
             }
             Command::Ddl(ddl) => {
-                self.execute_ddl(&ddl.origin_sql, source)?;
+                if ddl.transaction.0.checked_rem(self.long_ddl_period) != Some(0) {
+                    self.execute_ddl(&ddl.origin_sql, source)?;
+                } else if self
+                    .long_ddls
+                    .entry(ddl.transaction)
+                    .or_insert(Some((ddl.origin_sql, N_LONG_STEPS)))
+                    .is_some()
+                {
+                    return Ok(None);
+                }
                 self.commit((stream, ddl.applier), ddl.done, ddl.structures, &ddl.obsolete)?;
                 Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
             }
@@ -97,6 +111,20 @@ impl Target {
             },
             Command::LeftOut { .. } | Command::Report(_) | Command::Drained => Input::Tick,
         }))
+    }
+
+    /// Long DDLs go on without their stream. Returns those that have ended now.
+    pub(super) fn step(&mut self, source: &Source) -> Result<Vec<SequenceNumber>, String> {
+        let mut ended = Vec::new();
+        for (number, running) in &mut self.long_ddls {
+            running.iter_mut().for_each(|(_, n_steps)| *n_steps -= 1);
+            ended.extend(running.take_if(|(_, n_steps)| *n_steps == 0).map(|(sql, _)| (*number, sql)));
+        }
+        ended.into_iter().map(|(number, sql)| self.execute_ddl(&sql, source).map(|()| number)).collect()
+    }
+
+    pub(super) fn is_running(&self, ddl: SequenceNumber) -> bool {
+        self.long_ddls.get(&ddl).is_some_and(Option::is_some)
     }
 
     fn write(&mut self, batch: &Batch, source: &Source) -> Result<(), String> {

@@ -1,0 +1,172 @@
+//! Tables that leave their stream by themselves while a DDL is blocked in the target, and return afterwards.
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Server, ServerKind, subtask::LIMIT, wait};
+use dm_worker::status::AwayState;
+use mysql_async::prelude::Queryable;
+
+use crate::{
+    fixture::{Bench, Run},
+    on_pairs,
+    shard_group::Group,
+    waiting::reader,
+};
+
+async fn script(bench: &Bench, script: &str) -> Result<()> {
+    bench
+        .on_source(&format!("CREATE DATABASE IF NOT EXISTS app; USE app; {script}").split("; ").collect::<Vec<_>>())
+        .await
+}
+
+async fn until_rows(target: &Server, table: &str, wanted: u64) -> Result<()> {
+    let sql = format!("SELECT COUNT(*) FROM {table}");
+    wait::until(&sql, LIMIT, || async { Ok((target.number(&sql).await.ok() == Some(wanted)).then_some(())) }).await
+}
+
+/// Exactly these tables are away, and the status shows the DDL for which they wait.
+async fn until_waiting(run: &Run, tables: &[&str], statement: &str) -> Result<()> {
+    run.until(&format!("{tables:?} wait for their DDL"), |view| {
+        view.away.iter().map(|it| it.table.table.as_str()).eq(tables.iter().copied())
+            && view.away.iter().all(|it| it.state == AwayState::WaitingForDdl && it.command.is_empty())
+            && view.away.iter().any(|it| it.reason.contains(statement))
+    })
+    .await
+}
+
+/// How many ALTERs the server has begun.
+async fn n_alters(target: &Server) -> Result<u64> {
+    let row: Option<(String, u64)> =
+        target.root().await?.query_first("SHOW GLOBAL STATUS LIKE 'Com_alter_table'").await?;
+    Ok(row.context("no counter")?.1)
+}
+
+async fn rows_that_fill_the_memory_wait_alone(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(
+        &bench,
+        "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT); CREATE TABLE x (n INT); \
+         CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES a (id) ON DELETE CASCADE)",
+    )
+    .await?;
+    bench.settle(&run).await?;
+    let (mut reader, n_before) = (reader(&bench, "app.a").await?, n_alters(&bench.target).await?);
+    script(&bench, "ALTER TABLE a ADD UNIQUE (v)").await?;
+    let insert = |id| {
+        format!(
+            "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); INSERT INTO other VALUES ({id}); COMMIT"
+        )
+    };
+    script(&bench, &(1..=50).map(insert).collect::<Vec<_>>().join("; ")).await?;
+    until_rows(&bench.target, "app.other", 50).await?;
+    until_waiting(&run, &["a", "child"], "(ALTER TABLE a ADD UNIQUE (v))").await?;
+    run.until("the DDL is shown", |view| view.running_ddls.iter().any(|it| it.contains("metadata lock"))).await?;
+    script(
+        &bench,
+        "INSERT INTO child VALUES (1), (50); DELETE FROM a WHERE id > 1; UPDATE a SET big = ''; INSERT INTO x VALUES (1); \
+         RENAME TABLE a TO b, x TO a; INSERT INTO a VALUES (2); INSERT INTO other VALUES (51)",
+    )
+    .await?;
+    until_rows(&bench.target, "app.other", 51).await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(n_alters(&bench.target).await? == n_before + 1, "the DDL was begun again");
+    run.drain().await
+}
+
+on_pairs!(rows_that_fill_the_memory_wait_alone:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// With one applier, each DDL stops all other tables. There are more of them than catch-up streams.
+async fn each_table_returns_when_its_own_ddl_ends(mut bench: Bench) -> Result<()> {
+    bench.syncer = "worker-count: 1".to_owned();
+    let run = bench.begin().await?;
+    script(&bench, &["a", "b", "c", "other"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
+    bench.settle(&run).await?;
+    bench.on_target(&["INSERT INTO app.b VALUES (0), (0)"]).await?;
+    let (mut a, mut b, mut c) =
+        (reader(&bench, "app.a").await?, reader(&bench, "app.b").await?, reader(&bench, "app.c").await?);
+    let n_before = n_alters(&bench.target).await?;
+    script(&bench, "ALTER TABLE a ADD w INT; ALTER TABLE b ADD UNIQUE (v); ALTER TABLE c ENGINE = InnoDB").await?;
+    script(&bench, &["a", "b", "c", "other"].map(|it| format!("INSERT INTO {it} (v) VALUES (1)")).join("; ")).await?;
+    until_rows(&bench.target, "app.other", 1).await?;
+
+    // Only their answers tell that the first has run, and that the second is refused.
+    c.query_drop("ROLLBACK").await?;
+    until_waiting(&run, &["a", "b"], "ADD w INT").await?;
+    until_rows(&bench.target, "app.c", 1).await?;
+    b.query_drop("ROLLBACK").await?;
+    let report = run.failure().await?.report;
+    ensure!(report.raw_cause.contains("1062"), "{report:?}");
+    ensure!(n_alters(&bench.target).await? == n_before + 3, "a DDL was begun again");
+
+    bench.on_target(&["DELETE FROM app.b"]).await?;
+    bench.begin().await?.abort().await;
+    let run = bench.begin().await?;
+    until_waiting(&run, &["a"], "ADD w INT").await?;
+    run.abort().await;
+    a.query_drop("ROLLBACK").await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(each_table_returns_when_its_own_ddl_ends:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+);
+
+async fn ddls_of_other_tables_pass_a_blocked_one(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(&bench, &["a", "b", "c"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "app.a").await?;
+    script(
+        &bench,
+        "ALTER TABLE a ADD w INT; DROP TABLE a; DROP TABLE b; CREATE DATABASE more; CREATE TABLE more.t LIKE c",
+    )
+    .await?;
+    script(
+        &bench,
+        "RENAME TABLE c TO b; ALTER TABLE b ADD w INT; INSERT INTO b VALUES (1, 2); INSERT INTO more.t VALUES (1)",
+    )
+    .await?;
+    until_rows(&bench.target, "app.b WHERE w = 2", 1).await?;
+    until_rows(&bench.target, "more.t", 1).await?;
+    run.until("no table has left", |view| view.away.is_empty() && view.running_ddls.len() == 1).await?;
+    run.abort().await;
+    let run = bench.begin().await?;
+    script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (3)").await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle_same(&run, &["app", "more"]).await?;
+    run.drain().await
+}
+
+on_pairs!(ddls_of_other_tables_pass_a_blocked_one:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// The blocked ALTER makes the server hold back the rows of all shards, also those of the other source.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shards_wait_alone_for_the_ddl_of_their_target() -> Result<()> {
+    let mut group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
+    let mut reader = group.target.connect().await?;
+    reader.query_drop("BEGIN; SELECT * FROM app.orders").await?;
+    group.on((0, 0), "ALTER TABLE orders_# ADD c INT").await?;
+    group.runs[0]
+        .until("it is blocked", |view| view.running_ddls.iter().any(|it| it.contains("metadata lock")))
+        .await?;
+    group.write().await?;
+    until_rows(&group.target, "app.log", 8).await?;
+    until_waiting(&group.runs[1], &["orders_0", "orders_1"], "ADD").await?;
+    group.fail_over(1).await?;
+    group.write().await?;
+    until_rows(&group.target, "app.log", 12).await?;
+    until_waiting(&group.runs[1], &["orders_0", "orders_1"], "ADD").await?;
+    reader.query_drop("ROLLBACK").await?;
+    for shard in group.shards().into_iter().skip(1) {
+        group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
+    }
+    group.finish().await
+}

@@ -1,0 +1,159 @@
+//! Takes tables out of their streams while the target executes a long DDL for them, and lets them go on afterwards.
+//!
+//! A stream's own DDL is followed by the applier that the stream has left behind. The DDL of a merged table may belong
+//! to another worker, so it is found by its intent.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::{TableName, error::Chain};
+use dm_mysql::{Purpose, fence::intent};
+use dm_sync_core::{
+    coordinator::{Coordinator, FIRST_EXECUTION_NUMBER, LONG_DDL},
+    engine::Blocked,
+    literal::Dialect,
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
+use tracing::{debug, info};
+
+use super::Streams;
+use crate::unit::{end::EarlyEnd, sync::applier::LeftDdl};
+
+/// Between two looks at the DDLs of merged tables. It is also the limit for one look.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct LongDdls {
+    pub(super) left_tx: mpsc::UnboundedSender<LeftDdl>,
+    left_rx: mpsc::UnboundedReceiver<LeftDdl>,
+    left: Vec<LeftDdl>,
+    /// The DDLs for which tables wait: those of streams, and those of merged tables.
+    awaited: BTreeSet<SequenceNumber>,
+    awaited_merged: BTreeSet<SequenceNumber>,
+    looked_at: Option<Instant>,
+}
+
+impl LongDdls {
+    pub(super) fn new() -> Self {
+        let (left_tx, left_rx) = mpsc::unbounded_channel();
+        Self {
+            left_tx,
+            left_rx,
+            left: Vec::new(),
+            awaited: BTreeSet::new(),
+            awaited_merged: BTreeSet::new(),
+            looked_at: None,
+        }
+    }
+
+    /// Adds the statements that no stream shows.
+    pub(super) fn show(&self, texts: &mut Vec<String>) {
+        for ddl in &self.left {
+            if !texts.iter().any(|text| text.starts_with(&ddl.shown.statement)) {
+                texts.extend(ddl.text());
+            }
+        }
+    }
+
+    /// Closes the connections that wait for DDLs of these target tables.
+    pub(super) async fn give_up(&mut self, is_given_up: impl Fn(&TableName) -> bool) {
+        self.receive();
+        for ddl in self.left.extract_if(.., |ddl| is_given_up(&ddl.shown.target)).collect::<Vec<_>>() {
+            ddl.end().await;
+        }
+    }
+
+    /// A DDL that has begun goes on in the target, and the next owner adopts it.
+    pub(super) async fn close(&mut self) {
+        self.give_up(|_| true).await;
+    }
+
+    fn receive(&mut self) {
+        self.left.extend(std::iter::from_fn(|| self.left_rx.try_recv().ok()));
+    }
+}
+
+impl Streams {
+    /// Does what is due because of long DDLs.
+    pub(super) async fn steer_long_ddls(&mut self) -> Result<(), EarlyEnd> {
+        let is_main_awaited =
+            self.running.values().any(|it| matches!(it.status.blocked_on, Some(Blocked::SchemaDdl(_))));
+        for stream in self.running.keys().copied().collect::<Vec<_>>() {
+            self.leave_stream(stream, is_main_awaited).await?;
+        }
+        self.long_ddls.receive();
+        let LongDdls { left, awaited, .. } = &mut self.long_ddls;
+        left.retain_mut(|ddl| !ddl.is_over());
+        end_waits(&mut self.core, awaited, left.iter().map(|ddl| ddl.shown.number).collect());
+        self.follow_merged_tables().await
+    }
+
+    async fn leave_stream(&mut self, stream: StreamId, is_main_awaited: bool) -> Result<(), EarlyEnd> {
+        let Some(handle) = self.running.get(&stream) else { return Ok(()) };
+        let ddls = handle.waits.long_ddls.clone();
+        if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
+            return Ok(());
+        }
+        // This may show more foreign keys.
+        self.begin_control().await?;
+        let mut tables = Vec::new();
+        for wait in self.core.leaving(stream, &ddls, is_main_awaited) {
+            info!(tables = ?wait.tables, number = %wait.number, "tables wait alone for a long DDL");
+            tables.extend(wait.tables.iter().cloned());
+            self.long_ddls.awaited.insert(wait.number);
+            self.core.wait_for_ddl(wait);
+        }
+        self.take_out(tables).await
+    }
+
+    /// Rows of other shards wait in MySQL or MariaDB while a DDL locks their table, and with them all that shares their
+    /// batches. TiDB lets rows pass.
+    async fn follow_merged_tables(&mut self) -> Result<(), EarlyEnd> {
+        let is_held_up = self.running.values().any(|handle| handle.waits.has_slow_batch);
+        let may_be_locked = is_held_up && self.config.merges.is_sharded && self.config.dialect != Dialect::TiDb;
+        let is_due = self.long_ddls.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PAUSE);
+        if !is_due || !may_be_locked && self.long_ddls.awaited_merged.is_empty() {
+            return Ok(());
+        }
+        let running = self.merged_ddls().await;
+        self.long_ddls.looked_at = Some(Instant::now());
+        let Some(running) = running else { return Ok(()) };
+        end_waits(&mut self.core, &mut self.long_ddls.awaited_merged, running.iter().map(|it| it.0).collect());
+        let mut tables = Vec::new();
+        for (number, target, statement) in running.into_iter().filter(|_| may_be_locked) {
+            let wait = self.core.shards_behind(number, statement, &target);
+            info!(%target, "shards wait alone for a long DDL of their target");
+            tables.extend(wait.tables.iter().cloned());
+            self.long_ddls.awaited_merged.insert(number);
+            self.core.wait_for_ddl(wait);
+        }
+        self.take_out(tables).await
+    }
+
+    /// `None` if the target does not answer. The appliers find out what that means.
+    async fn merged_ddls(&self) -> Option<Vec<(SequenceNumber, TableName, String)>> {
+        let target = &self.ownership.target;
+        let look = async {
+            let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+            let running = intent::running_in_task(&mut conn, target, FIRST_EXECUTION_NUMBER, LONG_DDL / 2).await;
+            let _closed = conn.disconnect().await;
+            running
+        };
+        let looked = timeout(LOOK_PAUSE, look).await.ok()?;
+        looked.inspect_err(|error| debug!(error = %Chain(error), "cannot look for DDLs of merged tables")).ok()
+    }
+
+    /// Tables that are suspended already stay as they are.
+    async fn take_out(&mut self, mut tables: Vec<TableName>) -> Result<(), EarlyEnd> {
+        tables.retain(|table| self.core.stream_of(table).is_some());
+        if tables.is_empty() { Ok(()) } else { Box::pin(self.suspend(&tables, Vec::new(), |_| {})).await }
+    }
+}
+
+fn end_waits(core: &mut Coordinator, awaited: &mut BTreeSet<SequenceNumber>, running: BTreeSet<SequenceNumber>) {
+    awaited.difference(&running).for_each(|number| core.ddl_ended(*number));
+    awaited.retain(|number| running.contains(number));
+}

@@ -1,0 +1,75 @@
+//! Tables that wait alone for a long DDL in the target.
+//!
+//! They are suspended as `Ready`, and get no stream while this owner sees the DDL run. Nothing else is stored: a
+//! successor gives them a catch-up stream, which adopts the DDL, and then they leave that stream again. So a mistake
+//! here can delay a table, but never lets its rows pass the DDL.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::TableName;
+
+use super::Coordinator;
+use crate::{engine::LongDdl, family::Families};
+
+/// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
+pub const LONG_DDL: Duration = Duration::from_secs(5);
+
+/// A running DDL, and the tables that wait for its end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DdlWait {
+    pub number: SequenceNumber,
+    pub statement: String,
+    pub tables: Vec<TableName>,
+    /// The tables get a stream at once, because the main stream may need them to reach the DDL.
+    pub is_of_schema: bool,
+}
+
+impl Coordinator {
+    /// The tables that have to leave a stream because of its long DDLs. `is_awaited`: another stream waits for this one's
+    /// watermark. A table that is away already keeps no catch-up stream, because there are few of them.
+    pub fn leaving(&self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
+        let must_leave = |ddl: &&LongDdl| {
+            (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
+                && ddl.tables.iter().any(|table| self.stream_of(table) == Some(stream))
+        };
+        let wait = |ddl: &LongDdl| DdlWait {
+            number: ddl.number,
+            statement: ddl.statement.clone(),
+            tables: self.tied(&ddl.tables),
+            is_of_schema: ddl.is_of_schema,
+        };
+        ddls.iter().filter(must_leave).map(wait).collect()
+    }
+
+    /// The shards that wait for a DDL on their merged target, which any source of the task may have begun.
+    pub fn shards_behind(&self, number: SequenceNumber, statement: String, target: &TableName) -> DdlWait {
+        let shards = self.existing().map(|(table, _)| table).filter(|it| self.target_of(it).as_ref() == Some(target));
+        let tables = self.family(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
+        DdlWait { number, statement, tables, is_of_schema: false }
+    }
+
+    /// The tables get no stream before [`ddl_ended`](Self::ddl_ended). Twice: the tables of both calls wait.
+    pub fn wait_for_ddl(&mut self, wait: DdlWait) {
+        if wait.is_of_schema {
+            return;
+        }
+        let (_, tables) = self.ddl_waits.entry(wait.number).or_insert_with(|| (wait.statement, BTreeSet::new()));
+        tables.extend(wait.tables);
+    }
+
+    /// Too early: a catch-up stream adopts the DDL, and its tables leave again.
+    pub fn ddl_ended(&mut self, number: SequenceNumber) {
+        self.ddl_waits.remove(&number);
+    }
+
+    /// The statement for whose end the table waits.
+    pub fn awaited_ddl(&self, table: &TableName) -> Option<&str> {
+        self.ddl_waits.values().find(|(_, tables)| tables.contains(table)).map(|(statement, _)| statement.as_str())
+    }
+
+    /// Any foreign key counts here: the target may refuse a DDL of the parent that passes one of its child.
+    fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
+        Families::by_keys(&self.config, self.existing(), |_| true).of(tables).into_iter().collect()
+    }
+}

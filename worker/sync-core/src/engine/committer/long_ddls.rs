@@ -1,0 +1,127 @@
+//! What stands behind a DDL that the target executes for a long time, and which tables would have to leave with it.
+
+use std::collections::BTreeSet;
+
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+
+use super::{Committer, Ddl};
+use crate::{
+    appliers::ApplierWork,
+    engine::{Blocked, LongDdl, reader::Part},
+    graph::Resource,
+};
+
+/// The transactions in flight that wait for a DDL, directly or through others.
+#[derive(Default)]
+struct Behind<'a> {
+    /// The DDL itself, and those that depend on it.
+    ddls: Vec<&'a Ddl>,
+    /// What the rows of their tables use.
+    resources: BTreeSet<Resource>,
+    has_rows: bool,
+    /// Some have nothing to do with these tables.
+    has_strangers: bool,
+    /// The main stream cannot pass a DROP DATABASE without the schema's tables.
+    drops_schema: bool,
+}
+
+impl Committer {
+    /// A stream begins again at its oldest open transaction when tables leave it, and applies nothing until it is back
+    /// at its place. So a DDL leaves before the stream is further ahead than this many times its memory.
+    const MAX_READ_AGAIN: u64 = 2;
+
+    /// The DDLs of these appliers. `n_bytes_read`: as in [`Counters`](crate::engine::Counters).
+    pub(in crate::engine) fn long_ddls(
+        &self,
+        appliers: &[u16],
+        blocked: Option<&Blocked>,
+        n_bytes_read: u64,
+    ) -> Vec<LongDdl> {
+        let running = appliers.iter().filter_map(|applier| self.running_ddl(*applier));
+        let all: Vec<_> = running.map(|(number, ddl, _)| (number, ddl, self.behind(number, ddl))).collect();
+        // While rows are being written, their commit may end the wait as well.
+        let is_stuck = matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
+            && self.appliers.n_with_batches() == 0;
+        let is_cause = |behind: &Behind<'_>| {
+            let changes = |ddl: &&Ddl, table| ddl.scope.stops_rows && ddl.targets().any(|it| it == table);
+            behind.has_rows || matches!(blocked, Some(Blocked::Ddl(t)) if behind.ddls.iter().any(|it| changes(it, t)))
+        };
+        let has_cause = all.iter().any(|(.., behind)| is_cause(behind)) || all.len() < self.appliers.n_with_ddls();
+        let lacks_applier = all.len() == self.appliers.n_with_ddls()
+            && ((self.graph.has_ready_solo() && !self.appliers.has_room_for_ddl())
+                || (self.graph.n_ready_rows() > 0 && self.appliers.are_all_with_ddls()));
+        let frees_applier = all.iter().min_by_key(|(_, ddl, _)| (ddl.tables.is_empty(), !ddl.scope.stops_rows));
+        let frees_applier = frees_applier.map(|(number, ..)| *number).filter(|_| lacks_applier);
+        let max_ahead = Self::MAX_READ_AGAIN.saturating_mul(self.config.limits.memory_bytes as u64);
+        let describe = |(number, ddl, behind): &(SequenceNumber, &Ddl, Behind<'_>)| {
+            let stops_reading = is_stuck && (is_cause(behind) || !has_cause);
+            let is_far_ahead = ddl.scope.stops_rows && n_bytes_read.saturating_sub(ddl.n_bytes_read) > max_ahead;
+            LongDdl {
+                number: *number,
+                statement: shortened(&ddl.origin_sql),
+                tables: self.leaving(ddl, behind),
+                is_of_schema: ddl.schema.is_some(),
+                stops_reading,
+                holds_back_others: stops_reading
+                    || behind.has_strangers
+                    || is_far_ahead
+                    || frees_applier == Some(*number),
+            }
+        };
+        all.iter().map(describe).collect()
+    }
+
+    /// With the piece that runs.
+    fn running_ddl(&self, applier: u16) -> Option<(SequenceNumber, &Ddl, usize)> {
+        let ApplierWork::Ddl { transaction, piece } = self.appliers.work(applier)? else { return None };
+        Some((*transaction, self.ddls.get(transaction)?, *piece as usize))
+    }
+
+    fn behind<'a>(&'a self, first: SequenceNumber, running: &'a Ddl) -> Behind<'a> {
+        let mut behind = Behind::default();
+        // Edges point forward, so a transaction comes after all that lead to it.
+        let (mut waiting, mut dependent) = (BTreeSet::from([first]), BTreeSet::<SequenceNumber>::new());
+        let mut tables: BTreeSet<&TableName> = BTreeSet::new();
+        while let Some(number) = waiting.pop_first() {
+            let successors = self.graph.successors(number);
+            waiting.extend(successors);
+            let Some(ddl) = self.ddls.get(&number) else {
+                behind.has_rows = true;
+                behind.has_strangers |= !self.graph.uses_any(number, &behind.resources);
+                continue;
+            };
+            behind.drops_schema |= number != first && ddl.drops_schema();
+            let is_dependent = dependent.contains(&number) && !ddl.scope.is_guessed() && ddl.schema.is_none();
+            if number == first || is_dependent || ddl.tables.iter().any(|table| tables.contains(table)) {
+                behind.ddls.push(ddl);
+                behind.resources.extend(&ddl.table_resources);
+                tables.extend(&ddl.tables);
+                dependent.extend(successors.iter().filter(|_| !ddl.scope.is_guessed()));
+            } else {
+                // It would also wait for the DDL of a schema if tables left.
+                behind.has_strangers |= running.schema.is_none();
+            }
+        }
+        behind
+    }
+
+    fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
+        // Such a step keeps its progress row locked, so the stream's rows cannot be closed.
+        let writes_rows = (0..self.config.limits.n_appliers)
+            .filter_map(|applier| self.running_ddl(applier))
+            .any(|(_, ddl, piece)| ddl.pieces.get(piece).is_some_and(Part::writes_rows));
+        // Another stream keeps a table's place behind the DDL only if that names the table or its schema.
+        let keeps_place = |table: &&TableName| match &running.schema {
+            Some((_, schema)) => table.schema == *schema,
+            None => !running.tables.is_empty(),
+        };
+        let tables: BTreeSet<&TableName> = behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_place).collect();
+        tables.into_iter().filter(|_| !writes_rows && !behind.drops_schema).cloned().collect()
+    }
+}
+
+fn shortened(sql: &str) -> String {
+    const MAX_CHARS: usize = 200;
+    sql.char_indices().nth(MAX_CHARS).map_or_else(|| sql.to_owned(), |(end, _)| format!("{}…", &sql[..end]))
+}

@@ -1,0 +1,104 @@
+//! Places a DDL among the other transactions: its scope, and the resources by which the graph orders it.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{Piece, SqlMode, StatementKind, table::Table};
+use dm_model::TableName;
+
+use super::{Ddl, DdlEvent, Reader, decision::Decision};
+use crate::{
+    batch::StoredStructure,
+    binlog_operator::Instead,
+    ddl_scope::{DdlScope, DdlSubject},
+    graph::{Access, Resource},
+    name_case::Spelling,
+};
+
+impl Reader {
+    /// What the statements and the old structures tell. Call it before the structures follow the DDL.
+    pub(super) fn scope_before(&self, decision: &Decision, event: &DdlEvent<'_>) -> DdlScope {
+        let mut scope = DdlScope::new(self.config.dialect);
+        let sql_mode = SqlMode(event.text.session.sql_mode.unwrap_or_default());
+        for part in &decision.parts {
+            scope.add_statement(&part.sql, sql_mode, &part.targets, &part.target_schemas);
+        }
+        // An operator's statements may be about any table.
+        let mut is_known = event.before.is_empty() && !matches!(event.instead, Some(Instead::Statements(_)));
+        let mut new_names = BTreeSet::new();
+        for piece in decision.followed.iter().filter(|piece| piece.kind() != StatementKind::TruncateTable) {
+            let Some(table) = piece.target().filter(|table| self.target_name(table).is_some()) else { continue };
+            match self.structures.table(&table) {
+                Some(structure) => self.add_foreign_keys(&mut scope, &table, structure),
+                None => is_known &= piece.kind() == StatementKind::CreateTable || new_names.contains(&table),
+            }
+            new_names.extend(piece.renamed_to());
+        }
+        let dropped = decision.followed.iter().filter(|piece| piece.kind() == StatementKind::DropDatabase);
+        for routed in dropped.filter_map(Piece::database).flat_map(|schema| self.catalog.tables_of(schema)) {
+            match self.structures.table(&routed.source) {
+                Some(structure) => self.add_foreign_keys(&mut scope, &routed.source, structure),
+                None => is_known = false,
+            }
+        }
+        if !is_known && !decision.parts.is_empty() {
+            scope.add(DdlSubject::UnknownForeignKeys, Access::Exclusive);
+        }
+        scope
+    }
+
+    /// Adds the source tables that the DDL names, and their new structures.
+    pub(super) fn scope_after(
+        &self,
+        mut scope: DdlScope,
+        named: &[TableName],
+        changed: &[StoredStructure],
+    ) -> DdlScope {
+        let in_target = |table: &TableName| self.target_name(table).unwrap_or_else(|| table.clone());
+        named.iter().for_each(|table| scope.add_table(&in_target(table), Access::Shared));
+        let mut has_foreign_keys = false;
+        for StoredStructure { table, structure, .. } in changed.iter().filter(|it| !it.table.table.is_empty()) {
+            scope.add_table(&in_target(table), Access::Exclusive);
+            if let Some(structure) = structure {
+                self.add_foreign_keys(&mut scope, table, structure);
+                has_foreign_keys |= !structure.foreign_keys.is_empty();
+            }
+        }
+        // The name of the new key is not known. An earlier DDL may have to free it.
+        if scope.adds_foreign_key && !has_foreign_keys {
+            scope.add(DdlSubject::Everything, Access::Exclusive);
+        }
+        scope
+    }
+
+    /// Rows use their table and its schema shared. So they wait for a DDL that uses one of these exclusively.
+    pub(super) fn resources(&mut self, ddl: &Ddl) -> Vec<(Resource, Access)> {
+        let mut uses = Vec::new();
+        let access = if ddl.scope.stops_rows { Access::Exclusive } else { Access::Shared };
+        for part in &ddl.pieces {
+            for table in &part.targets {
+                uses.push((self.catalog.schema_resource(&table.schema), Access::Shared));
+                uses.push((self.catalog.table_resource(table), access));
+            }
+            for schema in &part.target_schemas {
+                uses.push((self.catalog.schema_resource(schema), access));
+            }
+        }
+        uses.extend(ddl.scope.subjects.iter().map(|(subject, access)| (self.catalog.ddl_resource(subject), *access)));
+        uses.sort_unstable();
+        uses.dedup();
+        uses
+    }
+
+    fn add_foreign_keys(&self, scope: &mut DdlScope, table: &TableName, structure: &Table) {
+        let Some(child) = self.target_name(table) else { return };
+        for key in &structure.foreign_keys {
+            let parent = Spelling::new(&self.config).of_table(&key.parent(table));
+            scope.add_foreign_key(&child, key.name.as_deref(), &self.target_name(&parent).unwrap_or(parent));
+        }
+    }
+
+    /// `None` for a table that is not replicated. A missing route stops the run elsewhere.
+    pub(super) fn target_name(&self, table: &TableName) -> Option<TableName> {
+        self.catalog.target_of(&self.config, table).ok().flatten()
+    }
+}
