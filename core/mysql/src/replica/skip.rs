@@ -10,6 +10,7 @@ use crate::wire::io_error;
 /// Where the first event of every binlog begins.
 pub(super) const FIRST_OFFSET: u64 = 4;
 const HEADER_BYTES: usize = 19;
+const ROTATE: u8 = 4;
 const FORMAT_DESCRIPTION: u8 = 15;
 /// Servers send heartbeats while there is nothing else; they are not part of the file.
 const HEARTBEATS: [u8; 2] = [27, 41];
@@ -40,11 +41,17 @@ impl Skip {
         if HEARTBEATS.contains(&kind) {
             return Ok(None);
         }
-        if end == [0; 4] || u16::from_le_bytes([flags_low, flags_high]) & ARTIFICIAL != 0 {
+        let has_no_end = end == [0; 4] && [ROTATE, FORMAT_DESCRIPTION].contains(&kind);
+        if has_no_end || u16::from_le_bytes([flags_low, flags_high]) & ARTIFICIAL != 0 {
             return Ok(Some(event));
         }
-        self.at += event.len() as u64;
-        if self.at > self.until {
+        // Sizes cannot be added up, because MariaDB does not send all events. The header has the low 32 bits of the end.
+        self.at += u64::from(u32::from_le_bytes(end).wrapping_sub(self.at as u32));
+        // A rotation is the last event of the file.
+        if kind == ROTATE && self.is_over() {
+            return Ok(Some(event));
+        }
+        if self.at > self.until || kind == ROTATE {
             return Err(invalid("no event of the binlog ends at the offset to go on from"));
         }
         if kind != FORMAT_DESCRIPTION {

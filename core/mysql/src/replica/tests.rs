@@ -76,8 +76,8 @@ fn event(kind: u8, end: u32, flags: u8, n_bytes: usize) -> Vec<u8> {
 #[tokio::test]
 async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     let (rotate, format) = (event(4, 0, 0x20, 40), event(15, 104, 0, 100));
-    let (before, wrapped, wanted) = (event(2, 154, 0, 50), event(2, 4, 0, 60), event(2, 54, 0, 50));
-    let all = [&rotate, &format, &before, &event(27, 154, 0, 30), &wrapped, &wanted];
+    let (before, last, wanted) = (event(2, 154, 0, 50), event(2, 214, 0, 60), event(2, 264, 0, 50));
+    let all = [&rotate, &format, &before, &event(27, 154, 0, 30), &last, &wanted];
     let sent_by_server = |events: &[&Vec<u8>]| {
         let parts = events.iter().enumerate().map(|(n, event)| part(n as u8, &[&[0], event.as_slice()].concat()));
         parts.collect::<Vec<_>>().concat()
@@ -94,16 +94,21 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     assert!(events.next().await.is_err(), "in the middle of an event");
 }
 
-/// The header of an event has only the low 32 bits of its end.
+/// The header of an event has only the low 32 bits of its end. Between the events are others that the server does not send.
 #[test]
 fn an_offset_beyond_4_gib_is_not_taken_for_its_low_bits() {
-    const N_BYTES: usize = 1 << 24;
-    let mut skip = Skip::to((1 << 32) + N_BYTES as u64 + 4);
+    const STEP: u64 = 1 << 24;
+    let mut skip = Skip::to((1 << 32) + STEP);
     for n in 1..=257 {
         assert!(!skip.is_over(), "before event {n}");
-        let mut large = vec![0; N_BYTES];
-        large[..30].copy_from_slice(&event(2, (n * N_BYTES + 4) as u32, 0, 30));
-        assert_eq!(skip.pass(large).unwrap(), None);
+        assert_eq!(skip.pass(event(2, (n * STEP) as u32, 0, 30)).unwrap(), None);
     }
     assert!(skip.is_over());
+}
+
+#[test]
+fn the_search_for_an_offset_ends_with_the_file() {
+    let rotate = event(4, 100, 0, 40);
+    assert!(Skip::to(1 << 33).pass(rotate.clone()).is_err());
+    assert_eq!(Skip::to(100).pass(rotate.clone()).unwrap(), Some(rotate));
 }
