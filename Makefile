@@ -69,8 +69,16 @@ matrix: setup build
 HISTORY_SEED ?= 1
 soak: setup
 	cargo test --locked -p dm-tests --test differential --no-run
-	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential random -- --nocapture
+	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential after_random_histories -- --nocapture
 	DM_PAIRS=all cargo test --locked -p dm-tests --test servers what_one_version_takes -- --nocapture
+
+# The differential run on the schema history of a real application: the .sql files of FOLDER, with random rows between their statements.
+# PAIR='mysql-8.0 to tidb' chooses the servers. docs/proofs.md.
+.PHONY: application
+PAIR ?= mariadb-10.11 to mariadb-10.11
+application: setup
+	DM_APPLICATION='$(abspath $(or $(FOLDER),$(error say FOLDER=…)))' DM_PAIR='$(PAIR)' DM_HISTORY_SEED=$(HISTORY_SEED) \
+		cargo test --locked -p dm-tests --test differential an_application -- --nocapture
 
 # Puts known faults back, one at a time, and demands that a test on real servers finds each. FAULTS='NoOrder' tries some. docs/proofs.md.
 .PHONY: mutants

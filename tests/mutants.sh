@@ -16,7 +16,7 @@ run() {
     case $2 in
     regression) DM_FAULT=$1 DM_REGRESSION=$3 $RUN differential -- regressions:: ;;
     random)
-        DM_FAULT=$1 DM_ONLY=$3 DM_SHRINK=0 DM_PAIR='mariadb-10.11 to mariadb-10.11' $RUN differential -- random::
+        DM_FAULT=$1 DM_ONLY=$3 DM_SHRINK=0 DM_PAIR='mariadb-10.11 to mariadb-10.11' $RUN differential -- after_random_histories
         ;;
     *) DM_FAULT=$1 $RUN "$2" -- "$3" ;;
     esac >"$LOG" 2>&1
@@ -45,35 +45,35 @@ finds ClauseByClause regression options_first
 finds TargetCharsets regression renamed_later
 finds TrustsCreate regression created_before
 finds SplitAlter regression automatic_key
-finds ReplacementSplit servers translation::alters_of
-finds SkipKeepsStructure sync a_skipped_change_does_not_stop_later_rows::mariadb
+finds ReplacementSplit regression replaced
+finds SkipKeepsStructure regression skipped
 finds AlterWithoutStructure regression alter_first
 finds TargetDefaults regression server_charset
 finds NewestSchemaDefaults regression schema_altered_later
-finds GuardsKept servers what_one_version_takes
-finds ParentsNotRouted sync references_follow_routes::mariadb
-finds ViewsRenamed sync renames_run_as_one_statement::mariadb
-finds SequencesLeftOut sync sequences_are_copied
+finds GuardsKept regression guards
+finds ParentsNotRouted regression routed_parent
+finds ViewsRenamed regression renamed_view
+finds SequencesLeftOut regression sequence
 finds AlwaysStrict regression lenient
 finds KeysAsBytes regression equal_keys
-finds NoSecondTry sync a_refused_batch_is_written_row_by_row
-finds UnfencedDdl fence mariadb::a_truncate_that_arrives_late
-finds SwapRepeated fence mariadb::swaps_take_effect_once
-finds LostCommitsIgnored fence mariadb::a_target_that_lost_commits
+finds NoSecondTry regression refused_batch
+finds UnfencedDdl regression late_truncate
+finds SwapRepeated regression swap_without_answer
+finds LostCommitsIgnored regression restored_target
 finds HighestGtid regression gtid_goes_back
 finds RollbackIgnored regression rolled_back
 finds AllTargetsShared regression truncated
-finds RouteMeansShared sync other_sources::
-finds OtherSourcesIgnored sync other_sources::
-finds LikeItself sync other_sources::
+finds RouteMeansShared regression two_sources
+finds OtherSourcesIgnored regression two_sources
+finds LikeItself regression two_sources
 finds BinaryAsHex regression large_binary
 finds EngineKept regression myisam
 finds OutdatedTableKept regression altered_during_copy
-finds TriggersIgnored snapshot triggers_in_the_target
-finds ProgressReplicated snapshot progress_of_another_migration
-finds StartsAtNewestFile sync start::without_meta_all_binlogs_are_replicated::mariadb
-finds StartTimeUsedUp sync the_same_start_time_counts_again
-finds EmptyMetaRefused sync a_start_time_stands_in
+finds TriggersIgnored regression trigger_in_target
+finds ProgressReplicated regression other_progress
+finds StartsAtNewestFile regression without_meta
+finds StartTimeUsedUp regression start_time_again
+finds EmptyMetaRefused regression start_time_again
 finds NoCascade random foreign_keys
 finds OneLevel random foreign_keys
 finds IgnoresSession random foreign_keys

@@ -1,26 +1,46 @@
 //! Source and target are equal after random histories, on servers of all versions.
 //!
-//! A history is generated from a seed ([`history`], [`ddl`], [`world`], [`column`]) or read from a script, and executed
-//! on two servers ([`play`]). [`regressions`] executes the scripts of errors that were found before. [`switches`] lists
-//! known errors, and refusals that are correct.
+//! A history is generated from a seed ([`history`], [`layout`], [`ddl`], [`world`], [`column`]), made of the schema files
+//! of an [`application`], or read from a script ([`step`]), and executed on two servers ([`play`]). [`regressions`]
+//! executes the scripts of errors that were found before. [`switches`] lists known errors, and refusals that are correct.
 
+#[path = "differential/application.rs"]
+mod application;
 #[path = "differential/column.rs"]
 mod column;
+#[path = "differential/compare.rs"]
+mod compare;
 #[path = "differential/ddl.rs"]
 mod ddl;
 #[path = "differential/family.rs"]
 mod family;
 #[path = "differential/history.rs"]
 mod history;
+#[path = "differential/layout.rs"]
+mod layout;
+#[path = "differential/partitions.rs"]
+mod partitions;
 #[path = "differential/play.rs"]
 mod play;
 #[path = "differential/random.rs"]
 mod random;
 #[path = "differential/regressions.rs"]
 mod regressions;
+#[path = "differential/shards.rs"]
+mod shards;
+#[path = "differential/sql_file.rs"]
+mod sql_file;
+#[path = "differential/step.rs"]
+mod step;
 #[path = "differential/switches.rs"]
 mod switches;
+#[path = "differential/target.rs"]
+mod target;
+#[path = "differential/task.rs"]
+mod task;
 #[path = "differential/versions.rs"]
 mod versions;
+#[path = "differential/workers.rs"]
+mod workers;
 #[path = "differential/world.rs"]
 mod world;

@@ -7,7 +7,8 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use anyhow::{Context as _, Result, ensure};
-use mysql_async::{Row, Value, prelude::Queryable};
+use dm_model::{TableName, name::quote_identifier};
+use mysql_async::{Conn, Row, Value, prelude::Queryable};
 
 use crate::Server;
 
@@ -32,10 +33,36 @@ pub async fn same(source: (&Server, &str), target: (&Server, &str)) -> Result<()
 /// # Errors
 /// As [`same`].
 pub async fn same_rows(source: (&Server, &str), target: (&Server, &str), table: &str) -> Result<()> {
-    let columns = columns(source.0, source.1, table).await?;
-    let there = rows(source.0, source.1, table, &columns).await?;
-    let here = rows(target.0, target.1, table, &columns).await?;
-    ensure!(there == here, "{}.{table} {}", source.1, difference(&columns, &there, &here));
+    let (mut from, mut to) = (source.0.session().await?, target.0.session().await?);
+    let (there, here) = (TableName::new(source.1, table), TableName::new(target.1, table));
+    let columns = columns(&mut from, &there).await?;
+    compare((&mut from, &[there]), (&mut to, &here), &columns).await?;
+    from.disconnect().await?;
+    Ok(to.disconnect().await?)
+}
+
+/// A target table has the columns of its source tables, and the rows of all of them. The connections are
+/// [sessions](Server::session).
+///
+/// # Errors
+/// As [`same`].
+pub async fn same_table(source: (&mut Conn, &[TableName]), target: (&mut Conn, &TableName)) -> Result<()> {
+    let there = columns(source.0, source.1.first().context("a source table")?).await?;
+    let here = columns(target.0, target.1).await?;
+    let [wanted, found] = [&there, &here].map(|all| Vec::from_iter(all.iter().map(|(name, _)| name)));
+    ensure!(wanted == found, "{} has the columns {found:?} instead of {wanted:?}", target.1);
+    let columns = Vec::from_iter(there.into_iter().zip(here).map(|((name, one), (_, other))| (name, one || other)));
+    compare(source, target, &columns).await
+}
+
+async fn compare(
+    source: (&mut Conn, &[TableName]),
+    target: (&mut Conn, &TableName),
+    columns: &[(String, bool)],
+) -> Result<()> {
+    let there = rows(source.0, source.1, columns).await?;
+    let here = rows(target.0, std::slice::from_ref(target.1), columns).await?;
+    ensure!(there == here, "{}.{} {}", target.1.schema, target.1.table, difference(columns, &there, &here));
     Ok(())
 }
 
@@ -65,21 +92,19 @@ pub async fn tables(server: &Server, schema: &str) -> Result<Vec<String>> {
 
 /// Names of the columns, and whether they hold JSON. MariaDB does not tell: its JSON is a LONGTEXT, so tests call every JSON column
 /// `j`, `j1` and so on.
-async fn columns(server: &Server, schema: &str, table: &str) -> Result<Vec<(String, bool)>> {
-    let mut conn = server.session().await?;
+async fn columns(conn: &mut Conn, table: &TableName) -> Result<Vec<(String, bool)>> {
     let sql = "SELECT column_name AS n, data_type = 'json' OR column_name REGEXP '^j[0-9]*$' AS is_json FROM information_schema.columns \
                WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position";
-    let columns = conn.exec(sql, (schema, table)).await?;
-    conn.disconnect().await?;
-    Ok(columns)
+    Ok(conn.exec(sql, (&table.schema, &table.table)).await?)
 }
 
-async fn rows(server: &Server, schema: &str, table: &str, columns: &[(String, bool)]) -> Result<Rows> {
-    let mut conn = server.session().await?;
-    let list: Vec<String> = columns.iter().map(|(name, _)| format!("`{}`", name.replace('`', "``"))).collect();
-    let sql = format!("SELECT {} FROM `{schema}`.`{}`", list.join(", "), table.replace('`', "``"));
-    let rows: Vec<Row> = conn.exec(&sql, ()).await.context(sql)?;
-    conn.disconnect().await?;
+async fn rows(conn: &mut Conn, tables: &[TableName], columns: &[(String, bool)]) -> Result<Rows> {
+    let list: Vec<String> = columns.iter().map(|(name, _)| quote_identifier(name)).collect();
+    let mut rows: Vec<Row> = Vec::new();
+    for table in tables {
+        let sql = format!("SELECT {} FROM {table}", list.join(", "));
+        rows.extend(conn.exec::<Row, _, _>(&sql, ()).await.context(sql)?);
+    }
     let mut counted = BTreeMap::new();
     for row in rows {
         let image = row.unwrap().into_iter().zip(columns).map(|(value, (_, json))| text(value, *json)).collect();

@@ -1,9 +1,11 @@
 //! Kinds of DDL. Each has a name, with which it can be switched off.
 
-use rand::Rng as _;
+use dm_tests::ServerKind;
+use rand::{Rng as _, seq::index::sample};
 
 use super::{
     column::{self, Class, pick},
+    partitions,
     world::{Column, World},
 };
 
@@ -34,7 +36,12 @@ pub(crate) const KINDS: &[(&str, Make)] = &[
     ("drop_table", drop_table),
     ("create_like", create_like),
     ("create_select", create_select),
+    ("create_or_replace", create_or_replace),
+    ("guarded", guarded),
+    ("drop_schema", drop_schema),
     ("partition", partition),
+    ("remove_partition", partitions::remove),
+    ("exchange_partition", partitions::exchange),
     ("temporary_table", temporary_table),
     ("view", view),
 ];
@@ -184,8 +191,8 @@ fn default_charset(world: &mut World) -> Option<Vec<String>> {
 
 fn charset_of_schema(world: &mut World) -> Option<Vec<String>> {
     let charset = world.table_charset();
-    let create = world.create_table();
-    (!charset.is_empty()).then(|| vec![format!("ALTER DATABASE app{charset}"), create])
+    let schema = pick(&mut world.dice, world.schemas);
+    (!charset.is_empty()).then(|| vec![format!("ALTER DATABASE {schema}{charset}"), world.create_table()])
 }
 
 fn add_index(world: &mut World) -> Option<Vec<String>> {
@@ -223,7 +230,7 @@ fn truncate(world: &mut World) -> Option<Vec<String>> {
 
 fn rename_table(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
-    let new = world.name("t");
+    let new = world.table_name();
     world.tables[at].name.clone_from(&new);
     Some(vec![match world.dice.random_range(0..2) {
         0 => format!("RENAME TABLE {name} TO {new}"),
@@ -231,16 +238,53 @@ fn rename_table(world: &mut World) -> Option<Vec<String>> {
     }])
 }
 
+/// Each of two or three tables gets the name of the one before it.
 fn rename_in_a_ring(world: &mut World) -> Option<Vec<String>> {
-    let (a, first) = table(world)?;
-    let (b, second) = table(world)?;
-    if a == b {
-        return None;
+    let n_tables = Some(world.dice.random_range(2..4).min(world.tables.len())).filter(|n| *n > 1)?;
+    let ring = sample(&mut world.dice, world.tables.len(), n_tables).into_vec();
+    let (mut free, mut pairs) = (world.table_name(), Vec::new());
+    for at in ring.iter().chain(&ring[..1]) {
+        pairs.push(format!("{} TO {free}", world.tables[*at].name));
+        std::mem::swap(&mut world.tables[*at].name, &mut free);
     }
-    let between = world.name("t");
-    world.tables[a].name.clone_from(&second);
-    world.tables[b].name.clone_from(&first);
-    Some(vec![format!("RENAME TABLE {first} TO {between}, {second} TO {first}, {between} TO {second}")])
+    let rename = format!("RENAME TABLE {}", pairs.join(", "));
+    Some(std::iter::once(rename).chain(ring.iter().filter_map(|at| world.insert(*at))).collect())
+}
+
+/// The schema comes again, with other tables under the old names.
+fn drop_schema(world: &mut World) -> Option<Vec<String>> {
+    let (schema, used) =
+        (Some(pick(&mut world.dice, world.schemas)).filter(|_| world.may_drop_schemas)?, world.schemas[0]);
+    let is_gone = |name: &str| name.split_once('.').map_or(used, |(schema, _)| schema) == schema;
+    let gone: Vec<_> = world.tables.extract_if(.., |table| is_gone(&table.name)).collect();
+    let mut statements = vec![format!("DROP DATABASE {schema}"), world.create_schema(schema), format!("USE {used}")];
+    for table in gone.iter().take(2) {
+        statements.push(world.create_table_called(&table.name));
+        statements.extend(world.insert(world.tables.len() - 1));
+    }
+    Some(statements)
+}
+
+fn create_or_replace(world: &mut World) -> Option<Vec<String>> {
+    let (at, name) = table(world)?;
+    world.tables.remove(at);
+    let create = world.create_table_called(&name);
+    let mut statements = match world.servers.source.kind {
+        ServerKind::MariaDb => vec![create.replacen("CREATE", "CREATE OR REPLACE", 1)],
+        ServerKind::MySql => vec![format!("DROP TABLE IF EXISTS {name}, none"), create],
+    };
+    statements.extend(world.insert(world.tables.len() - 1));
+    Some(statements)
+}
+
+/// Only MariaDB has these clauses. Two of them do nothing.
+fn guarded(world: &mut World) -> Option<Vec<String>> {
+    let (at, name) = table(world).filter(|_| world.servers.source.kind == ServerKind::MariaDb)?;
+    let (old, (definition, column)) = (world.some_column(at)?.name, world.new_column());
+    world.tables[at].columns.push(column);
+    Some(vec![format!(
+        "ALTER TABLE {name} ADD IF NOT EXISTS {old} INT, DROP IF EXISTS none, ADD IF NOT EXISTS {definition}"
+    )])
 }
 
 fn drop_table(world: &mut World) -> Option<Vec<String>> {
@@ -255,7 +299,7 @@ fn drop_table(world: &mut World) -> Option<Vec<String>> {
 fn create_like(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let mut copy = world.tables[at].clone();
-    copy.name = world.name("t");
+    copy.name = world.table_name();
     let sql = format!("CREATE TABLE {} LIKE {name}", copy.name);
     world.tables.push(copy);
     Some(vec![sql])
@@ -264,8 +308,8 @@ fn create_like(world: &mut World) -> Option<Vec<String>> {
 fn create_select(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let mut copy = world.tables[at].clone();
-    copy.name = world.name("t");
-    copy.has_primary_key = false;
+    copy.name = world.table_name();
+    (copy.has_primary_key, copy.first_partition) = (false, None);
     copy.indexes.clear();
     let sql = format!("CREATE TABLE {} SELECT * FROM {name}", copy.name);
     world.tables.push(copy);
@@ -275,6 +319,7 @@ fn create_select(world: &mut World) -> Option<Vec<String>> {
 fn partition(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let by = world.tables[at].columns.first().filter(|column| column.name == "id" || column.name == "a")?.name.clone();
+    world.tables[at].first_partition = None;
     Some(vec![match world.dice.random_range(0..3) {
         0 => format!("ALTER TABLE {name} REMOVE PARTITIONING"),
         1 => format!(
@@ -300,6 +345,7 @@ fn temporary_table(world: &mut World) -> Option<Vec<String>> {
 
 fn view(world: &mut World) -> Option<Vec<String>> {
     let (_, name) = table(world)?;
-    let view = world.name("v");
-    Some(vec![format!("CREATE VIEW {view} AS SELECT * FROM {name}"), format!("DROP VIEW {view}")])
+    let (view, new) = (world.name("v"), world.name("v"));
+    let create = format!("CREATE VIEW {view} AS SELECT * FROM {name}");
+    Some(vec![create, format!("RENAME TABLE {view} TO {new}"), format!("DROP VIEW {new}")])
 }

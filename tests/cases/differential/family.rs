@@ -1,6 +1,7 @@
 //! Tables that random foreign keys connect, and statements on them. There are few key values, so that parents have
 //! children and deleted keys come again.
 
+use dm_model::TableName;
 use rand::{Rng as _, rngs::StdRng};
 
 use super::column::pick;
@@ -25,22 +26,30 @@ pub(crate) struct Family {
     key_type: (&'static str, [&'static str; 2]),
     /// The present names of each table and of its `id`.
     names: Vec<(String, String)>,
+    schemas: &'static [&'static str],
+    /// All that were ever given.
+    pub(crate) table_names: Vec<TableName>,
     n_names: u32,
 }
 
 impl Family {
     /// The family, and the statements that create and fill it.
-    pub(crate) fn new(dice: &mut StdRng) -> (Self, Vec<String>) {
-        let names = (0..N_TABLES).map(|n| (format!("f{n}"), "id".to_owned())).collect();
-        let family = Self { key_type: pick(dice, KEY_TYPES), names, n_names: 0 };
-        let (key, mut statements) = (family.key_type.0, Vec::new());
+    pub(crate) fn new(dice: &mut StdRng, schemas: &'static [&'static str]) -> (Self, Vec<String>) {
+        let key_type = pick(dice, KEY_TYPES);
+        let mut family = Self { key_type, names: Vec::new(), schemas, table_names: Vec::new(), n_names: 0 };
+        let key = key_type.0;
+        let mut statements: Vec<String> = schemas.iter().map(|schema| format!("CREATE DATABASE {schema}")).collect();
+        statements.push(format!("USE {}", schemas[0]));
         for table in 0..N_TABLES {
+            let name = family.table_name(dice, &format!("f{table}"));
+            family.names.push((name.clone(), "id".to_owned()));
             let [a, b] = [0; 2].map(|_| dice.random_range(0..=table));
             statements.push(format!(
-                "CREATE TABLE f{table} (id {key} PRIMARY KEY, part INT, a {key}, b_part INT, b {key}, \
+                "CREATE TABLE {name} (id {key} PRIMARY KEY, part INT, a {key}, b_part INT, b {key}, \
                  at DATETIME(6) DEFAULT '2001-01-01' ON UPDATE CURRENT_TIMESTAMP(6), UNIQUE KEY (part, id), KEY (a), \
-                 {}, CONSTRAINT b{table} FOREIGN KEY (b_part, b) REFERENCES f{b} (part, id) {})",
+                 {}, CONSTRAINT b{table} FOREIGN KEY (b_part, b) REFERENCES {} (part, id) {})",
                 family.key_a(dice, table, a),
+                family.names[b].0,
                 rules(dice)
             ));
             statements.extend((0..3).map(|_| family.insert(dice, table)));
@@ -73,8 +82,8 @@ impl Family {
         let new = format!("n{}", self.n_names);
         match dice.random_range(0..4) {
             0 => {
-                self.names[table].0.clone_from(&new);
-                vec![format!("RENAME TABLE {name} TO {new}")]
+                self.names[table].0 = self.table_name(dice, &new);
+                vec![format!("RENAME TABLE {name} TO {}", self.names[table].0)]
             }
             1 => {
                 self.names[table].1.clone_from(&new);
@@ -88,6 +97,13 @@ impl Family {
                 "SET foreign_key_checks = 1".to_owned(),
             ],
         }
+    }
+
+    /// With two schemas all names say theirs: a parent without one is looked for beside its child.
+    fn table_name(&mut self, dice: &mut StdRng, name: &str) -> String {
+        let schema = pick(dice, self.schemas);
+        self.table_names.push(TableName::new(schema, name));
+        if self.schemas.len() == 1 { name.to_owned() } else { format!("{schema}.{name}") }
     }
 
     fn key_a(&self, dice: &mut StdRng, table: usize, parent: usize) -> String {

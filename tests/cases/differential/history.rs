@@ -1,9 +1,9 @@
-//! A history: the statements in a source, and the events of the worker that replicates it. It can be printed as a
+//! A history: the statements in a source, and the events of the workers that replicate it. It can be printed as a
 //! script, edited, and executed again.
 
 use std::fmt;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use dm_tests::Version;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
@@ -11,49 +11,12 @@ use super::{
     column::pick,
     ddl,
     family::Family,
+    layout::Layout,
+    shards::Shards,
+    step::{Start, Step},
     switches::{FOREIGN_KEYS, Switches},
     world::{Servers, World},
 };
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// Executed on the source, always in the same session. If the source refuses it, it is ignored.
-    Sql(String),
-    /// Executed on the target, which must accept it.
-    OnTarget(String),
-    /// A worker copies all tables but the one called `late`, and dies. A later [`Copy`](Self::Copy) goes on.
-    CopyPartly,
-    /// The task begins with a full copy and then replicates.
-    Copy,
-    /// Another tool copies the present rows. A later [`Follow`](Self::Follow) begins at this place.
-    Dump,
-    /// The task begins without a copy. It replicates everything from the place of the dump, or from the first statement
-    /// of the history.
-    Follow,
-    /// The worker dies, and the next one continues.
-    Kill,
-    /// The next worker takes over while the former one does not know it yet.
-    Move,
-    /// Waits until everything has arrived, and compares source and target. Then the history continues. This also
-    /// happens at its end.
-    Compare,
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Sql(sql) => sql,
-            Self::OnTarget(sql) => return write!(f, "{ON_TARGET}{sql}"),
-            Self::CopyPartly => "-- copy all tables but `late`, and die",
-            Self::Copy => "-- copy and follow",
-            Self::Dump => "-- dump",
-            Self::Follow => "-- follow from the dump or the beginning",
-            Self::Kill => "-- kill the worker",
-            Self::Move => "-- move to another worker",
-            Self::Compare => "-- compare",
-        })
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct History {
@@ -68,8 +31,6 @@ impl fmt::Display for History {
     }
 }
 
-const ON_TARGET: &str = "-- on the target: ";
-
 const SESSIONS: &[&str] = &[
     "SET sql_mode = ''",
     "SET sql_mode = 'ALLOW_INVALID_DATES'",
@@ -82,58 +43,18 @@ const SESSIONS: &[&str] = &[
     "SET NAMES latin1",
     "SET NAMES utf8mb4",
     "SET NAMES utf8mb4",
-    "SET foreign_key_checks = 0, unique_checks = 0",
+    // With both off, MariaDB logs rows that INSERT IGNORE has left out.
+    "SET foreign_key_checks = 0, unique_checks = 1",
+    "SET foreign_key_checks = 1, unique_checks = 0",
 ];
 
 impl History {
     /// Creates the history for a seed. Every third one is about foreign keys.
     pub(crate) fn new(seed: u64, servers: Servers, switches: &Switches) -> Self {
         if switches.is_only(FOREIGN_KEYS) || seed.is_multiple_of(3) && switches.is_on(FOREIGN_KEYS) {
-            return Self { servers, steps: of_family(&mut StdRng::seed_from_u64(seed)) };
+            return Self { servers, steps: of_family(&mut StdRng::seed_from_u64(seed), switches) };
         }
-        let mut world = World::new(seed, servers);
-        let mut steps = vec![Step::Sql("SET sql_mode = 'ALLOW_INVALID_DATES'".to_owned())];
-        let charset = world.table_charset();
-        steps.push(Step::Sql(format!("CREATE DATABASE app{charset}")));
-        steps.push(Step::Sql("USE app".to_owned()));
-        for _ in 0..3 {
-            steps.push(Step::Sql(world.create_table()));
-        }
-        for at in [0, 1, 2, 0, 1, 2] {
-            steps.extend(world.insert(at).map(Step::Sql));
-        }
-        let n_steps = 50;
-        let copies = world.dice.random_bool(0.6);
-        let starts_at = if copies { world.dice.random_range(0..20) } else { world.dice.random_range(0..n_steps) };
-        let dumps_at = (!copies && world.dice.random_bool(0.5)).then(|| world.dice.random_range(0..=starts_at));
-        for n in 0..n_steps {
-            if dumps_at == Some(n) {
-                steps.push(Step::Dump);
-            }
-            if n == starts_at {
-                steps.push(if copies { Step::Copy } else { Step::Follow });
-            }
-            let has_started = n > starts_at;
-            match world.dice.random_range(0..100) {
-                0..3 if has_started => steps.push(Step::Kill),
-                3..5 if has_started => steps.push(Step::Move),
-                5..7 if has_started => steps.push(Step::Compare),
-                7..12 => steps.push(Step::Sql(pick(&mut world.dice, SESSIONS).to_owned())),
-                12..45 => {
-                    let (name, make) = pick(&mut world.dice, ddl::KINDS);
-                    if !switches.is_on(name) {
-                        continue;
-                    }
-                    steps.extend(make(&mut world).unwrap_or_default().into_iter().map(Step::Sql));
-                    // a table without rows would not show whether its structure is right
-                    let at = world.some_table();
-                    steps.extend(world.insert(at).map(Step::Sql));
-                }
-                45..60 => steps.extend(transaction(&mut world)),
-                _ => steps.extend(row(&mut world)),
-            }
-        }
-        Self { servers, steps }
+        Self { servers, steps: of_world(World::new(seed, servers), switches) }
     }
 
     /// Reads a history from its text.
@@ -150,31 +71,78 @@ impl History {
             found.with_context(|| format!("find a server called {name}"))
         };
         let servers = Servers { source: version(source)?, target: version(target)? };
-        let special = [Step::Copy, Step::CopyPartly, Step::Dump, Step::Follow, Step::Kill, Step::Move, Step::Compare];
-        let steps = lines.map(|line| match special.iter().find(|step| step.to_string() == line) {
-            Some(step) => Ok(step.clone()),
-            None if line.starts_with(ON_TARGET) => Ok(Step::OnTarget(line[ON_TARGET.len()..].to_owned())),
-            None if line.starts_with("-- ") => bail!("no step is called `{line}`"),
-            None => Ok(Step::Sql(line.to_owned())),
-        });
-        Ok(Self { servers, steps: steps.collect::<Result<_>>()? })
+        Ok(Self { servers, steps: lines.map(Step::parse).collect::<Result<_>>()? })
     }
 }
 
-fn of_family(dice: &mut StdRng) -> Vec<Step> {
+fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
+    const N_STEPS: usize = 50;
+    let layout = Layout::new(&mut world.dice, switches);
+    let copies = world.dice.random_bool(0.6);
+    let starts_at = world.dice.random_range(0..if copies { 20 } else { N_STEPS });
+    let dumps_at = (!copies && world.dice.random_bool(0.5)).then(|| world.dice.random_range(0..=starts_at));
+    // The task would not know all tables that go with a schema (docs/operations/shard-merge.md).
+    world.may_drop_schemas = dumps_at.is_none() || layout == Layout::Plain;
+
+    let mut first = vec!["SET sql_mode = 'ALLOW_INVALID_DATES'".to_owned()];
+    for (schemas, n_tables) in layout.schemas().iter().zip([3, 2]).rev() {
+        first.extend(world.add_source(schemas, n_tables));
+    }
+    let (mut shards, statements) = Shards::new(&mut world.dice, layout.schemas_of_shards());
+    let mut steps: Vec<Step> = first.into_iter().chain(statements).map(Step::Sql).collect();
+    for n in 0..N_STEPS {
+        if dumps_at == Some(n) {
+            steps.push(Step::Dump);
+        }
+        if n == starts_at {
+            steps.push(Step::Start(if copies { Start::Copy } else { Start::Follow }));
+        }
+        let has_started = n > starts_at;
+        match world.dice.random_range(0..100) {
+            0..3 if has_started => steps.push(Step::Kill),
+            3..5 if has_started => steps.push(Step::Move),
+            5..7 if has_started => steps.push(Step::Compare),
+            7..12 => steps.push(Step::Sql(pick(&mut world.dice, SESSIONS).to_owned())),
+            12..45 => {
+                let (name, make) = pick(&mut world.dice, ddl::KINDS);
+                if !switches.is_on(name) {
+                    continue;
+                }
+                if has_started && world.dice.random_bool(0.08) {
+                    steps.push(Step::LoseAnswer);
+                }
+                steps.extend(make(&mut world).unwrap_or_default().into_iter().map(Step::Sql));
+                // a table without rows would not show whether its structure is right
+                let at = world.some_table();
+                steps.extend(world.insert(at).map(Step::Sql));
+            }
+            45..60 => steps.extend(transaction(&mut world)),
+            60..76 if layout == Layout::TwoSources => {
+                steps.extend(
+                    shards.statements(&mut world.dice).into_iter().chain([world.change_source()]).map(Step::Sql),
+                );
+            }
+            _ => steps.extend(row(&mut world)),
+        }
+    }
+    steps.splice(0..0, layout.rules(&mut world.dice, &world.table_names));
+    steps
+}
+
+fn of_family(dice: &mut StdRng, switches: &Switches) -> Vec<Step> {
     const N_STEPS: usize = 60;
     let sql = |text: &str| Step::Sql(text.to_owned());
-    let (mut family, statements) = Family::new(dice);
-    let mut steps = vec![sql("CREATE DATABASE app"), sql("USE app")];
-    steps.extend(statements.into_iter().map(Step::Sql));
-    let start = if dice.random_bool(0.5) { Step::Copy } else { Step::Follow };
-    if start == Step::Follow && dice.random_bool(0.7) {
+    let layout = Layout::new(dice, switches).min(Layout::Routed);
+    let (mut family, statements) = Family::new(dice, layout.schemas()[0]);
+    let mut steps: Vec<Step> = statements.into_iter().map(Step::Sql).collect();
+    let start = if dice.random_bool(0.5) { Start::Copy } else { Start::Follow };
+    if start == Start::Follow && dice.random_bool(0.7) {
         steps.push(Step::Dump);
     }
     let starts_at = dice.random_range(0..N_STEPS / 3);
     for n in 0..N_STEPS {
         match dice.random_range(0..100) {
-            _ if n == starts_at => steps.push(start.clone()),
+            _ if n == starts_at => steps.push(Step::Start(start)),
             0..3 if n > starts_at => steps.push(Step::Kill),
             3..5 if n > starts_at => steps.push(Step::Move),
             5..10 if n > starts_at => steps.push(Step::Compare),
@@ -186,6 +154,7 @@ fn of_family(dice: &mut StdRng) -> Vec<Step> {
             }
         }
     }
+    steps.splice(0..0, layout.rules(dice, &family.table_names));
     steps
 }
 

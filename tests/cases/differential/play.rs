@@ -1,22 +1,22 @@
 //! Executes a history on a pair of servers and returns the result.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
-use dm_model::{BinlogPosition, error::Retry};
-use dm_tests::{Pair, Version, contents, gate::Gate, pair::end_of_log, subtask::Run, wait};
-use dm_worker::{
-    status::UnitView,
-    unit::{Failure, UnitEnd},
-};
+use anyhow::{Context as _, Result};
+use dm_tests::{Pair, Server, Version, gate::Gate, pair::end_of_log, wait};
+use dm_worker::{assignment::OperatorKind, unit::Failure};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::history::{History, Step};
+use super::{
+    compare,
+    history::History,
+    step::{Start, Step},
+    target::Target,
+    task::Task,
+    workers::{LIMIT, Workers},
+};
 
-/// How long some dozens of rows may take, on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
-
-const MAX_RETRIES: u32 = 10;
+const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -59,182 +59,186 @@ fn server_error(text: &str) -> Option<&str> {
 }
 
 struct Play<'a> {
-    pair: &'a mut Pair,
+    pair: &'a Pair,
+    task: &'a Task,
     /// The session of the history's statements.
     conn: Conn,
-    run: Option<Run>,
-    /// Former owners, which may not know yet that they were replaced.
-    former: Vec<Run>,
-    /// How often the task was started again after errors that may be temporary.
-    n_retries: u32,
+    target: Target<'a>,
+    workers: Workers<'a>,
+    /// The error that the history expected.
+    stop: Option<Failure>,
 }
 
 /// Executes a history on servers that may have executed others before.
 ///
 /// # Errors
 /// A server fails in another way than by refusing a statement.
-pub(crate) async fn play(pair: &mut Pair, history: &History) -> Result<Outcome> {
-    clean(pair).await?;
-    let place = end_of_log(&pair.source).await?.position;
-    begin(pair, &place, history.steps.contains(&Step::Follow));
-    pair.sections = "block-allow-list: {b: {do-dbs: [app]}}".to_owned();
-    let conn = pair.source.session().await?;
-    let mut play = Play { pair, conn, run: None, former: Vec::new(), n_retries: 0 };
-    let outcome = play.steps(history).await?;
-    play.conn.disconnect().await?;
-    for run in play.run.into_iter().chain(play.former) {
-        run.abort().await;
+pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
+    clean(&pair.source).await?;
+    clean(&pair.target).await?;
+    if history.steps.iter().any(|step| matches!(step, Step::Start(Start::WithoutMeta | Start::AtTime))) {
+        pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+        pair.source.purge_binlogs_to(&end_of_log(&pair.source).await?.position.file).await?;
     }
-    Ok(outcome)
-}
-
-/// The task begins with a copy, or replicates from a place.
-fn begin(pair: &mut Pair, from: &BinlogPosition, follows: bool) {
-    pair.gtid = !follows;
-    pair.mode = if follows { "incremental" } else { "all" };
-    let meta = if follows {
-        format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", from.file, from.offset)
-    } else {
-        String::new()
+    let task = &Task::of(&history.steps);
+    let mut play = Play {
+        pair,
+        task,
+        conn: pair.source.session().await?,
+        target: Target::new(&pair.target, &history.steps).await?,
+        workers: Workers::new(task, &pair.source, end_of_log(&pair.source).await?.position),
+        stop: None,
     };
-    pair.instance = format!("block-allow-list: b{meta}");
+    let mut outcome = Ok(Outcome::Same);
+    for step in history.steps.iter().chain([&Step::Compare]) {
+        outcome = play.step(step).await;
+        if !matches!(outcome, Ok(Outcome::Same)) {
+            break;
+        }
+    }
+    play.workers.close().await;
+    play.conn.disconnect().await?;
+    outcome
 }
 
 /// Removes everything that the last history created.
-async fn clean(pair: &Pair) -> Result<()> {
-    for server in [&pair.source, &pair.target] {
-        let mut conn = server.root().await?;
-        if server.version() != Version::TIDB {
-            conn.query_drop("SET SESSION sql_log_bin = 0").await?;
-        }
-        conn.query_drop("SET SESSION foreign_key_checks = 0").await?;
-        conn.query_drop("DROP DATABASE IF EXISTS app").await?;
-        conn.query_drop("DROP DATABASE IF EXISTS dm_meta").await?;
-        conn.disconnect().await?;
+pub(crate) async fn clean(server: &Server) -> Result<()> {
+    let mut conn = server.root().await?;
+    if server.version() != Version::TIDB {
+        conn.query_drop("SET SESSION sql_log_bin = 0").await?;
     }
-    Ok(())
+    conn.query_drop("SET SESSION foreign_key_checks = 0").await?;
+    for schema in conn.query::<String, _>("SHOW DATABASES").await? {
+        if !(schema.to_lowercase().ends_with("_schema") || ["mysql", "sys"].contains(&schema.as_str())) {
+            conn.query_drop(format!("DROP DATABASE `{schema}`")).await?;
+        }
+    }
+    Ok(conn.disconnect().await?)
 }
 
 impl Play<'_> {
-    async fn steps(&mut self, history: &History) -> Result<Outcome> {
-        for step in history.steps.iter().chain([&Step::Compare]) {
-            match step {
-                Step::Sql(sql) => self.execute(sql).await?,
-                Step::Copy | Step::Follow => self.run = Some(self.pair.spawn().await?),
-                Step::OnTarget(sql) => self.pair.on_target(&[sql.as_str()]).await?,
-                Step::CopyPartly => self.copy_partly().await?,
-                Step::Dump => {
-                    if let Some(outcome) = self.dump().await? {
-                        return Ok(outcome);
-                    }
+    /// The history goes on after [`Outcome::Same`].
+    async fn step(&mut self, step: &Step) -> Result<Outcome> {
+        match step {
+            Step::Sql(sql) => match self.conn.query_drop(sql).await {
+                Ok(()) | Err(mysql_async::Error::Server(_)) => {}
+                Err(error) => return Err(error).with_context(|| sql.to_owned()),
+            },
+            Step::OnTarget(sql) => self.pair.on_target(&[sql.as_str()]).await?,
+            Step::Route(_) | Step::SecondSource => {}
+            Step::Start(start) => self.workers.start(*start, &self.target).await?,
+            Step::CopyPartly => self.copy_partly().await?,
+            Step::Dump => return self.dump().await,
+            Step::Kill | Step::Move if !self.workers.are_running() => {}
+            Step::Kill => {
+                if let Some(failure) = self.workers.supervise(&self.target).await? {
+                    return Ok(Outcome::refused(&failure));
                 }
-                Step::Kill => {
-                    if let Some(run) = self.run.take() {
-                        if !run.ended.is_finished() {
-                            run.abort().await;
-                            self.run = Some(self.pair.spawn().await?);
-                        } else if let Some(outcome) = self.ended(run).await? {
-                            return Ok(outcome);
-                        }
-                    }
-                }
-                Step::Move => {
-                    if let Some(run) = self.run.replace(self.pair.spawn().await?) {
-                        self.former.push(run);
-                    }
-                }
-                Step::Compare => {
-                    let outcome = self.compare().await?;
-                    if outcome != Outcome::Same {
-                        return Ok(outcome);
-                    }
-                }
+                self.workers.abort().await;
+                self.workers.take_over(&self.target)?;
+            }
+            Step::Move | Step::Resume => self.workers.take_over(&self.target)?,
+            Step::LoseAnswer => self.target.lose_answer(),
+            Step::Freeze => self.target.freeze_next_ddl(),
+            Step::Thaw if self.target.thaw().await? => {}
+            Step::Thaw => return Ok(Outcome::Stuck("no worker is frozen".to_owned())),
+            Step::BackUp => self.target.back_up(self.task).await?,
+            Step::Restore => return self.restore().await,
+            Step::Stops(wanted) => {
+                return Ok(match self.catch_up().await? {
+                    Outcome::Same => Outcome::Differs(format!("the task does not stop with {wanted}")),
+                    Outcome::Refused { code, .. } if code == *wanted => Outcome::Same,
+                    other => other,
+                });
+            }
+            Step::Skip => self.operate(OperatorKind::Skip)?,
+            Step::Replace(sql) => self.operate(OperatorKind::Replace(vec![sql.clone()]))?,
+            Step::Compare if !self.workers.are_running() => {}
+            Step::Compare => {
+                let outcome = self.catch_up().await?;
+                return Ok(if outcome == Outcome::Same { self.same().await } else { outcome });
             }
         }
         Ok(Outcome::Same)
     }
 
-    async fn copy_partly(&self) -> Result<()> {
+    async fn copy_partly(&mut self) -> Result<()> {
         const ONLY_LATE: &str =
             "SELECT COUNT(DISTINCT src_table) = 1 FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'";
-        let gate = Gate::close_to_table(&self.pair.target, "t", "late").await?;
-        let run = self.pair.spawn().await?;
+        let pair = self.pair;
+        let gate = Gate::close_to_table(&pair.target, "t", "late").await?;
+        self.workers.start(Start::Copy, &self.target).await?;
         wait::until("the other tables", LIMIT, || async {
-            Ok((self.pair.number_on_target(ONLY_LATE).await? == 1).then_some(()))
+            Ok((pair.number_on_target(ONLY_LATE).await? == 1).then_some(()))
         })
         .await?;
-        run.abort().await;
+        self.workers.abort().await;
         gate.open().await
     }
 
-    /// Gives how the history ends when the dump fails.
-    async fn dump(&mut self) -> Result<Option<Outcome>> {
+    async fn dump(&mut self) -> Result<Outcome> {
         self.conn.query_drop("COMMIT").await?;
-        let place = end_of_log(&self.pair.source).await?.position;
-        self.pair.mode = "full";
-        match self.pair.spawn().await?.end().await? {
-            UnitEnd::Finished => {}
-            UnitEnd::Failed(failure) => return Ok(Some(Outcome::refused(&failure))),
-            end => bail!("the dump ended as {end:#?}"),
+        self.workers.place = end_of_log(&self.pair.source).await?.position;
+        if let Some(failure) = self.workers.dump(&self.target).await? {
+            return Ok(Outcome::refused(&failure));
         }
         self.pair.target.execute(&["DROP DATABASE dm_meta"]).await?;
-        begin(self.pair, &place, true);
-        Ok(None)
-    }
-
-    async fn execute(&mut self, sql: &str) -> Result<()> {
-        match self.conn.query_drop(sql).await {
-            Ok(()) | Err(mysql_async::Error::Server(_)) => Ok(()),
-            Err(error) => Err(error).with_context(|| sql.to_owned()),
-        }
-    }
-
-    /// Decides what the end of a run means. Returns `None` if the next run continues, as a worker's supervisor would
-    /// decide.
-    async fn ended(&mut self, run: Run) -> Result<Option<Outcome>> {
-        match run.end().await? {
-            UnitEnd::Failed(failure) if failure.report.retry == Retry::Backoff && self.n_retries < MAX_RETRIES => {
-                self.n_retries += 1;
-                self.run = Some(self.pair.spawn().await?);
-                Ok(None)
-            }
-            UnitEnd::Failed(failure) => Ok(Some(Outcome::refused(&failure))),
-            end => bail!("the task ended as {end:#?}"),
-        }
-    }
-
-    async fn compare(&mut self) -> Result<Outcome> {
-        // if a transaction were open, the comparison would wait for its end
-        self.conn.query_drop("COMMIT").await?;
-        let end = end_of_log(&self.pair.source).await?;
-        while let Some(run) = &self.run {
-            let arrived = wait::until("everything to arrive", LIMIT, || async {
-                let is_synced = match &run.view().unit_view {
-                    UnitView::Sync(view) => view.is_synced && view.source.position >= end.position,
-                    UnitView::Load(_) | UnitView::Message(_) | UnitView::None => false,
-                };
-                Ok((is_synced || run.ended.is_finished()).then_some(()))
-            })
-            .await;
-            if let Err(error) = arrived {
-                return Ok(Outcome::Stuck(format!("{error:#}: {:#?}", run.view())));
-            }
-            if !run.ended.is_finished() {
-                return self.same().await;
-            }
-            if let Some(run) = self.run.take()
-                && let Some(outcome) = self.ended(run).await?
-            {
-                return Ok(outcome);
-            }
-        }
         Ok(Outcome::Same)
     }
 
-    async fn same(&self) -> Result<Outcome> {
-        Ok(match contents::same((&self.pair.source, "app"), (&self.pair.target, "app")).await {
+    /// Nothing tells that the task has noticed it, but that the rows come again.
+    async fn restore(&mut self) -> Result<Outcome> {
+        self.target.restore().await?;
+        let begun = Instant::now();
+        loop {
+            match self.catch_up().await? {
+                Outcome::Same => {}
+                outcome => return Ok(outcome),
+            }
+            let outcome = self.same().await;
+            if outcome == Outcome::Same || begun.elapsed() > LIMIT {
+                return Ok(outcome);
+            }
+            tokio::time::sleep(10 * POLL).await;
+        }
+    }
+
+    fn operate(&mut self, kind: OperatorKind) -> Result<()> {
+        self.workers.add_operator(self.stop.take(), kind)?;
+        self.workers.take_over(&self.target)
+    }
+
+    /// Waits until the workers say that everything has arrived.
+    async fn catch_up(&mut self) -> Result<Outcome> {
+        // if a transaction were open, the comparison would wait for its end
+        self.conn.query_drop("COMMIT").await?;
+        let end = end_of_log(&self.pair.source).await?.position;
+        let (mut places, mut since) = (Vec::new(), Instant::now());
+        loop {
+            if self.target.has_worker_frozen() {
+                self.workers.abort().await;
+                self.target.change_user(self.task).await?;
+                self.workers.take_over(&self.target)?;
+            }
+            if let Some(failure) = self.workers.supervise(&self.target).await? {
+                return Ok(Outcome::refused(self.stop.insert(failure)));
+            }
+            if self.workers.have_reached(&end) {
+                return Ok(Outcome::Same);
+            }
+            if self.workers.places() != places {
+                (places, since) = (self.workers.places(), Instant::now());
+            } else if since.elapsed() > LIMIT {
+                return Ok(Outcome::Stuck(self.workers.describe()));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn same(&self) -> Outcome {
+        match compare::same(self.pair, self.task).await {
             Ok(()) => Outcome::Same,
             Err(error) => Outcome::Differs(format!("{error:#}")),
-        })
+        }
     }
 }

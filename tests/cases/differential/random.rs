@@ -1,13 +1,15 @@
 //! Executes random histories until the time is over. A history that fails is made as small as possible.
 
-use std::{ops::Range, time::Instant};
+use std::{ops::Range, path::Path, time::Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_tests::{Pair, ServerOptions, Version};
 
 use super::{
-    history::{History, Step},
+    application,
+    history::History,
     play::{Outcome, play},
+    step::Step,
     switches::{Switches, may_refuse},
     world::Servers,
 };
@@ -51,6 +53,24 @@ async fn source_and_target_hold_the_same_after_random_histories() -> Result<()> 
     Ok(())
 }
 
+/// `DM_APPLICATION=FOLDER` names the schema files of an application. The other variables count as above.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_schema_files_of_an_application_arrive() -> Result<()> {
+    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/application");
+    let statements = application::read(&std::env::var_os("DM_APPLICATION").map_or(own, Into::into))?;
+    let names = std::env::var("DM_PAIR").unwrap_or_else(|_| "mariadb-10.11 to mariadb-10.11".to_owned());
+    let servers = History::parse(&format!("-- {names}"))?.servers;
+    let (pair, first) = (start(servers).await?, number("DM_HISTORY_SEED").unwrap_or(1));
+    let mut tally = Tally::default();
+    for seed in first..first + number("DM_HISTORIES").unwrap_or(3) {
+        tally.play(&pair, seed, application::history(&pair.source, &statements, seed, servers).await?).await?;
+    }
+    println!("{} histories ended equal", tally.n_equal);
+    ensure!(tally.failures.is_empty(), "seeds that end otherwise: {:?}", tally.failures);
+    ensure!(tally.n_equal > 0, "all histories were refused");
+    Ok(())
+}
+
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
@@ -58,25 +78,13 @@ fn number(variable: &str) -> Option<u64> {
 /// Executes the histories of these seeds. Returns what failed.
 async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> Result<Vec<String>> {
     println!("seeds {seeds:?}, {} to {}", servers.source, servers.target);
-    let mut pair = start(servers).await?;
+    let pair = start(servers).await?;
     let begun = Instant::now();
-    let (mut failures, mut seen): (Vec<String>, Vec<Outcome>) = (Vec::new(), Vec::new());
-    let (mut n_equal, n_histories) = (0, seeds.end - seeds.start);
+    let (mut tally, n_histories) = (Tally::default(), seeds.end - seeds.start);
     for seed in seeds {
-        let history = History::new(seed, servers, switches);
-        let outcome = play(&mut pair, &history).await.with_context(|| format!("seed {seed}"))?;
-        n_equal += u64::from(outcome == Outcome::Same);
-        if is_fine(&outcome, &history) {
-            continue;
-        }
-        failures.push(seed.to_string());
-        println!("seed {seed}: {outcome:#?}");
-        if !seen.iter().any(|other| outcome.is_certainly_like(other)) {
-            let history = shrink(&mut pair, history, &outcome).await?;
-            println!("seed {seed}, made smaller; play it with DM_HISTORY=FILE:\n{history}");
-            seen.push(outcome);
-        }
+        tally.play(&pair, seed, History::new(seed, servers, switches)).await?;
     }
+    let Tally { mut failures, n_equal, .. } = tally;
     println!("{n_equal} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
     // A task that refuses everything must not pass. The share says nothing of a few histories, or of chosen kinds of DDL.
     if failures.is_empty() && n_histories >= N_HISTORIES && switches.has_all_kinds() && n_equal * 2 < n_histories {
@@ -85,22 +93,45 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
     Ok(failures)
 }
 
-fn is_fine(outcome: &Outcome, history: &History) -> bool {
-    match outcome {
-        Outcome::Same => true,
-        Outcome::Refused { error, .. } => may_refuse(error, history).is_some(),
-        Outcome::Differs(_) | Outcome::Stuck(_) => false,
+#[derive(Default)]
+struct Tally {
+    n_equal: u64,
+    /// Their seeds.
+    failures: Vec<String>,
+    /// What was made smaller already.
+    seen: Vec<Outcome>,
+}
+
+impl Tally {
+    async fn play(&mut self, pair: &Pair, seed: u64, history: History) -> Result<()> {
+        let outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
+        if outcome == Outcome::Same {
+            self.n_equal += 1;
+        } else if let Outcome::Refused { error, .. } = &outcome
+            && let Some(why) = may_refuse(error, &history)
+        {
+            println!("seed {seed} is refused: {why}");
+        } else {
+            self.failures.push(seed.to_string());
+            println!("seed {seed}: {outcome:#?}");
+            if !self.seen.iter().any(|other| outcome.is_certainly_like(other)) {
+                let history = shrink(pair, history, &outcome).await?;
+                println!("seed {seed}, made smaller; play it with DM_HISTORY=FILE:\n{history}");
+                self.seen.push(outcome);
+            }
+        }
+        Ok(())
     }
 }
 
 /// Executes a script, and makes it smaller if it fails.
 async fn replay(text: &str) -> Result<()> {
     let history = History::parse(text)?;
-    let mut pair = start(history.servers).await?;
-    match play(&mut pair, &history).await? {
+    let pair = start(history.servers).await?;
+    match play(&pair, &history).await? {
         Outcome::Same => Ok(()),
         outcome => {
-            println!("made smaller:\n{}", shrink(&mut pair, history, &outcome).await?);
+            println!("made smaller:\n{}", shrink(&pair, history, &outcome).await?);
             bail!("{outcome:#?}")
         }
     }
@@ -127,7 +158,7 @@ fn pairs(seed: u64) -> Vec<Servers> {
 }
 
 /// Removes steps as long as the result stays the same.
-async fn shrink(pair: &mut Pair, mut history: History, outcome: &Outcome) -> Result<History> {
+async fn shrink(pair: &Pair, mut history: History, outcome: &Outcome) -> Result<History> {
     let begun = Instant::now();
     let mut n_steps = history.steps.len() / 2;
     while n_steps > 0 {
@@ -136,8 +167,9 @@ async fn shrink(pair: &mut Pair, mut history: History, outcome: &Outcome) -> Res
             let mut smaller = history.clone();
             let end = (at + n_steps).min(smaller.steps.len());
             smaller.steps.drain(at..end);
-            let still_starts = smaller.steps.iter().any(|step| matches!(step, Step::Copy | Step::Follow));
-            if still_starts && play(pair, &smaller).await?.is_like(outcome) {
+            let still_starts = smaller.steps.iter().any(|step| matches!(step, Step::Start(_)));
+            // A step may fail without one that was removed.
+            if still_starts && play(pair, &smaller).await.is_ok_and(|it| it.is_like(outcome)) {
                 history = smaller;
             } else {
                 at += n_steps;

@@ -32,9 +32,9 @@ async fn histories_that_were_found_end_equal() -> Result<()> {
             println!("{pair} left out: {error:#}");
             continue;
         }
-        let mut servers = start(servers).await?;
+        let servers = start(servers).await?;
         for (name, history) in histories {
-            let outcome = play(&mut servers, &history).await.with_context(|| name.clone())?;
+            let outcome = play(&servers, &history).await.with_context(|| name.clone())?;
             if outcome != Outcome::Same {
                 failures.push(format!("{name}, {pair}: {outcome:#?}"));
             }

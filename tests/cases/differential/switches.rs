@@ -3,14 +3,13 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 
-use super::{
-    ddl,
-    history::{History, Step},
-    world::Servers,
-};
+use super::{ddl, history::History, step::Step, world::Servers};
 
 /// The name of histories about foreign keys, beside those of [`ddl::KINDS`].
 pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
+/// Only `DM_WITHOUT` leaves these out. A second source needs routes.
+pub(crate) const ROUTES: &str = "routes";
+pub(crate) const SECOND_SOURCE: &str = "second_source";
 
 type Between = fn(Servers) -> bool;
 
@@ -54,7 +53,8 @@ impl Switches {
             let text = std::env::var(variable).unwrap_or_default();
             let names: Vec<String> = text.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
             for name in &names {
-                let all: Vec<&str> = ddl::KINDS.iter().map(|(name, _)| *name).chain([FOREIGN_KEYS]).collect();
+                let all: Vec<&str> =
+                    ddl::KINDS.iter().map(|(name, _)| *name).chain([FOREIGN_KEYS, ROUTES, SECOND_SOURCE]).collect();
                 ensure!(all.contains(&name.as_str()), "{variable} names {name}; there are {all:?}");
             }
             Ok(names)
@@ -71,11 +71,11 @@ impl Switches {
     }
 
     pub(crate) fn is_on(&self, name: &str) -> bool {
-        if self.only.is_empty() {
-            !self.without.iter().any(|off| off == name)
-        } else {
-            self.only.iter().any(|on| on == name)
-        }
+        if self.only.is_empty() { !self.is_off(name) } else { self.only.iter().any(|on| on == name) }
+    }
+
+    pub(crate) fn is_off(&self, name: &str) -> bool {
+        self.without.iter().any(|off| off == name)
     }
 }
 

@@ -2,6 +2,7 @@
 //! later statements may then be invalid, too. This wastes statements, but does not affect the result, because the
 //! servers are compared.
 
+use dm_model::TableName;
 use dm_tests::{ServerKind, Version};
 use rand::{Rng, SeedableRng as _, rngs::StdRng};
 
@@ -43,19 +44,72 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<Column>,
     pub(crate) indexes: Vec<String>,
     pub(crate) has_primary_key: bool,
+    /// The condition for the rows of its partition `p0`, if it was made with partitions.
+    pub(crate) first_partition: Option<&'static str>,
+}
+
+impl Table {
+    pub(crate) fn new(name: String, columns: Vec<Column>) -> Self {
+        Self { name, columns, indexes: Vec::new(), has_primary_key: true, first_partition: None }
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) dice: StdRng,
     pub(crate) servers: Servers,
+    /// Of the source whose turn it is, by the names that statements use.
     pub(crate) tables: Vec<Table>,
+    /// Of that source. The session uses the first.
+    pub(crate) schemas: &'static [&'static str],
+    /// The same of the other source.
+    other: (Vec<Table>, &'static [&'static str]),
+    /// All that were ever given.
+    pub(crate) table_names: Vec<TableName>,
+    pub(crate) may_drop_schemas: bool,
     n_names: u32,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, servers: Servers) -> Self {
-        Self { dice: StdRng::seed_from_u64(seed), servers, tables: Vec::new(), n_names: 0 }
+        Self {
+            dice: StdRng::seed_from_u64(seed),
+            servers,
+            tables: Vec::new(),
+            schemas: &[],
+            other: (Vec::new(), &[]),
+            table_names: Vec::new(),
+            may_drop_schemas: true,
+            n_names: 0,
+        }
+    }
+
+    /// Makes the schemas of a source, and tables with rows. Then it is its turn.
+    pub(crate) fn add_source(&mut self, schemas: &'static [&'static str], n_tables: usize) -> Vec<String> {
+        self.other.1 = schemas;
+        let mut statements: Vec<String> = schemas.iter().map(|schema| self.create_schema(schema)).collect();
+        statements.push(self.change_source());
+        statements.extend((0..n_tables).map(|_| self.create_table()));
+        statements.extend((0..2 * n_tables).filter_map(|n| self.insert(n % n_tables)));
+        statements
+    }
+
+    /// Later statements are about the tables of the other source.
+    pub(crate) fn change_source(&mut self) -> String {
+        std::mem::swap(&mut self.tables, &mut self.other.0);
+        std::mem::swap(&mut self.schemas, &mut self.other.1);
+        format!("USE {}", self.schemas[0])
+    }
+
+    pub(crate) fn create_schema(&mut self, schema: &str) -> String {
+        format!("CREATE DATABASE {schema}{}", self.table_charset())
+    }
+
+    /// A new name for a table. It may lack its schema if the session uses that.
+    pub(crate) fn table_name(&mut self) -> String {
+        let (schema, name) = (pick(&mut self.dice, self.schemas), self.name("t"));
+        self.table_names.push(TableName::new(schema, &name));
+        if schema == self.schemas[0] && self.dice.random_bool(0.7) { name } else { format!("{schema}.{name}") }
     }
 
     /// A name that was not used before.
@@ -99,9 +153,13 @@ impl World {
 
     /// A new table with an integer key, another key, only unique keys, or no key.
     pub(crate) fn create_table(&mut self) -> String {
-        let name = self.name("t");
+        let name = self.table_name();
+        self.create_table_called(&name)
+    }
+
+    pub(crate) fn create_table_called(&mut self, name: &str) -> String {
         let mut parts = Vec::new();
-        let mut table = Table { name: name.clone(), columns: Vec::new(), indexes: Vec::new(), has_primary_key: true };
+        let mut table = Table::new(name.to_owned(), Vec::new());
         let mut add = |definition: String, name: &str, class| {
             parts.push(definition);
             table.columns.push(Column { name: name.to_owned(), class, is_generated: false });

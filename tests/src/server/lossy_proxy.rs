@@ -95,6 +95,10 @@ impl LossyProxy {
         script.next = losses.into_iter().collect();
     }
 
+    pub fn is_hung(&self) -> bool {
+        *self.seen.borrow() != Seen::Answering
+    }
+
     /// Waits until the server hangs.
     ///
     /// # Errors

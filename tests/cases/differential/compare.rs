@@ -1,0 +1,62 @@
+//! Whether the target holds what the task's sources hold: tables, columns, rows and the parents of foreign keys, each
+//! under the name that the routes give it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, ensure};
+use dm_model::TableName;
+use dm_tests::{Pair, contents};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::task::Task;
+
+/// Scripts make this table to look like the target of another migration.
+const PROGRESS: &str = "dm_applier_progress";
+
+/// # Errors
+/// They differ; the text shows where.
+pub(crate) async fn same(pair: &Pair, task: &Task) -> Result<()> {
+    let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
+    let (there, here) = (list(task.source_schemas()), list(task.target_schemas()));
+    let mut merged: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
+    for table in tables(&mut from, &there).await?.into_iter().filter(|table| table.table != PROGRESS) {
+        merged.entry(task.target_of(&table)).or_default().push(table);
+    }
+    let (wanted, found) = (merged.keys().cloned().collect(), tables(&mut to, &here).await?);
+    let only = |these: &BTreeSet<TableName>, those| Vec::from_iter(these.difference(those).map(ToString::to_string));
+    ensure!(wanted == found, "the target lacks {:?}, and has also {:?}", only(&wanted, &found), only(&found, &wanted));
+    for (target, shards) in &merged {
+        contents::same_table((&mut from, shards), (&mut to, target)).await?;
+    }
+    let found = parents(&mut to, &here).await?;
+    for (child, parent) in parents(&mut from, &there).await? {
+        let key = (task.target_of(&child), task.target_of(&parent));
+        ensure!(found.contains(&key), "{} has no foreign key to {}; the target has {found:?}", key.0, key.1);
+    }
+    from.disconnect().await?;
+    Ok(to.disconnect().await?)
+}
+
+/// The schemas as literals, for `IN (…)`.
+pub(crate) fn list<'a>(schemas: impl IntoIterator<Item = &'a str>) -> String {
+    format!("'{}'", Vec::from_iter(schemas).join("', '"))
+}
+
+pub(crate) async fn tables(conn: &mut Conn, schemas: &str) -> Result<BTreeSet<TableName>> {
+    let sql = format!(
+        "SELECT table_schema, table_name FROM information_schema.tables \
+         WHERE table_schema IN ({schemas}) AND table_type = 'BASE TABLE'"
+    );
+    let names: Vec<(String, String)> = conn.query(sql).await?;
+    Ok(names.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect())
+}
+
+/// Child and parent of each foreign key.
+async fn parents(conn: &mut Conn, schemas: &str) -> Result<Vec<(TableName, TableName)>> {
+    let sql = format!(
+        "SELECT DISTINCT table_schema, table_name, referenced_table_schema, referenced_table_name \
+         FROM information_schema.key_column_usage WHERE table_schema IN ({schemas}) AND referenced_table_name IS NOT NULL"
+    );
+    let keys: Vec<(String, String, String, String)> = conn.query(sql).await?;
+    Ok(keys.into_iter().map(|(a, b, c, d)| (TableName::new(a, b), TableName::new(c, d))).collect())
+}

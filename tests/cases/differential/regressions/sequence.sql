@@ -1,0 +1,7 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE SEQUENCE s
+CREATE TABLE t (id INT PRIMARY KEY DEFAULT NEXTVAL(s))
+INSERT INTO t VALUES ()
+-- copy and follow

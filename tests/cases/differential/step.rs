@@ -1,0 +1,112 @@
+//! The steps of a history, and the line that each has in a script.
+
+use std::fmt;
+
+use anyhow::{Context as _, Result, bail};
+
+use super::task::Route;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Executed on the source, always in the same session. If the source refuses it, it is ignored.
+    Sql(String),
+    /// Executed on the target, which must accept it.
+    OnTarget(String),
+    /// A rule of the task, wherever it stands in the history.
+    Route(Route),
+    /// The task has a second source, wherever this stands in the history.
+    SecondSource,
+    /// The task is started, or started anew after `stop-task`.
+    Start(Start),
+    /// A worker copies all tables but the one called `late`, and dies. A later [`Start::Copy`] goes on.
+    CopyPartly,
+    /// Another tool copies the present rows. A later [`Start::Follow`] begins at this place.
+    Dump,
+    /// The workers die, and the next ones continue.
+    Kill,
+    /// The next workers take over while the former ones do not know it yet.
+    Move,
+    /// The target executes the next DDL, and the connection breaks before the answer.
+    LoseAnswer,
+    /// The worker freezes right before it sends its next DDL. The next one is another user of the target, who can
+    /// neither see nor end its connection.
+    Freeze,
+    /// The DDL of the frozen worker reaches the target.
+    Thaw,
+    /// The target's rows are saved, with those of the meta tables.
+    BackUp,
+    /// The target has the saved rows again, and its connections end. It is not restarted.
+    Restore,
+    /// The task must stop with this code.
+    Stops(u32),
+    /// `resume-task`.
+    Resume,
+    /// `binlog skip`.
+    Skip,
+    /// `binlog replace`.
+    Replace(String),
+    /// Waits until everything has arrived, and compares source and target. Then the history continues. This also
+    /// happens at its end.
+    Compare,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// With a full copy.
+    Copy,
+    /// Without a copy: from the place of the dump, or from the first statement of the history.
+    Follow,
+    /// Without a copy and without `meta`. The oldest binlog begins with the history.
+    WithoutMeta,
+    /// The same with an empty `meta`, and a start time before the history.
+    AtTime,
+}
+
+const FIXED: &[(&str, Step)] = &[
+    ("a second source", Step::SecondSource),
+    ("copy and follow", Step::Start(Start::Copy)),
+    ("follow from the dump or the beginning", Step::Start(Start::Follow)),
+    ("follow without meta", Step::Start(Start::WithoutMeta)),
+    ("follow from a start time, with an empty meta", Step::Start(Start::AtTime)),
+    ("copy all tables but `late`, and die", Step::CopyPartly),
+    ("dump", Step::Dump),
+    ("kill the worker", Step::Kill),
+    ("move to another worker", Step::Move),
+    ("lose the answer to the next DDL", Step::LoseAnswer),
+    ("freeze the worker before its next DDL", Step::Freeze),
+    ("thaw the worker", Step::Thaw),
+    ("back up the target", Step::BackUp),
+    ("restore the target", Step::Restore),
+    ("resume", Step::Resume),
+    ("skip the DDL", Step::Skip),
+    ("compare", Step::Compare),
+];
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sql(sql) => f.write_str(sql),
+            Self::OnTarget(sql) => write!(f, "-- on the target: {sql}"),
+            Self::Route(route) => write!(f, "-- route: {route}"),
+            Self::Stops(code) => write!(f, "-- the task stops: {code}"),
+            Self::Replace(sql) => write!(f, "-- replace the DDL: {sql}"),
+            fixed => write!(f, "-- {}", FIXED.iter().find(|(_, step)| step == fixed).ok_or(fmt::Error)?.0),
+        }
+    }
+}
+
+impl Step {
+    pub(crate) fn parse(line: &str) -> Result<Self> {
+        let Some(text) = line.strip_prefix("-- ") else { return Ok(Self::Sql(line.to_owned())) };
+        if let Some((_, step)) = FIXED.iter().find(|(name, _)| *name == text) {
+            return Ok(step.clone());
+        }
+        Ok(match text.split_once(": ") {
+            Some(("on the target", sql)) => Self::OnTarget(sql.to_owned()),
+            Some(("route", route)) => Self::Route(Route::parse(route)?),
+            Some(("the task stops", code)) => Self::Stops(code.parse().context("read an error code")?),
+            Some(("replace the DDL", sql)) => Self::Replace(sql.to_owned()),
+            Some(_) | None => bail!("no step is called `{line}`"),
+        })
+    }
+}
