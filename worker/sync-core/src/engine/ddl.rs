@@ -10,6 +10,7 @@ mod decision;
 mod dependencies;
 mod dropped_schema;
 mod merged;
+mod missing_schemas;
 mod renames;
 mod rules;
 mod sharing;

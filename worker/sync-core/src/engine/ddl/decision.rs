@@ -113,6 +113,7 @@ impl Judge<'_> {
         for piece in pieces {
             let before = piece.target().and_then(|table| self.structures.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
+            let Some(piece) = piece.without_ignored_keys(before).map_err(Error::ParseDdl)? else { continue };
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
@@ -143,8 +144,9 @@ impl Judge<'_> {
             self.structures.follow(&written_out);
             decision.followed.push(written_out);
         }
-        let renames = decision.parts.split_off(n_before);
-        decision.parts.extend(together(renames));
+        let parts = decision.parts.split_off(n_before);
+        decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);
+        decision.parts.extend(together(parts));
         if decision.parts.iter().skip(n_before).any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat()
         {
             return Err(Error::SwapReplay);

@@ -1,0 +1,195 @@
+//! Leaves out what the source has ignored in the definition of a foreign key, and the target would not ignore.
+//!
+//! Engines other than InnoDB accept a foreign key and make only an index for it. The target's table is InnoDB, and the
+//! source's may become InnoDB later: neither may have the key then. And in `CONSTRAINT a FOREIGN KEY b` the name `b`
+//! means nothing, but MariaDB gives it to the key if an ALTER checks no rows, as in the target.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use dm_model::name::quote_identifier;
+
+use crate::{
+    alter::Change,
+    create_table::{Element, TableOption},
+    error::Error,
+    index::Constraint,
+    piece::Piece,
+    split::pieces,
+    statement::Body,
+    table::{ForeignKey, Index, IndexOn, Table},
+};
+
+/// What a CREATE or an ALTER says of foreign keys, by its tokens.
+#[derive(Default)]
+struct Definitions<'a> {
+    engine: Option<&'a str>,
+    /// The first columns of each index that the table has afterwards.
+    indexed: Vec<Vec<&'a str>>,
+    /// Each with whether it can be left out of its list.
+    keys: Vec<(&'a ForeignKey, Range<usize>, bool)>,
+    /// The attributes of columns that have REFERENCES.
+    attributes: Vec<Range<usize>>,
+}
+
+impl Piece {
+    /// `before`: the structure of an altered table, if it is known. `None`: nothing is left of an ALTER.
+    ///
+    /// # Errors
+    /// As [`pieces`]; it does not fail for a statement that was parsed before.
+    pub fn without_ignored_keys(self, before: Option<&Table>) -> Result<Option<Self>, Error> {
+        let (source, found) = (&self.statement.source, Definitions::of(&self.statement.body, before));
+        let is = |at: usize, word: &str| {
+            source.lexed.tokens.get(at).is_some_and(|it| source.raw(it).eq_ignore_ascii_case(word))
+        };
+        // Token by token, because a clause may begin or end inside `/*! … */`.
+        let mut new: BTreeMap<usize, String> = BTreeMap::new();
+        let nothing = |run: Range<usize>| run.map(|at| (at, String::new()));
+        if found.engine.is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB")) {
+            for (_, run, _) in found.keys.iter().filter(|_| matches!(self.statement.body, Body::AlterTable(_))) {
+                let Some(at) = run.clone().find(|at| is(*at, "FOREIGN")) else { continue };
+                let has_both_names = is(at.saturating_sub(2), "CONSTRAINT") && is(at + 3, "(") && !is(at + 2, "(");
+                new.extend(nothing(at + 2..at + 3).filter(|_| has_both_names));
+            }
+        } else {
+            new.extend(found.attributes.iter().filter(|run| is(run.start, "REFERENCES")).cloned().flat_map(nothing));
+            for (key, run, may_go) in &found.keys {
+                new.extend(nothing(run.clone()));
+                let has_index = found.has_index(key);
+                if has_index && *may_go {
+                    let previous = (0..run.start).rev().find(|at| !new.contains_key(at));
+                    let comma = [Some(run.end), previous].into_iter().flatten().find(|at| is(*at, ","));
+                    new.extend(comma.map(|at| (at, String::new())));
+                } else {
+                    let add = if is(run.start, "ADD") { "ADD " } else { "" };
+                    let name = key.name.as_deref().filter(|_| !has_index).map(quote_identifier).unwrap_or_default();
+                    let columns: Vec<String> = key.columns.iter().map(|it| quote_identifier(it)).collect();
+                    new.insert(run.start, format!("{add}KEY {name} ({})", columns.join(", ")));
+                }
+            }
+        }
+        if new.is_empty() {
+            return Ok(Some(self));
+        }
+        let edits: Vec<_> =
+            new.into_iter().filter_map(|(at, text)| Some((source.lexed.tokens.get(at)?.span, text))).collect();
+        Ok(pieces(&self.edited(&edits), &source.context, "")?.pop())
+    }
+}
+
+impl<'a> Definitions<'a> {
+    fn of(body: &'a Body, before: Option<&'a Table>) -> Self {
+        let mut found = Self::default();
+        if let Body::CreateTable(create) = body {
+            found.add_options(&create.options);
+            for (element, run) in create.elements.iter().zip(&create.element_runs) {
+                found.add_element(element, run, true);
+            }
+        } else if let Body::AlterTable(alter) = body {
+            found.engine = before.and_then(|table| table.engine.as_deref());
+            found.indexed.extend(before.iter().flat_map(|table| &table.indexes).map(first_columns));
+            for clause in &alter.clauses {
+                match &clause.change {
+                    Change::Options(options) => found.add_options(options),
+                    Change::AddConstraint(constraint) => found.add_constraint(constraint, &clause.run, true),
+                    Change::AddColumn { def, .. } => found.attributes.extend(def.attribute_runs.iter().cloned()),
+                    Change::AddList { elements, .. } => {
+                        elements.iter().for_each(|it| found.add_element(&it.element, &it.run, false));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        found
+    }
+
+    fn add_options(&mut self, options: &'a [TableOption]) {
+        for option in options {
+            if let TableOption::Engine(engine) = option {
+                self.engine = Some(engine);
+            }
+        }
+    }
+
+    fn add_element(&mut self, element: &'a Element, run: &Range<usize>, may_go: bool) {
+        match element {
+            Element::Constraint(constraint) => self.add_constraint(constraint, run, may_go),
+            Element::Column(def) => {
+                self.attributes.extend(def.attribute_runs.iter().cloned());
+                self.indexed.extend((def.primary || def.unique).then(|| vec![def.column.name.as_str()]));
+            }
+        }
+    }
+
+    fn add_constraint(&mut self, constraint: &'a Constraint, run: &Range<usize>, may_go: bool) {
+        match constraint {
+            Constraint::Index(def) => self.indexed.push(first_columns(&def.index)),
+            Constraint::ForeignKey(key) => self.keys.push((key, run.clone(), may_go)),
+            Constraint::Check { .. } | Constraint::Other => {}
+        }
+    }
+
+    fn has_index(&self, key: &ForeignKey) -> bool {
+        self.indexed.iter().any(|columns| {
+            columns.len() >= key.columns.len()
+                && columns.iter().zip(&key.columns).all(|(a, b)| a.eq_ignore_ascii_case(b))
+        })
+    }
+}
+
+fn first_columns(index: &Index) -> Vec<&str> {
+    let names = index.parts.iter().map_while(|part| match &part.on {
+        IndexOn::Column(name) => Some(name.as_str()),
+        IndexOn::Expression(_) => None,
+    });
+    names.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ParseContext, SqlMode, table::parse_create};
+
+    /// What is left of a statement about a table of this engine, without quotes and double spaces.
+    fn left(engine: &str, sql: &str) -> String {
+        let before =
+            parse_create(&format!("CREATE TABLE t (a INT, b INT, KEY (a)) ENGINE={engine}"), SqlMode::default());
+        let piece = pieces(sql, &ParseContext::default(), "d").unwrap().remove(0);
+        let left = piece.without_ignored_keys(Some(&before.unwrap().2)).unwrap();
+        let text = left.map(|it| it.text().replace('`', "")).unwrap_or_default();
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn another_engine_makes_at_most_an_index() {
+        for (sql, wanted) in [
+            ("ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES p (id)", ""),
+            ("ALTER TABLE t ADD CONSTRAINT k FOREIGN KEY (b) REFERENCES p (id)", "ALTER TABLE d.t ADD KEY k (b)"),
+            (
+                "ALTER TABLE t ADD c INT REFERENCES p (id), ADD FOREIGN KEY (a) REFERENCES p (id), ADD FOREIGN KEY (a) REFERENCES q (id)",
+                "ALTER TABLE d.t ADD c INT",
+            ),
+            (
+                "ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES p (id), ENGINE=InnoDB",
+                "ALTER TABLE d.t ADD FOREIGN KEY (a) REFERENCES d.p (id), ENGINE=InnoDB",
+            ),
+            (
+                "CREATE TABLE t (FOREIGN KEY (a) REFERENCES p (id) /*!40008 ON DELETE CASCADE */, a INT PRIMARY KEY) ENGINE=MyISAM",
+                "CREATE TABLE IF NOT EXISTS d.t ( /*!40008 */ a INT PRIMARY KEY) ENGINE=MyISAM",
+            ),
+        ] {
+            assert_eq!(left("MyISAM", sql), wanted, "{sql}");
+        }
+    }
+
+    #[test]
+    fn the_second_name_of_a_key_is_left_out() {
+        for (names, wanted) in [
+            ("CONSTRAINT k FOREIGN KEY i", "CONSTRAINT k FOREIGN KEY"),
+            ("CONSTRAINT k FOREIGN KEY", "CONSTRAINT k FOREIGN KEY"),
+            ("CONSTRAINT FOREIGN KEY i", "CONSTRAINT FOREIGN KEY i"),
+        ] {
+            let sql = |names| format!("ALTER TABLE d.t ADD {names} (a) REFERENCES d.p (id)");
+            assert_eq!(left("InnoDB", &sql(names)), sql(wanted));
+        }
+    }
+}

@@ -1,0 +1,15 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+-- copy and follow
+-- compare
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE child (p INT, CONSTRAINT k FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE) ENGINE=MyISAM
+INSERT INTO parent VALUES (1), (2)
+INSERT INTO child VALUES (1), (2)
+ALTER TABLE child ENGINE=InnoDB
+DELETE FROM parent WHERE id = 1
+-- compare
+DELETE FROM child WHERE p = 1
+ALTER TABLE child ADD CONSTRAINT k FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE
+DELETE FROM parent

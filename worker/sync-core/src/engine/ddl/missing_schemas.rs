@@ -1,0 +1,35 @@
+//! A route may lead a new table into a schema that no CREATE DATABASE of the source makes. It is made with the table, as
+//! in the full copy.
+
+use dm_ddl::{Piece, StatementKind, ZoneUse};
+use dm_fence::DdlEffect;
+use dm_model::name::quote_identifier;
+
+use super::{Part, decision::Judge};
+use crate::engine::Error;
+
+impl Judge<'_> {
+    /// What has to run before `parts`, which the target executes for `pieces`.
+    pub(super) fn missing_schemas(&self, pieces: &[Piece], parts: &[Part]) -> Result<Vec<Part>, Error> {
+        let mut missing = Vec::new();
+        for piece in pieces {
+            let new = if piece.kind() == StatementKind::CreateTable { piece.target() } else { piece.renamed_to() };
+            let Some(new) = new else { continue };
+            let Some(target) = self.target_of(&new)? else { continue };
+            let is_moved = !self.config.router.route_schema(&new.schema).is_ok_and(|schema| schema == target.schema);
+            if is_moved && parts.iter().any(|part| part.targets.contains(&target)) {
+                missing.push(Part {
+                    sql: format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&target.schema)),
+                    // The other tables of the schema need not wait.
+                    targets: vec![target],
+                    target_schemas: Vec::new(),
+                    effect: DdlEffect::Repeatable,
+                    zone_use: ZoneUse::Nothing,
+                    ignorable: &[],
+                    if_unsupported: None,
+                });
+            }
+        }
+        Ok(missing)
+    }
+}
