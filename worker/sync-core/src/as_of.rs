@@ -16,7 +16,7 @@ use dm_ddl::{
     statement::{Body, TableRole},
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
-    translate::Servers,
+    translate::{Servers, standard_name},
 };
 use dm_model::{BinlogPosition, Flavor, KnownFault, TableName};
 
@@ -128,10 +128,10 @@ impl<'a> TableFacts<'a> {
 }
 
 /// Name, members of an ENUM or SET, and charset of a column.
-type ColumnLayout<'a> = (String, Option<&'a [String]>, Option<&'a str>);
+type ColumnLayout<'a> = (String, Option<&'a [String]>, Option<String>);
 
 /// Name, type, UNSIGNED, NULL, charset and default of a column.
-type ColumnTraits<'a> = (String, DataType, bool, bool, Option<&'a str>, Option<String>);
+type ColumnTraits = (String, DataType, bool, bool, Option<String>, Option<String>);
 
 /// What the changes say about a structure that may be the one before them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -298,7 +298,7 @@ impl Since {
             };
             // MariaDB shows JSON as a LONGTEXT in this charset.
             let charset = if column.data_type == DataType::Json { Some("utf8mb4") } else { table.column_charset(idx) };
-            let charset = charset.filter(|_| !has_same_charsets);
+            let charset = charset.filter(|_| !has_same_charsets).map(standard_name);
             (column.name.to_lowercase(), members, charset)
         };
         table.columns.iter().enumerate().map(column).collect()
@@ -348,7 +348,7 @@ fn drops(piece: &Piece) -> bool {
 }
 
 /// What an ALTER shows to have changed. Defaults are written in many ways.
-fn traits(table: &Table) -> Vec<ColumnTraits<'_>> {
+fn traits(table: &Table) -> Vec<ColumnTraits> {
     let column = |(idx, column): (usize, &Column)| {
         let default = column.default.as_deref().map(|text| text.trim_matches(['\'', '(', ')']).to_lowercase());
         (
@@ -356,7 +356,7 @@ fn traits(table: &Table) -> Vec<ColumnTraits<'_>> {
             column.data_type.clone(),
             column.unsigned,
             column.nullable,
-            table.column_charset(idx),
+            table.column_charset(idx).map(standard_name),
             default.filter(|text| text != "null").map(|text| text.replace("()", "")),
         )
     };

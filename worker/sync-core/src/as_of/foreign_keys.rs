@@ -6,12 +6,11 @@
 use dm_ddl::{
     Piece, StatementKind,
     alter::Change,
-    statement::Body,
     table::{ForeignKey, Table},
 };
 use dm_model::TableName;
 
-use super::{LaterStatement, drops};
+use super::{LaterStatement, drops, has_word, lineage::Lineage};
 use crate::changed_tables::changed_tables;
 
 /// The foreign keys of a table at an earlier position.
@@ -20,31 +19,67 @@ pub(crate) enum KeysThen {
     Known(Vec<ForeignKey>),
     /// The table had a key that is gone now.
     Dropped,
-    /// The table was dropped or renamed later, so the source does not show it any more.
+    /// The table was dropped later, so the source does not show it any more.
     TableGone,
 }
 
 impl KeysThen {
     pub(crate) fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
-        let mut then = now.map_or(Self::TableGone, |now| Self::Known(now.foreign_keys.clone()));
+        let lineage = Lineage::of(table, now, later);
+        let renamed = lineage.last.as_deref().filter(|_| lineage.last_name != *table);
+        let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
+        let mut then = renamed.or(now).map_or(Self::TableGone, |last| Self::Known(last.foreign_keys.clone()));
+        // The names of keys that were dropped after this point, and not added before that.
+        let mut dropped = Vec::new();
         for piece in pieces(later).rev() {
-            then = then.before(table, piece);
+            then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
+                Some(former) => {
+                    if let Self::Known(keys) = &mut then {
+                        keys.iter_mut().for_each(|key| key.set_parent(&former, &key.parent(&name)));
+                    }
+                    name = former;
+                    then.before_change(&name, piece, &mut dropped)
+                }
+                None => then.before(&name, piece, &mut dropped),
+            };
         }
-        then
+        if dropped.is_empty() { then } else { Self::Dropped }
     }
 
     pub(crate) fn needs_target(&self) -> bool {
         !matches!(self, Self::Known(_))
     }
 
-    fn before(self, table: &TableName, piece: &Piece) -> Self {
+    fn before<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<&'a str>) -> Self {
         let is_own = changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
-        let is_created = piece.kind() == StatementKind::CreateTable && self.needs_target();
+        let is_created = piece.kind() == StatementKind::CreateTable && (self.needs_target() || !dropped.is_empty());
+        if is_own && (is_created || piece.renamed_to().as_ref() == Some(table)) {
+            dropped.clear();
+            Self::Known(Vec::new())
+        } else if is_own && (drops(piece) || piece.renamed_to().is_some()) {
+            Self::TableGone.before_change(table, piece, dropped)
+        } else {
+            self.before_change(table, piece, dropped)
+        }
+    }
+
+    /// For a piece that neither makes nor removes the table.
+    fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<&'a str>) -> Self {
+        let mut added = piece.added_foreign_keys();
+        if piece.target().as_ref() == Some(table) {
+            // With IF NOT EXISTS the key may have been there.
+            let is_new = |key: &ForeignKey, name: &str| {
+                key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name)) && !has_word(piece.text(), "EXISTS")
+            };
+            let gone;
+            (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|name| is_new(key, name)));
+            dropped.retain(|name| !gone.iter().any(|key| is_new(key, name)));
+            dropped.extend(dropped_keys(piece));
+        }
         match self {
-            _ if is_own && (is_created || piece.renamed_to().as_ref() == Some(table)) => Self::Known(Vec::new()),
-            Self::Known(_) if is_own && (drops(piece) || piece.renamed_to().is_some()) => Self::TableGone,
-            _ if is_own && drops_key(piece) => Self::Dropped,
-            Self::Known(keys) => Self::Known(keys.into_iter().filter_map(|key| undone(table, key, piece)).collect()),
+            Self::Known(keys) => {
+                Self::Known(keys.into_iter().filter_map(|key| undone(table, key, piece, &added)).collect())
+            }
             Self::Dropped | Self::TableGone => self,
         }
     }
@@ -56,12 +91,17 @@ pub(crate) fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item 
 }
 
 pub(crate) fn drops_key(piece: &Piece) -> bool {
-    let Body::AlterTable(alter) = &piece.statement().body else { return false };
-    alter.clauses.iter().any(|clause| matches!(clause.change, Change::DropForeignKey { .. }))
+    dropped_keys(piece).next().is_some()
 }
 
-/// The key before the piece; `None` when the piece has added it.
-fn undone(child: &TableName, mut key: ForeignKey, piece: &Piece) -> Option<ForeignKey> {
+fn dropped_keys(piece: &Piece) -> impl Iterator<Item = &str> {
+    piece
+        .alter_changes()
+        .filter_map(|change| if let Change::DropForeignKey { name } = change { Some(name.as_str()) } else { None })
+}
+
+/// The key before the piece; `None` when it is among those that the piece has added.
+fn undone(child: &TableName, mut key: ForeignKey, piece: &Piece, added: &[&ForeignKey]) -> Option<ForeignKey> {
     let Some(subject) = piece.target() else { return Some(key) };
     let former_names = |columns: &mut Vec<String>| {
         for column in columns {
@@ -78,7 +118,7 @@ fn undone(child: &TableName, mut key: ForeignKey, piece: &Piece) -> Option<Forei
                     && added.columns.join(",").eq_ignore_ascii_case(&key.columns.join(","))
             }
         };
-        if piece.added_foreign_keys().into_iter().any(is_same) {
+        if added.iter().copied().any(is_same) {
             return None;
         }
         former_names(&mut key.columns);
@@ -101,6 +141,11 @@ mod tests {
         parse_create(&format!("CREATE TABLE c (a INT, CONSTRAINT f FOREIGN KEY {key})"), SqlMode::default()).unwrap().2
     }
 
+    fn statement(sql: &str) -> LaterStatement {
+        let pieces = Some(dm_ddl::pieces(sql, &ParseContext::default(), "d").unwrap().into());
+        LaterStatement { end: BinlogPosition::default(), sql: sql.into(), renamed_table: None, pieces }
+    }
+
     #[test]
     fn later_statements_are_undone() {
         let known = |key| KeysThen::Known(child(key).foreign_keys);
@@ -110,18 +155,30 @@ mod tests {
             ("ALTER TABLE c CHANGE x a INT", known("(x) REFERENCES p (id)")),
             ("ALTER TABLE o.q RENAME COLUMN n TO id; RENAME TABLE o.q TO p", known("(a) REFERENCES o.q (n)")),
             ("ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Dropped),
+            (
+                "ALTER TABLE c ADD CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY G",
+                known("(a) REFERENCES p (id)"),
+            ),
+            ("ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id)", KeysThen::Dropped),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY g",
+                KeysThen::Dropped,
+            ),
             ("RENAME TABLE c TO old, new TO c", KeysThen::TableGone),
             ("CREATE TABLE c (a INT); ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Known(Vec::new())),
         ] {
-            let statement = |sql: &str| LaterStatement {
-                end: BinlogPosition::default(),
-                sql: sql.into(),
-                renamed_table: None,
-                pieces: Some(dm_ddl::pieces(sql, &ParseContext::default(), "d").unwrap().into()),
-            };
             let statements: Vec<_> = later.split("; ").map(statement).collect();
             let now = child("(a) REFERENCES p (id)");
             assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements), expected, "{later}");
         }
+    }
+
+    #[test]
+    fn a_renamed_table_shows_its_keys_under_its_last_name() {
+        let later = ["RENAME TABLE c TO o.n", "ALTER TABLE o.n ADD CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)"];
+        let last = child("(a) REFERENCES d.p (id), CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)");
+        let statements = later.map(|sql| LaterStatement { renamed_table: Some(last.clone().into()), ..statement(sql) });
+        let then = KeysThen::of(&TableName::new("d", "c"), None, &statements);
+        assert_eq!(then, KeysThen::Known(child("(a) REFERENCES p (id)").foreign_keys));
     }
 }

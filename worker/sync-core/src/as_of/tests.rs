@@ -142,6 +142,15 @@ fn the_target_has_the_older_structure_if_the_changes_lead_from_it_to_the_newer_o
 }
 
 #[test]
+fn utf8_and_utf8mb3_are_one_charset() {
+    let (map, now) = (map(&[(0x0f, &[60, 0])]), "v VARCHAR(20) CHARSET utf8mb3");
+    let sql = ["ALTER TABLE t MODIFY v VARCHAR(20) CHARSET utf8"];
+    assert_eq!(read(&sql, &map, now, Some(&format!("{now} NOT NULL"))).as_deref(), Ok("v"));
+    // The other spelling does not show that the target is older. The column may have been ujis.
+    assert!(read(&sql, &map, "v VARCHAR(20) CHARSET utf8", Some(now)).is_err());
+}
+
+#[test]
 fn ddl_that_changed_nothing_stops_nobody_where_the_table_map_tells() {
     let all = ["id INT, v VARCHAR(20), w BIGINT"; 2];
     let three = map(&[INT, VARCHAR_80_BYTES, BIGINT]);
