@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use dm_tests::{Pair, Server, Version, gate::Gate, pair::end_of_log, wait};
+use dm_tests::{Pair, Server, Version, gate::Gate, pair::end_of_log, progress_rows, wait};
 use dm_worker::{assignment::OperatorKind, unit::Failure};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -188,6 +188,15 @@ impl Play<'_> {
 
     /// Nothing tells that the task has noticed it, but that the rows come again.
     async fn restore(&mut self) -> Result<Outcome> {
+        // A write of the watermark would notice the loss, too. The task must notice it without one.
+        let (pair, end) = (self.pair, end_of_log(&self.pair.source).await?.position.offset);
+        wait::until("the last write of the task", LIMIT, || async {
+            let mut conn = pair.target.root().await?;
+            let stored = progress_rows::read(&mut conn, "t", "one").await?;
+            conn.disconnect().await?;
+            Ok(stored.filter(|it| it.low_watermark_offset >= end))
+        })
+        .await?;
         self.target.restore().await?;
         let begun = Instant::now();
         loop {
