@@ -51,7 +51,8 @@ struct Rehearsal {
 /// a dump from which the task follows when all has happened, and with the first statement.
 pub(crate) async fn history(source: &Server, statements: &[String], seed: u64, servers: Servers) -> Result<History> {
     clean(source).await?;
-    let mut it = Rehearsal { conn: source.session().await?, world: World::new(seed, servers), steps: Vec::new() };
+    let mut it =
+        Rehearsal { conn: source.session().await?, world: World::new(seed, servers), steps: vec![Step::TakeOffers] };
     if seed.is_multiple_of(2) {
         it.steps.push(Step::Route(Route::parse("app to shop")?));
     }

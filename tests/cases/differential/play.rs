@@ -58,6 +58,13 @@ fn server_error(text: &str) -> Option<&str> {
     after.split([' ', ':']).next()
 }
 
+/// The statements that an error offers in place of a DDL. Those for a new AUTO_INCREMENT column lack its values.
+fn offer(Failure { report, .. }: &Failure) -> Option<Vec<String>> {
+    let (_, quoted) = report.workaround.split_once("binlog replace <task> '")?;
+    let script = quoted.strip_suffix('\'').filter(|_| !report.message.contains("cannot add AUTO_INCREMENT"))?;
+    Some(dm_ddl::statements(&script.replace(r"'\''", "'")).into_iter().map(str::to_owned).collect())
+}
+
 struct Play<'a> {
     pair: &'a Pair,
     task: &'a Task,
@@ -67,6 +74,7 @@ struct Play<'a> {
     workers: Workers<'a>,
     /// The error that the history expected.
     stop: Option<Failure>,
+    takes_offers: bool,
 }
 
 /// Executes a history on servers that may have executed others before.
@@ -88,6 +96,7 @@ pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
         target: Target::new(&pair.target, &history.steps).await?,
         workers: Workers::new(task, &pair.source, end_of_log(&pair.source).await?.position),
         stop: None,
+        takes_offers: history.steps.contains(&Step::TakeOffers),
     };
     let mut outcome = Ok(Outcome::Same);
     for step in history.steps.iter().chain([&Step::Compare]) {
@@ -125,14 +134,14 @@ impl Play<'_> {
                 Err(error) => return Err(error).with_context(|| sql.to_owned()),
             },
             Step::OnTarget(sql) => self.pair.on_target(&[sql.as_str()]).await?,
-            Step::Route(_) | Step::SecondSource => {}
+            Step::Route(_) | Step::SecondSource | Step::TakeOffers => {}
             Step::Start(start) => self.workers.start(*start, &self.target).await?,
             Step::CopyPartly => self.copy_partly().await?,
             Step::Dump => return self.dump().await,
             Step::Kill | Step::Move if !self.workers.are_running() => {}
             Step::Kill => {
-                if let Some(failure) = self.workers.supervise(&self.target).await? {
-                    return Ok(Outcome::refused(&failure));
+                if let Some(refused) = self.supervise().await? {
+                    return Ok(refused);
                 }
                 self.workers.abort().await;
                 self.workers.take_over(&self.target)?;
@@ -212,6 +221,17 @@ impl Play<'_> {
         }
     }
 
+    /// `Some` if the task has stopped for good.
+    async fn supervise(&mut self) -> Result<Option<Outcome>> {
+        let Some(failure) = self.workers.supervise(&self.target).await? else { return Ok(None) };
+        let offer = offer(&failure).filter(|_| self.takes_offers && !self.workers.has_operator(&failure));
+        let refused = Outcome::refused(self.stop.insert(failure));
+        match offer {
+            Some(statements) => self.operate(OperatorKind::Replace(statements)).map(|()| None),
+            None => Ok(Some(refused)),
+        }
+    }
+
     fn operate(&mut self, kind: OperatorKind) -> Result<()> {
         self.workers.add_operator(self.stop.take(), kind)?;
         self.workers.take_over(&self.target)
@@ -229,8 +249,8 @@ impl Play<'_> {
                 self.target.change_user(self.task).await?;
                 self.workers.take_over(&self.target)?;
             }
-            if let Some(failure) = self.workers.supervise(&self.target).await? {
-                return Ok(Outcome::refused(self.stop.insert(failure)));
+            if let Some(refused) = self.supervise().await? {
+                return Ok(refused);
             }
             if self.workers.have_reached(&end) {
                 return Ok(Outcome::Same);

@@ -45,6 +45,9 @@ pub(crate) enum Step {
     Skip,
     /// `binlog replace`.
     Replace(String),
+    /// Wherever this stands: if the task stops because the target lacks an ALTER, it gets the `binlog replace` that the
+    /// error offers.
+    TakeOffers,
     /// Waits until everything has arrived, and compares source and target. Then the history continues. This also
     /// happens at its end.
     Compare,
@@ -79,6 +82,7 @@ const FIXED: &[(&str, Step)] = &[
     ("restore the target", Step::Restore),
     ("resume", Step::Resume),
     ("skip the DDL", Step::Skip),
+    ("take the replacements that errors offer", Step::TakeOffers),
     ("compare", Step::Compare),
 ];
 

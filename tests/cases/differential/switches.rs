@@ -35,6 +35,11 @@ const REFUSED: &[(&str, Between, &str)] = &[
         |servers| servers.target == Version::TIDB || servers.source.kind != servers.target.kind,
         "a task began before a column was redefined, and the target's collation is also the substitute for another charset",
     ),
+    (
+        "Error 3780 (HY000): Referencing column",
+        |servers| servers.target == Version::TIDB,
+        "TiDB has no foreign key between CHAR and VARCHAR, and the task does not leave it out yet",
+    ),
     ("TiDB cannot add AUTO_INCREMENT", |servers| servers.target == Version::TIDB, "it has no such ALTER"),
 ];
 
