@@ -144,7 +144,9 @@ impl Reader {
         answer: &SourceStructure,
         target: Option<&Table>,
     ) -> Result<Arc<Table>, RunError> {
-        let had_keys = self.foreign_keys.children.contains(&routed.source);
+        // The keys of a later table with this name say nothing of a dropped one.
+        let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::TableGone;
+        let had_keys = self.foreign_keys.children.contains(&routed.source) && !is_other_table;
         let foreign_keys = match (&answer.foreign_keys, target) {
             (KeysThen::Known(keys), _) => keys.clone(),
             (_, Some(target)) if target.foreign_keys.is_empty() && had_keys && self.config.cascades => {
