@@ -36,6 +36,11 @@ const REFUSED: &[(&str, Between, &str)] = &[
         "a task began before a column was redefined, and the target's collation is also the substitute for another charset",
     ),
     (
+        "Error 1178",
+        |servers| servers.source == Version::MARIADB_11_8 && servers.target != servers.source,
+        "only newer MariaDBs have partitions in a table with a geometry column",
+    ),
+    (
         "Error 3780 (HY000): Referencing column",
         |servers| servers.target == Version::TIDB,
         "TiDB has no foreign key between CHAR and VARCHAR, and the task does not leave it out yet",
