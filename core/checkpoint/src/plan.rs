@@ -26,6 +26,8 @@ pub struct Situation {
     pub own: Option<Location>,
     /// What an earlier start has left to replay.
     pub replay: Option<Replay>,
+    /// An earlier start has left a handover that no worker has done. Then there is no `own` and no `replay`.
+    pub has_handover: bool,
     /// The end of the source's binlog.
     pub source_end: Location,
     /// The identity of the source's server.
@@ -51,7 +53,7 @@ pub struct Situation {
     pub has_start_time: bool,
 }
 
-/// What is written before the subtask starts.
+/// What is done before the subtask writes its first row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportPlan {
     /// DM's load is forgotten, and the full copy begins from nothing.
@@ -109,6 +111,8 @@ pub enum ImportRefusal {
     Recent { age_secs: u64 },
     #[error("DM has written the checkpoint of this task meanwhile, so it runs the task or has run it")]
     DmRuns,
+    #[error("an earlier start has begun to take this task over, and what DM had left is gone since")]
+    Gone,
 }
 
 impl Coded for ImportRefusal {
@@ -161,18 +165,20 @@ impl Coded for ImportRefusal {
                 "Let DM catch up and `stop-task` there, then `stop-task` and `start-task` here. If both have run at the same time, \
                  compare the tables.",
             ),
+            Self::Gone => (60565, "Let DM replicate, then `stop-task` there. Or begin anew with `--remove-meta`."),
         };
         Code::new(number, Class::Checkpoint, Scope::Downstream, Level::High, workaround)
     }
 }
 
-/// False when the start has nothing to do with DM, whatever the tables are. Needs only `own`, `replay` and `accepts_replay`.
+/// False when the start has nothing to do with DM, whatever the tables are. Needs only `own`, `replay`,
+/// `has_handover` and `accepts_replay`.
 pub fn is_needed(stored: &StoredCheckpoint, situation: &Situation) -> bool {
     let is_of_dm = match &stored.global {
         Some(global) => global.writer == LastWriter::Dm,
         None => stored.load.is_some() && situation.own.is_none(),
     };
-    is_of_dm || (situation.accepts_replay && situation.replay.is_some())
+    is_of_dm || situation.has_handover || (situation.accepts_replay && situation.replay.is_some())
 }
 
 /// `None`: the subtask starts like any other.
@@ -182,6 +188,9 @@ pub fn decide(stored: &StoredCheckpoint, situation: &Situation) -> Result<Option
     }
     if let Some(global) = stored.global.as_ref().filter(|global| global.writer == LastWriter::Dm) {
         return Ok(Some(ImportPlan::Import(Box::new(import(stored, global, situation)?))));
+    }
+    if situation.has_handover && (stored.global.is_some() || stored.load.is_none()) {
+        return Err(ImportRefusal::Gone);
     }
     if let Some(replay) = &situation.replay {
         let replay = Replay { is_accepted: true, ..replay.clone() };

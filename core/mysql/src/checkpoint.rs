@@ -3,6 +3,5 @@
 //! dm-checkpoint decides; this module executes. Each write is one transaction, so a failure leaves the checkpoint as it was.
 
 pub mod import;
-pub mod replay;
 pub mod tables;
 pub mod trailing_copy;

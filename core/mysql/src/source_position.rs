@@ -1,18 +1,19 @@
 //! Where a subtask stands in its source, according to the meta tables. Only reads, and needs no ownership.
 
-use dm_checkpoint::replay::Replay;
+use dm_checkpoint::plan::Situation;
 use dm_fence::{Resume, StreamId};
-use dm_model::{GtidSet, Location, TableName};
+use dm_model::{GtidSet, TableName};
 use mysql_async::Conn;
 
 use crate::{
     Result,
-    checkpoint::{replay, tables::exists},
+    checkpoint::tables::exists,
     fence::{
         FenceTarget, chunk,
         row::{self, Lock, RowColumns, Which},
         table_stream,
-        tables::PROGRESS,
+        tables::{FACT, PROGRESS},
+        task_fact,
     },
 };
 
@@ -54,12 +55,19 @@ pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resu
     Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
 }
 
-/// The location in the subtask's progress rows, and what is left to replay. Creates nothing.
-pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Option<Location>, Option<Replay>)> {
-    match resume(conn, target).await? {
-        Some(resume) => Ok((Some(resume.location), replay::load(conn, target).await?)),
-        None => Ok((None, None)),
+/// Whether a start has left something to do that no worker has done.
+pub async fn has_handover(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    let facts = TableName::new(target.meta_schema.clone(), FACT);
+    Ok(exists(conn, &facts).await? && task_fact::handover(conn, target).await?.is_some())
+}
+
+/// Adds the location in the subtask's progress rows, and what is left to replay. Creates nothing.
+pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: &mut Situation) -> Result<()> {
+    if let Some(resume) = resume(conn, target).await? {
+        situation.own = Some(resume.location);
+        situation.replay = task_fact::replay(conn, target).await?;
     }
+    Ok(())
 }
 
 /// Whether the location alone says what is committed. Only then can its GTID set stand for the progress: transactions above the
@@ -67,7 +75,7 @@ pub async fn own_progress(conn: &mut Conn, target: &FenceTarget) -> Result<(Opti
 pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
     Ok(resume.committed_above.is_empty()
         && table_stream::is_empty(conn, target).await?
-        && replay::load(conn, target).await?.is_none_or(|replay| replay.is_passed(&resume.location)))
+        && task_fact::replay(conn, target).await?.is_none_or(|replay| replay.is_passed(&resume.location)))
 }
 
 async fn has_meta_tables(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {

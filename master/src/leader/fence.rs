@@ -82,6 +82,7 @@ pub async fn remove_meta(leading: &LeaderState, subtasks: &[SubtaskConfig], fore
 }
 
 /// Prepares the target so that a subtask which does not exist yet goes on from DM's work. It may be repeated.
+/// Only our own meta tables are written, so DM can still go on.
 pub async fn go_on_from_dm(
     leading: &LeaderState,
     subtask: &SubtaskConfig,
@@ -96,28 +97,18 @@ pub async fn go_on_from_dm(
 }
 
 async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOptions) -> Result<(), Error> {
-    match plan {
-        ImportPlan::CopyAnew { emptied } => {
-            remove_all(target, options).await?;
-            // While DM's record of its load is there, no start copies over these rows.
-            import::discard_load(target, emptied).await?;
-            Ok(checkpoint::tables::remove(target).await?)
-        }
-        ImportPlan::Import(progress) => {
-            remove_all(target, options).await?;
-            match import::write(target, progress).await? {
-                import::ImportOutcome::Imported => Ok(()),
-                import::ImportOutcome::DmRuns => Err(Error::DmCheckpoint {
-                    source_id: target.subtask.source.clone(),
-                    refusal: ImportRefusal::DmRuns,
-                }),
-            }
-        }
-        ImportPlan::Accept { replay, .. } => {
-            take_over(target, options).await?;
-            Ok(import::write_replay(target, replay).await?)
-        }
+    take_over(target, options).await?;
+    // A former owner may have gone on from this checkpoint since the plan was made. Its progress must stay.
+    if let ImportPlan::Import(progress) = plan
+        && !import::is_unchanged(target, progress).await?
+    {
+        return Err(Error::DmCheckpoint { source_id: target.subtask.source.clone(), refusal: ImportRefusal::DmRuns });
     }
+    match plan {
+        ImportPlan::CopyAnew { .. } | ImportPlan::Import(_) => remove_all(target, options).await?,
+        ImportPlan::Accept { .. } => {}
+    }
+    Ok(import::write(target, plan).await?)
 }
 
 /// New epochs that no worker gets.

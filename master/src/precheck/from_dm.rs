@@ -95,8 +95,6 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFl
             plan,
         }));
     }
-    // These cannot be undone, so they come last: DM can still go on if an import fails.
-    plans.sort_by_key(|planned| matches!(planned.plan, ImportPlan::CopyAnew { .. }));
     Ok(plans)
 }
 
@@ -135,8 +133,9 @@ async fn read(subtask: &SubtaskConfig, flags: StartFlags) -> Result<Option<(Stor
     let flush_interval_secs = subtask.sync.checkpoint_flush_interval.as_secs();
     let mut situation =
         Situation { flush_interval_secs, accepts_replay, discards_load, has_start_time, ..Situation::default() };
-    if accepts_replay || plan::is_needed(&stored, &situation) {
-        (situation.own, situation.replay) = source_position::own_progress(&mut conn, &target).await?;
+    situation.has_handover = source_position::has_handover(&mut conn, &target).await?;
+    if !situation.has_handover && (accepts_replay || plan::is_needed(&stored, &situation)) {
+        source_position::add_own_progress(&mut conn, &target, &mut situation).await?;
     }
     let _closed = conn.disconnect().await;
     Ok(plan::is_needed(&stored, &situation).then_some((stored, situation)))

@@ -35,6 +35,7 @@ async fn from_dm() {
     bench.create_source("src").await.expect("create a source");
     cases.run("the way back, and here again", Box::pin(way_back::between_two_alters(&bench))).await;
     cases.run("DM runs at the same time", Box::pin(way_back::dm_runs_too(&bench))).await;
+    cases.run("DM goes on before the worker does", Box::pin(way_back::dm_goes_on_first(&bench))).await;
     cases.run("a killed DM, by GTID", Box::pin(way_back::killed_dm(&bench))).await;
     cases.run("the way back with changes that wait", Box::pin(way_back::waiting_changes(&bench))).await;
     cases.run("incomplete GTIDs of DM", Box::pin(way_back::incomplete_gtids(&bench))).await;
@@ -50,17 +51,28 @@ async fn from_dm() {
     cases.run("binlog-schema", Box::pin(binlog_schema::tells_what_rows_mean(&bench))).await;
     cases.run("precheck items", Box::pin(precheck::items(&bench))).await;
     cases.run("precheck of binlog_db", Box::pin(precheck::binlog_db(&bench))).await;
-    Box::pin(recorded::all(&mut cases, &bench, &bench.target)).await;
     cases.end();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recorded_states() -> anyhow::Result<()> {
+    let mut cases = Cases::begin("from DM");
+    let mut bench =
+        Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let target = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    Box::pin(recorded::all(&mut cases, &mut bench, &target)).await;
+    cases.end();
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recorded_states_on_tidb() -> anyhow::Result<()> {
     dm_tests::require_tidb!();
     let mut cases = Cases::begin("from DM, into TiDB");
-    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let mut bench =
+        Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     let target = Server::start(Version::TIDB, ServerOptions::default()).await?;
-    Box::pin(recorded::all(&mut cases, &bench, &target)).await;
+    Box::pin(recorded::all(&mut cases, &mut bench, &target)).await;
     cases.end();
     Ok(())
 }

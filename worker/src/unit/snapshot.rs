@@ -6,6 +6,7 @@
 //! so that a new owner continues from there. The rules about chunks, texts and skipped changes are in dm-sync-core.
 
 mod copy;
+mod dm_load;
 pub mod error;
 mod identity;
 mod options;
@@ -172,7 +173,7 @@ impl<'a> SnapshotRun<'a> {
         self.finish().await
     }
 
-    /// Loads what an earlier owner has stored.
+    /// Loads what an earlier owner has stored, and discards what DM has loaded.
     async fn load_stored(&mut self) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -180,6 +181,7 @@ impl<'a> SnapshotRun<'a> {
         let stored = structure::load(&mut conn, target).await?;
         let facts = task_fact::load(&mut conn, target).await?;
         self.has_away_tables = !table_stream::is_empty(&mut conn, target).await?;
+        Box::pin(self.discard_dm_load(&mut conn)).await?;
         // If the connection does not close, the server ends it.
         let _ = conn.disconnect().await;
         *locked(&self.ledger) = Ledger::new(chunks);

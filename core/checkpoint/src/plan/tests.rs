@@ -82,6 +82,16 @@ fn a_gtid_set_that_lacks_earlier_transactions_is_refused() {
 }
 
 #[test]
+fn a_start_that_has_ended_half_way_is_planned_anew() {
+    let again = |stored: &StoredCheckpoint| {
+        outcome(stored, |it| (it.has_handover, it.filled) = (true, [TableName::new("s", "t")].into()))
+    };
+    assert_eq!(again(&left(Some(300))), "until 300");
+    assert_eq!(again(&StoredCheckpoint { load: Some(LoadProgress::Running), ..StoredCheckpoint::default() }), "60564");
+    assert_eq!(again(&StoredCheckpoint::default()), "60565");
+}
+
+#[test]
 fn our_own_copy_is_never_imported() {
     let mut stored = left(None);
     stored.global.as_mut().unwrap().writer = LastWriter::parse(&LastWriter::Ours(Epoch(u64::MAX)).to_table_info());

@@ -7,8 +7,9 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 use crate::{
     Error, Result,
     fence::{
-        FenceTarget,
+        FenceTarget, SqlWrite,
         row::{self, Lock, column},
+        task_fact::{self, Fact},
     },
     text::literal,
 };
@@ -124,14 +125,23 @@ pub(super) async fn table_points(conn: &mut Conn, target: &FenceTarget, table_in
 pub async fn remove(target: &FenceTarget) -> Result<()> {
     let mut conn = target.connector().connect().await?;
     execute(&mut conn, "BEGIN").await?;
-    for table in [SYNCER, LOAD, OLD_LOAD, SHARDING, ONLINE_DDL] {
-        if exists(&mut conn, &table.name(target)).await? {
-            execute(&mut conn, &format!("DELETE {}", table.rows(target))).await?;
-        }
+    for statement in removal(&mut conn, target).await? {
+        conn.query_drop(statement.sql).await.map_err(Error::query("delete DM's checkpoint"))?;
     }
     execute(&mut conn, "COMMIT").await?;
     let _closed = conn.disconnect().await;
     Ok(())
+}
+
+/// The statements of [`remove`].
+pub async fn removal(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SqlWrite>> {
+    let mut statements = Vec::new();
+    for table in [SYNCER, LOAD, OLD_LOAD, SHARDING, ONLINE_DDL] {
+        if exists(conn, &table.name(target)).await? {
+            statements.push(SqlWrite::new(format!("DELETE {}", table.rows(target))));
+        }
+    }
+    Ok(statements)
 }
 
 /// File, offset and GTID set, from the column `first` on.
@@ -153,6 +163,10 @@ fn text(row: &Row, at: usize) -> Result<String> {
 
 pub(super) async fn select(conn: &mut Conn, sql: String) -> Result<Vec<Row>> {
     conn.query(sql).await.map_err(Error::query("read DM's checkpoint"))
+}
+
+pub(super) async fn store(conn: &mut Conn, target: &FenceTarget, fact: &Fact) -> Result<()> {
+    conn.query_drop(task_fact::put(target, fact).sql).await.map_err(Error::query("store a fact about the subtask"))
 }
 
 pub(super) async fn execute(conn: &mut Conn, sql: &str) -> Result<()> {

@@ -15,10 +15,7 @@ use dm_model::{Location, TableName};
 use mysql_async::Conn;
 use sha2::{Digest, Sha256};
 
-use super::{
-    replay,
-    tables::{SYNCER, execute, exists, global_point, select, table_points},
-};
+use super::tables::{SYNCER, execute, exists, global_point, select, store, table_points};
 use crate::{
     Result,
     fence::{
@@ -26,6 +23,7 @@ use crate::{
         row::{self, Lock, RowColumns, Which},
         structure::{self, StructureRow},
         tables::PREPARED,
+        task_fact::{self, Fact},
     },
     text::literal,
 };
@@ -52,7 +50,7 @@ pub enum TrailingCopyOutcome {
     Written,
     /// There is a later owner, or nothing from which DM could go on.
     Skipped,
-    /// DM has written the checkpoint last. It is left alone.
+    /// DM has changed the checkpoint since we have imported or written it. It is left alone.
     DmRuns,
 }
 
@@ -89,16 +87,21 @@ async fn write_rows(
     );
     execute(conn, &reserve).await?;
     let before = global_point(conn, target, Lock::ForUpdate).await?;
-    match before.as_ref().map(|global| global.writer) {
-        Some(LastWriter::Dm) => return Ok(TrailingCopyOutcome::DmRuns),
-        Some(LastWriter::Ours(epoch)) if epoch > target.epoch => return Ok(TrailingCopyOutcome::Skipped),
-        Some(LastWriter::Ours(_)) | None => {}
+    let handover = task_fact::handover(conn, target).await?;
+    match (&handover, before.as_ref().map(|global| global.writer)) {
+        (Some(handover), _) if handover.fits(before.as_ref()) => {}
+        (Some(_), _) | (None, Some(LastWriter::Dm)) => return Ok(TrailingCopyOutcome::DmRuns),
+        (None, Some(LastWriter::Ours(epoch))) if epoch > target.epoch => return Ok(TrailingCopyOutcome::Skipped),
+        (None, Some(LastWriter::Ours(_)) | None) => {}
     }
     let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     let is_ours = rows.iter().all(|row| row.epoch == target.epoch);
     let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else {
         return Ok(TrailingCopyOutcome::Skipped);
     };
+    if handover.is_some() {
+        store(conn, target, &Fact::Handover(None)).await?;
+    }
     let mut is_ready = is_past_copy(&resume) && u32::try_from(resume.location.position.offset).is_ok();
     // DM would go on after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
@@ -106,9 +109,9 @@ async fn write_rows(
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
     let structures = structure::load(conn, target).await?;
     is_ready &= !has_undecided_xa(conn, target).await? && !has_ghost(&structures, &resume);
-    match replay::load(conn, target).await? {
+    match task_fact::replay(conn, target).await? {
         Some(replay) if has_all_tables && replay.is_passed(&resume.location) => {
-            execute(conn, &replay::clear_sql(target)).await?
+            store(conn, target, &Fact::Replay(None)).await?;
         }
         Some(_) => is_ready = false,
         None => {}

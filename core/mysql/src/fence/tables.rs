@@ -82,6 +82,7 @@ const COLUMNS: [(&str, &str); 10] = [
   binlog_file VARCHAR(255), binlog_file_created BIGINT, binlog_file_server VARCHAR(255),
   table_command VARCHAR(64),
   unseen_tables LONGTEXT,
+  handover LONGTEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -112,12 +113,14 @@ const COLUMNS: [(&str, &str); 10] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 5] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 7] = [
     (SESSION, "alias", "VARCHAR(64)"),
     (INTENT, "job_floor", "BIGINT UNSIGNED"),
     (INTENT, "sender", "VARCHAR(300)"),
     (FACT, "table_command", "VARCHAR(64)"),
     (FACT, "unseen_tables", "LONGTEXT"),
+    (FACT, "replay", "MEDIUMTEXT"),
+    (FACT, "handover", "LONGTEXT"),
 ];
 
 /// Creates the schema and missing tables.

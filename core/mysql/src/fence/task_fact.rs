@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use dm_checkpoint::{handover::Handover, replay::Replay};
 use dm_model::TableName;
 use mysql_async::{Conn, Row, prelude::Queryable};
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     FenceTarget, SqlWrite,
@@ -57,6 +59,9 @@ pub enum Fact {
         created: u64,
         id: u64,
     },
+    /// Changes that DM may have written already.
+    Replay(Option<Replay>),
+    Handover(Option<Handover>),
 }
 
 /// Stores a fact.
@@ -66,6 +71,8 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::StartTime(text) => vec![("start_time", literal_or_null(text.as_deref()))],
         Fact::TableCommand { created, id } => vec![("table_command", literal(&format!("{created} {id}")))],
         Fact::UnseenTables(tables) => vec![("unseen_tables", json_literal(tables))],
+        Fact::Replay(replay) => vec![("replay", json_or_null(replay.as_ref()))],
+        Fact::Handover(handover) => vec![("handover", json_or_null(handover.as_ref()))],
         Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
@@ -83,6 +90,10 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         values.join(", "),
         set.join(", ")
     ))
+}
+
+fn json_or_null(value: Option<&impl Serialize>) -> String {
+    value.map_or_else(|| "NULL".to_owned(), json_literal)
 }
 
 /// What is stored about the subtask; nothing where the tables do not exist yet.
@@ -130,4 +141,25 @@ pub async fn last_table_command(conn: &mut Conn, target: &FenceTarget, created: 
     let text: Option<Option<String>> =
         conn.query_first(sql).await.map_err(crate::Error::query("read the last command for a table"))?;
     Ok(text.flatten().and_then(|text| text.strip_prefix(&format!("{created} "))?.parse().ok()))
+}
+
+/// [`Fact::Replay`]. The meta tables must exist.
+pub async fn replay(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Replay>> {
+    json(conn, target, "replay").await
+}
+
+/// [`Fact::Handover`]. The meta tables must exist.
+pub async fn handover(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Handover>> {
+    json(conn, target, "handover").await
+}
+
+/// Meta tables of earlier versions lack the column until the next takeover.
+async fn json<T: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget, name: &'static str) -> Result<Option<T>> {
+    let sql = format!("SELECT * FROM {} WHERE {}", target.table(tables::FACT), target.condition());
+    let row: Option<Row> =
+        conn.query_first(sql).await.map_err(crate::Error::query("read the facts about the subtask"))?;
+    let Some(row) = row else { return Ok(None) };
+    let Some(at) = row.columns_ref().iter().position(|column| column.name_str() == name) else { return Ok(None) };
+    let text: Option<String> = column(&row, tables::FACT, at, name)?;
+    text.map(|_| json_column(&row, tables::FACT, at, name)).transpose()
 }

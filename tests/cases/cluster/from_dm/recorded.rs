@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use dm_mysql::fence::ensure_meta_tables;
 use dm_tests::{Server, ServerKind, ServerOptions, contents, wait};
+use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use crate::{
@@ -20,13 +21,13 @@ const SIDES: [&str; 2] = ["north", "south"];
 const CHECKPOINT: &str = "dm_meta.harbour_syncer_checkpoint";
 
 struct Harbour<'a> {
-    bench: &'a Bench,
+    bench: &'a mut Bench,
     target: &'a Server,
     sources: [Server; 2],
     recordings: PathBuf,
 }
 
-pub(super) async fn all(cases: &mut Cases, bench: &Bench, target: &Server) {
+pub(super) async fn all(cases: &mut Cases, bench: &mut Bench, target: &Server) {
     let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/dm-checkpoint");
     if !recordings.is_dir() {
         println!("skipped: the recorded states of DM: there is no {}", recordings.display());
@@ -90,7 +91,7 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     says(&harbour.refusal(&task, 60563).await?, &["port_north._ships_gho", "delete the rows", "_onlineddl"])?;
     harbour.target.execute(&["DELETE FROM dm_meta.harbour_onlineddl WHERE ghost_table = '_ships_gho'"]).await?;
     says(&dmctl.ok(&["check-task", &task]).await?["msg"], &["000001, 3503", "000001, 9177"])?;
-    end_half_way(harbour, &task).await?;
+    end_half_way(harbour, &["start-task", &task]).await?;
     dmctl.json(&["start-task", &task]).await?;
     // DM's place, from its `query-status.json`
     says(&harbour.error("north").await?, &["1054", "`free`", "berths", "000001, 6393", "000001, 6436"])?;
@@ -105,22 +106,58 @@ async fn exit(harbour: &mut Harbour<'_>) -> Result<()> {
     says(&harbour.error("north").await?, &["1062"])
 }
 
-/// The start imports the north's checkpoint, and fails at the south. All that DM reads stays as it was.
-async fn end_half_way(harbour: &Harbour<'_>, task: &str) -> Result<()> {
-    let of_dm = format!(
-        "SELECT id, cp_schema, cp_table, binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, exit_safe_binlog_pos, \
-         exit_safe_binlog_gtid, IF(is_global, NULL, table_info) FROM {CHECKPOINT} ORDER BY 1, 2, 3"
-    );
-    let before = rows(harbour.target, &of_dm).await?;
-    ensure_meta_tables(&mut harbour.target.connect().await?, "dm_meta").await?;
-    let foreign = "INSERT INTO dm_meta.dm_applier_progress (task, source, stream, applier, cluster_id, epoch, row_version, \
-                   low_watermark, committed_above) VALUES ('harbour', 'harbour-south', 0, 0, 'another', 1, 1, 0, '')";
-    harbour.target.execute(&[foreign]).await?;
-    refused(&harbour.bench.dmctl().json(&["start-task", task]).await?, 60001)?;
-    let imported = "SELECT MAX(low_watermark_off) FROM dm_meta.dm_applier_progress WHERE source = 'harbour-north'";
-    ensure!(harbour.target.number(imported).await? == 3503);
-    ensure!(rows(harbour.target, &of_dm).await? == before, "DM's checkpoint has changed");
-    harbour.target.execute(&["DELETE FROM dm_meta.dm_applier_progress WHERE cluster_id = 'another'"]).await
+/// The start has prepared the north, and ends in each possible way. DM's tables and the rows stay as they were.
+async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
+    let (dmctl, target, before) = (harbour.bench.dmctl(), harbour.target, harbour.of_dm().await?);
+    let south = |cluster: &str| {
+        format!(
+            "INSERT INTO dm_meta.dm_applier_progress (task, source, stream, applier, cluster_id, epoch, row_version, \
+             low_watermark, committed_above) VALUES ('harbour', 'harbour-south', 0, 0, '{cluster}', 1, 1, 0, '')"
+        )
+    };
+    let until_prepared = async || {
+        let sql = "SELECT COUNT(handover) FROM dm_meta.dm_task_fact WHERE source = 'harbour-north'";
+        wait::until("the north", SOON, || async { Ok((target.number(sql).await? == 1).then_some(())) }).await
+    };
+    ensure_meta_tables(&mut target.connect().await?, "dm_meta").await?;
+    target.execute(&[&south("another")]).await?;
+    refused(&dmctl.json(start).await?, 60001)?;
+    until_prepared().await?;
+    ensure!(harbour.of_dm().await? == before, "an error at the south has changed what DM has left");
+    target.execute(&["DELETE FROM dm_meta.dm_applier_progress WHERE cluster_id = 'another'"]).await?;
+
+    // The start waits for this row of the south.
+    let hold = async || {
+        target.execute(&["DELETE FROM dm_meta.dm_task_fact"]).await?;
+        let mut holder = target.root().await?;
+        holder.query_drop("BEGIN").await?;
+        holder.query_drop(format!("SELECT 1 FROM {CHECKPOINT} WHERE id = 'harbour-south' FOR UPDATE")).await?;
+        anyhow::Ok(holder)
+    };
+    let holder = hold().await?;
+    let remove_source = async {
+        until_prepared().await?;
+        dmctl.ok(&["operate-source", "stop", "harbour-north"]).await?;
+        anyhow::Ok(holder.disconnect().await?)
+    };
+    let (answer, ()) = tokio::try_join!(dmctl.json(start), remove_source)?;
+    says(&answer, &[r#""result":false"#, "class=scheduler", "harbour-north"])?;
+    ensure!(harbour.of_dm().await? == before, "a refused proposal has changed what DM has left");
+    dmctl.ok(&["operate-source", "create", &harbour.source_file("north")]).await?;
+
+    let holder = hold().await?;
+    let cluster = &mut harbour.bench.cluster;
+    let kill = async {
+        until_prepared().await?;
+        cluster.process("master1")?.kill()
+    };
+    let (output, ()) = tokio::try_join!(dmctl.run(start), kill)?;
+    ensure!(output.code == Some(1), "{output:?}");
+    holder.disconnect().await?;
+    cluster.start_master("master1")?;
+    cluster.wait_leader(SOON).await?;
+    ensure!(harbour.of_dm().await? == before, "a killed master has changed what DM has left");
+    Ok(())
 }
 
 /// One source is half loaded, the other replicates.
@@ -129,6 +166,9 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
     says(&harbour.refusal(&task, 60564).await?, &["harbour-north", "half done", "`visits`", "--discard-load"])?;
     // a row that the source has deleted since DM's dump
     harbour.target.execute(&["INSERT INTO port_north.ships (id, name) VALUES (9999, 'gone')"]).await?;
+    end_half_way(harbour, &["start-task", "--discard-load", &task]).await?;
+    // What these starts were allowed to do does not count for another.
+    harbour.refusal(&task, 60564).await?;
     for command in ["check-task", "start-task"] {
         ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 602);
         let answer = dmctl.ok(&[command, "--discard-load", &task]).await?;
@@ -142,7 +182,7 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
         harbour.target.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE source LIKE '%south'").await? == 0
     );
     // DM went by position, and the task goes on by GTIDs.
-    let south = fs::read_to_string(harbour.bench.folder().join("harbour-source.yaml"))?;
+    let south = fs::read_to_string(harbour.source_file("south"))?;
     let south = harbour.bench.file("harbour-source.yaml", &south.replace("enable-gtid: false", "enable-gtid: true"))?;
     dmctl.ok(&["operate-source", "update", &south]).await?;
     super::updates::until_all_gtids(&harbour.sources[1], harbour.target, "harbour", "harbour-south").await
@@ -215,7 +255,7 @@ impl Harbour<'_> {
             fs::write(source.dir().join("data/mysql-bin.000001"), binlog)?;
             source.start_again().await?;
             let text = read(&format!("{id}.yaml"))?.replace(&format!("host: {id}"), "host: 127.0.0.1");
-            let file = self.bench.file("harbour-source.yaml", &text.replace("3306", &source.port().to_string()))?;
+            let file = self.bench.file(&format!("{id}.yaml"), &text.replace("3306", &source.port().to_string()))?;
             dmctl.ok(&["operate-source", "create", &file]).await?;
         }
         for schema in ["dm_meta", "port_north", "port_south"] {
@@ -224,6 +264,21 @@ impl Harbour<'_> {
         self.target.execute(&[&read("target.sql")?, &read("meta.sql")?]).await?;
         let text = read("task.yaml")?.replace("host: target", "host: 127.0.0.1");
         self.bench.file("harbour.yaml", &text.replace("4000", &self.target.port().to_string()))
+    }
+
+    fn source_file(&self, side: &str) -> String {
+        self.bench.folder().join(format!("harbour-{side}.yaml")).display().to_string()
+    }
+
+    /// All rows of DM's meta tables and of the migrated tables.
+    async fn of_dm(&self) -> Result<Vec<String>> {
+        let tables = "SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables \
+                      WHERE table_schema LIKE 'port%' OR (table_schema = 'dm_meta' AND table_name LIKE 'harbour%') ORDER BY 1";
+        let mut all = rows(self.target, tables).await?;
+        for table in all.clone() {
+            all.extend(rows(self.target, &format!("SELECT * FROM {table} ORDER BY 1, 2")).await?);
+        }
+        Ok(all)
     }
 
     async fn meta(&self) -> Result<Vec<String>> {

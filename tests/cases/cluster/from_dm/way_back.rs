@@ -80,6 +80,31 @@ pub(super) async fn dm_runs_too(bench: &Bench) -> Result<()> {
     dmctl.ok(&["stop-task", "twice"]).await.map(drop)
 }
 
+/// DM changes its checkpoint after the start has read it, and before the worker does.
+pub(super) async fn dm_goes_on_first(bench: &Bench) -> Result<()> {
+    let (task, dmctl) = (start(bench, "first").await?, bench.dmctl());
+    dmctl.ok(&["stop-task", "first"]).await?;
+    write_as_dm(bench, "first", "").await?;
+    bench.add_rows("first", 10, 1).await?;
+    let resumed = "CREATE TRIGGER dm_meta.resumed AFTER INSERT ON dm_meta.dm_task_fact FOR EACH ROW \
+                   UPDATE dm_meta.first_syncer_checkpoint SET exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
+    bench.target.execute_as_root(&[resumed]).await?;
+    dmctl.json(&["start-task", &task]).await?;
+    let error = bench.wait_error("first").await;
+    bench.target.execute_as_root(&["DROP TRIGGER dm_meta.resumed"]).await?;
+    says(&error?, &["60560"])?;
+    ensure!(bench.count_at_target("first").await? == 3);
+    ensure!(
+        bench.target.text("SELECT table_info FROM dm_meta.first_syncer_checkpoint WHERE is_global").await? == "null"
+    );
+    dmctl.ok(&["stop-task", "first"]).await?;
+    bench.at_target(&["DROP TABLE dm_meta.first_syncer_checkpoint"]).await?;
+    refused(&dmctl.json(&["start-task", &task]).await?, 60565)?;
+    dmctl.ok(&["start-task", "--remove-meta", &task]).await?;
+    bench.same_rows("first").await?;
+    dmctl.ok(&["stop-task", "first"]).await.map(drop)
+}
+
 /// DM has written rows and swapped two tables after its checkpoint.
 pub(super) async fn killed_dm(bench: &Bench) -> Result<()> {
     let (task, dmctl) = (start(bench, "killed").await?, bench.dmctl());

@@ -13,7 +13,6 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
-    checkpoint::replay,
     fence::{
         SqlWrite,
         outcome::OWNERSHIP_ENDED,
@@ -100,7 +99,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let mut structures = structures::load(&mut conn, target).await?;
     let facts = task_fact::load(&mut conn, target).await?;
-    let mut replay = replay::load(&mut conn, target).await?;
+    let mut replay = task_fact::replay(&mut conn, target).await?;
     let stored = prepared_xa::load(&mut conn, target).await?;
     let mut away = structures::load_tables(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
@@ -132,7 +131,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         && let Some(row) = rows.first_mut()
     {
         let progress = unchanged(row);
-        write(ownership, row, progress, &[SqlWrite::new(replay::clear_sql(target))]).await?;
+        write(ownership, row, progress, &[task_fact::put(target, &Fact::Replay(None))]).await?;
     }
     persist(ownership, &mut rows, first, facts.start_time.is_some()).await?;
     let mut resume = resume(&rows, StreamId::MAIN).unwrap_or_else(|| ownership.takeover.taken.resume.clone());

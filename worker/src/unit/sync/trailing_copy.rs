@@ -40,6 +40,7 @@ pub(super) struct TrailingCopy {
 
 impl TrailingCopy {
     /// Must succeed before the first row is written: it removes the exit point, which tells DM that nothing follows.
+    /// After a takeover from DM, this is our first write to its tables.
     pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, EarlyEnd> {
         let interval = ownership.config.sync.checkpoint_flush_interval;
         let copy = Self { target: Arc::clone(&ownership.target), timeline, interval };

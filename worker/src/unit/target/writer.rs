@@ -105,6 +105,13 @@ impl Writer {
         self.ddl_piece(&self.repeatable(target, statement), None, &|_| {}).await
     }
 
+    /// As [`ddl`](Self::ddl). Foreign keys of other tables do not prevent it.
+    pub async fn truncate(&mut self, target: &TableName) -> Result<(), WriteRefusal> {
+        let mut piece = self.repeatable(target, format!("TRUNCATE TABLE {target}"));
+        piece.settings.variables.push(("foreign_key_checks".to_owned(), "0".to_owned()));
+        self.ddl_piece(&piece, None, &|_| {}).await
+    }
+
     /// Ends such a statement of an earlier writer, if it still runs.
     pub async fn end_ddl(&mut self, sent: &Intent) -> Result<(), WriteRefusal> {
         let piece = self.repeatable(&sent.target, sent.statement.clone());

@@ -1,0 +1,59 @@
+//! What a start leaves for the subtask's worker to do in DM's tables.
+//!
+//! A start writes only our own meta tables, so DM can go on wherever the start ends. The worker does the rest before its first
+//! row, and only if DM has not gone on since.
+
+use std::collections::BTreeSet;
+
+use dm_model::{BinlogPosition, TableName};
+use serde::{Deserialize, Serialize};
+
+use crate::stored::{GlobalPoint, LastWriter};
+
+/// Stored with the subtask's progress until the worker has done it. So long, that progress is only a copy of DM's.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Handover {
+    /// Our progress was made from this checkpoint. It becomes our trailing copy.
+    Checkpoint { position: BinlogPosition, exit: Option<BinlogPosition> },
+    /// These target tables are emptied, and DM's record of its load is deleted.
+    Load { emptied: BTreeSet<TableName> },
+}
+
+impl Handover {
+    pub fn of(global: &GlobalPoint) -> Self {
+        let exit = global.exit.as_ref().map(|exit| exit.position.clone());
+        Self::Checkpoint { position: global.location.position.clone(), exit }
+    }
+
+    /// Whether the global row of the checkpoint is still as the start has found it.
+    pub fn fits(&self, global: Option<&GlobalPoint>) -> bool {
+        match self {
+            Self::Checkpoint { .. } => global.is_some_and(|now| now.writer == LastWriter::Dm && Self::of(now) == *self),
+            Self::Load { .. } => global.is_none(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::{Epoch, Location};
+
+    use super::*;
+
+    #[test]
+    fn it_fits_only_while_dm_has_not_gone_on() {
+        let at = |offset| Location::new(BinlogPosition::new("b.000001", offset), None);
+        let found = GlobalPoint { location: at(100), exit: Some(at(200)), writer: LastWriter::Dm };
+        let (checkpoint, load) = (Handover::of(&found), Handover::Load { emptied: BTreeSet::new() });
+        assert!(checkpoint.fits(Some(&found)) && !checkpoint.fits(None));
+        assert!(load.fits(None) && !load.fits(Some(&found)));
+        for now in [
+            GlobalPoint { location: at(150), ..found.clone() },
+            GlobalPoint { exit: None, ..found.clone() },
+            GlobalPoint { writer: LastWriter::Ours(Epoch(1)), ..found },
+        ] {
+            assert!(!checkpoint.fits(Some(&now)), "{now:?}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Discards the load that DM has left, if the start has planned that.
+//!
+//! The tables are emptied first: while DM's record of its load is there, no start copies over their rows. A new owner repeats
+//! everything until that record is deleted.
+
+use std::collections::BTreeSet;
+
+use dm_checkpoint::{handover::Handover, plan::ImportRefusal};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::{
+    checkpoint::tables,
+    fence::{
+        SqlWrite,
+        task_fact::{self, Fact},
+    },
+};
+use mysql_async::Conn;
+use tracing::warn;
+
+use super::SnapshotRun;
+use crate::unit::{
+    end::{EarlyEnd, Failure},
+    target::writer::{WriteRefusal, Writer},
+};
+
+impl SnapshotRun<'_> {
+    pub(super) async fn discard_dm_load(&mut self, conn: &mut Conn) -> Result<(), EarlyEnd> {
+        let target = &self.ownership.target;
+        let Some(handover) = task_fact::handover(conn, target).await? else { return Ok(()) };
+        let Handover::Load { emptied } = &handover else { return Ok(()) };
+        if self.ownership.config.mode.has_sync() && !handover.fits(tables::read_global(conn, target).await?.as_ref()) {
+            return Err(Failure::new(Report::of(&ImportRefusal::DmRuns, Retry::Never)).into());
+        }
+        let mut last = tables::removal(conn, target).await?;
+        last.push(task_fact::put(target, &Fact::Handover(None)));
+        let mut writer = self.writer(0)?;
+        let discarded = discard(&mut writer, emptied, &last).await;
+        self.park(writer).await;
+        discarded.map_err(WriteRefusal::into_early_end)
+    }
+}
+
+async fn discard(writer: &mut Writer, tables: &BTreeSet<TableName>, last: &[SqlWrite]) -> Result<(), WriteRefusal> {
+    for table in tables {
+        warn!(%table, "emptying a table into which DM has loaded");
+        writer.truncate(table).await?;
+    }
+    writer.write(last).await.map(drop)
+}
