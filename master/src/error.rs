@@ -70,6 +70,8 @@ pub enum Error {
     },
     #[error("cannot take source {source_id} over from DM: {refusal}")]
     DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::ImportRefusal },
+    #[error("the plan for the takeover from DM is not the one that was shown; nothing was written")]
+    PlanNotShown,
     #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
     PasswordKey { key: &'static str },
     #[error("the password in `{key}` is encrypted, and these dm-workers do not have the masters' key: {workers}")]
@@ -155,6 +157,9 @@ impl Coded for Error {
             Self::Transfer(error) => error.code(),
             Self::Database(error) => error.code(),
             Self::DmCheckpoint { refusal, .. } => refusal.code(),
+            Self::PlanNotShown => {
+                master(60665, Level::Medium, "Please make sure that DM does not run the task, and repeat the command.")
+            }
             Self::Structure { .. } => master(60569, Level::Medium, "Please correct this and repeat the command."),
             Self::Lock(error) => error.code(),
             Self::LockUnknown { .. } => {
@@ -323,6 +328,7 @@ impl Error {
             | Self::Unchangeable { .. }
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }
+            | Self::PlanNotShown
             | Self::PasswordKey { .. }
             | Self::WorkerKey { .. }
             | Self::OtherServer { .. }

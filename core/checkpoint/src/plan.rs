@@ -241,9 +241,9 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
         import.notes.push("No change is repeated.".to_owned());
         return Ok(import);
     }
-    import
-        .notes
-        .push(format!("Changes up to [{}] are written in safe mode, as DM may have written them.", replay.until));
+    // The source's end is not named, because it moves between showing the plan and carrying it out.
+    let until = global.exit.as_ref().map_or("the end of the source's binlog".to_owned(), |exit| format!("[{exit}]"));
+    import.notes.push(format!("Changes up to {until} are written in safe mode, as DM may have written them."));
     if !situation.merged.is_empty() {
         let tables = list(&situation.merged);
         if !replay.is_accepted {

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, connect, rpc, start_task};
 use crate::{app::Globals, files, out};
 
 const SOURCES: &str = "sources";
@@ -53,7 +53,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         out::line(&format!("{path}: {}", if response.result { "created" } else { "exists already" }));
     }
     for (path, task) in tasks {
-        let response = rpc(client.start_task(StartTaskRequest { task, ..Default::default() }).await)?;
+        let response = start_task::start(&client, &path, StartTaskRequest { task, ..Default::default() }).await?;
         if response.msg.starts_with(TASK_EXISTS) {
             out::line(&format!("{path}: exists already"));
             continue;

@@ -158,6 +158,10 @@ async fn try_start(
     };
     let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
     let mut msg = from_dm::text(&plans);
+    if request.shown_plan.is_some_and(|shown| shown != msg) {
+        let refusal = Error::PlanNotShown.text();
+        return Ok(pb::StartTaskResponse { result: false, msg: refusal, sources: Vec::new(), check_result: msg });
+    }
     if !request.remove_meta && plans.is_empty() {
         msg += &uncopied(&parsed.subtasks, &new).await;
     }

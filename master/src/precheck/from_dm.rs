@@ -39,9 +39,10 @@ pub struct Planned {
     pub plan: ImportPlan,
 }
 
-/// What was found and what will be done, for the user.
+/// What was found and what will be done, for the user: one line for each subtask. It stays the same while DM's tables do, also if
+/// the source is written.
 pub fn text(plans: &[Planned]) -> String {
-    let line = |it: &Planned| format!("Task {}, source {}: {} ", it.subtask.id.task, it.subtask.id.source, it.plan);
+    let line = |it: &Planned| format!("Task {}, source {}: {}\n", it.subtask.id.task, it.subtask.id.source, it.plan);
     plans.iter().map(line).collect()
 }
 

@@ -30,6 +30,14 @@ pub struct Output {
     pub stderr: String,
 }
 
+impl Output {
+    /// # Errors
+    /// Standard output is not one JSON answer.
+    pub fn answer(&self) -> Result<Value> {
+        parse(&self.stdout).with_context(|| format!("no JSON: {self:?}"))
+    }
+}
+
 impl Dmctl {
     pub fn new(masters: Vec<String>, folder: PathBuf) -> Self {
         Self { masters, flags: Vec::new(), folder }

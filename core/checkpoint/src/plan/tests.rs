@@ -92,6 +92,15 @@ fn a_start_that_has_ended_half_way_is_planned_anew() {
 }
 
 #[test]
+fn the_words_stay_the_same_while_the_source_is_written() {
+    let words = |end| {
+        let situation = Situation { source_end: at(end), ..Situation::default() };
+        decide(&left(None), &situation).unwrap().unwrap().to_string()
+    };
+    assert_eq!(words(900), words(901));
+}
+
+#[test]
 fn our_own_copy_is_never_imported() {
     let mut stored = left(None);
     stored.global.as_mut().unwrap().writer = LastWriter::parse(&LastWriter::Ours(Epoch(u64::MAX)).to_table_info());

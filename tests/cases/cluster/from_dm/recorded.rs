@@ -8,12 +8,13 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use dm_mysql::fence::ensure_meta_tables;
+use dm_proto::pb::{StartTaskRequest, master_client::MasterClient};
 use dm_tests::{Server, ServerKind, ServerOptions, contents, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use crate::{
-    fixture::{Bench, SOON, refused, rows, says},
+    fixture::{Bench, SOON, has_code, refused, rows, says},
     runner::Cases,
 };
 
@@ -49,7 +50,16 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
     let (meta, of_dm) = (harbour.meta().await?, rows(harbour.target, &structures).await?);
     let checked = dmctl.ok(&["check-task", &task]).await?;
     ensure!(harbour.meta().await? == meta, "check-task has written");
-    for answer in [checked, dmctl.json(&["start-task", &task]).await?] {
+    let mut master = MasterClient::connect(format!("http://{}", harbour.bench.cluster.master_addr("master1")?)).await?;
+    let mut request =
+        StartTaskRequest { task: fs::read_to_string(&task)?, shown_plan: Some(String::new()), ..Default::default() };
+    let plan = master.start_task(request.clone()).await?.into_inner().check_result;
+    request.shown_plan = Some(plan.replace("3944", "3503"));
+    has_code(&master.start_task(request).await?.into_inner().msg, 60665)?;
+    ensure!(harbour.meta().await? == meta, "a plan that was not shown was carried out");
+    let output = dmctl.run(&["start-task", &task]).await?;
+    ensure!(output.stderr.ends_with(&plan), "{output:?}");
+    for answer in [checked, serde_json::json!({ "msg": plan }), output.answer()?] {
         says(
             &answer["msg"],
             &["harbour-north", "harbour-south", "unit Sync", "000001, 3944", "of 4 tables", "`tides`"],
@@ -152,7 +162,7 @@ async fn end_half_way(harbour: &mut Harbour<'_>, start: &[&str]) -> Result<()> {
         cluster.process("master1")?.kill()
     };
     let (output, ()) = tokio::try_join!(dmctl.run(start), kill)?;
-    ensure!(output.code == Some(1), "{output:?}");
+    ensure!(output.code == Some(1) && output.stderr.contains("harbour-north: DM"), "{output:?}");
     holder.disconnect().await?;
     cluster.start_master("master1")?;
     cluster.wait_leader(SOON).await?;
