@@ -21,8 +21,9 @@ pub mod start_task;
 pub mod status;
 mod table;
 pub mod task;
+pub mod unfinished_copy;
 mod unlock;
-pub mod update_task;
+mod update_task;
 pub mod wait;
 
 use std::{sync::Arc, time::Duration};

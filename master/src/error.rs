@@ -70,6 +70,8 @@ pub enum Error {
     },
     #[error("cannot take source {source_id} over from DM: {refusal}")]
     DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::ImportRefusal },
+    #[error("the full copy of source {source_id} is unfinished, and was begun with other rules: {conflict}")]
+    CopyRules { source_id: SourceId, conflict: dm_config::subtask::copy_rules::CopyConflict },
     #[error("the plan for the takeover from DM is not the one that was shown; nothing was written")]
     PlanNotShown,
     #[error("the password in `{key}` is encrypted, and dm-master has no key that decrypts it")]
@@ -157,6 +159,12 @@ impl Coded for Error {
             Self::Transfer(error) => error.code(),
             Self::Database(error) => error.code(),
             Self::DmCheckpoint { refusal, .. } => refusal.code(),
+            Self::CopyRules { .. } => master(
+                60664,
+                Level::High,
+                "Start with the former rules; when the copy has ended, `config task update` adds tables and changes routes. Or drop \
+                 the copied tables in the target, and start with `--remove-meta`.",
+            ),
             Self::PlanNotShown => {
                 master(60665, Level::Medium, "Please make sure that DM does not run the task, and repeat the command.")
             }
@@ -329,6 +337,7 @@ impl Error {
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }
             | Self::PlanNotShown
+            | Self::CopyRules { .. }
             | Self::PasswordKey { .. }
             | Self::WorkerKey { .. }
             | Self::OtherServer { .. }

@@ -8,7 +8,6 @@ use dm_mysql::{
     fence::{current_structure, table_stream::away_tables},
     inspector::Inspector,
 };
-use dm_rules::online_ddl::{OnlineDdl, TableKind};
 use tokio::time::timeout;
 
 use crate::{error::Error, precheck::gather::meta_tables};
@@ -21,23 +20,14 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
     let entries = listed
         .map_err(|_| Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
-    taken_in(subtask, entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))
+    Ok(subtask.taken_in(entries.into_iter().filter(|entry| entry.is_table()).map(|entry| entry.name))?)
 }
 
 /// The tables that replication still follows. It is behind the source, which may have dropped or renamed some of them.
 pub(crate) async fn followed(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let mut names = taken_in(subtask, stored(subtask).await?)?;
+    let mut names = subtask.taken_in(stored(subtask).await?)?;
     names.extend(away(subtask).await?);
     Ok(names)
-}
-
-fn taken_in(subtask: &SubtaskConfig, names: impl IntoIterator<Item = TableName>) -> Result<BTreeSet<TableName>, Error> {
-    let (rules, patterns) = (subtask.rules()?, &subtask.online_ddl);
-    // The patterns were checked when the task file was read.
-    let tools =
-        OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules).ok().filter(|_| patterns.enabled);
-    let is_real = |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
-    Ok(names.into_iter().filter(|name| rules.block_allow.allows_table(name) && is_real(name)).collect())
 }
 
 /// The tables that the main stream does not replicate at present.

@@ -3,13 +3,17 @@
 //! Combines the settings of the task and of the source. A resolved subtask contains its passwords in plain text.
 //! `Debug` does not show them; whoever serializes it must keep the result out of logs and files.
 
+pub mod copy_rules;
 mod unsupported;
 
-use dm_model::{Flavor, SubtaskId};
+use std::collections::BTreeSet;
+
+use dm_model::{Flavor, SubtaskId, TableName};
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList},
     event_filter::{self, EventFilter},
+    online_ddl::{OnlineDdl, TableKind},
     route::{self, Router},
 };
 use serde::{Deserialize, Serialize};
@@ -136,6 +140,17 @@ impl SubtaskConfig {
                 .map(ExpressionFilter::parse)
                 .collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Those of these source tables that the subtask migrates. Tables of online schema change tools are not among them.
+    pub fn taken_in(&self, names: impl IntoIterator<Item = TableName>) -> Result<BTreeSet<TableName>, Error> {
+        let (rules, patterns) = (self.rules()?, &self.online_ddl);
+        // The patterns were checked when the task file was read.
+        let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules)
+            .ok()
+            .filter(|_| patterns.enabled);
+        let is_real = |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
+        Ok(names.into_iter().filter(|name| rules.block_allow.allows_table(name) && is_real(name)).collect())
     }
 
     /// Settings that this version cannot fulfil. A subtask with refusals must not start.

@@ -1,7 +1,8 @@
 //! Where a subtask stands in its source, according to the meta tables. Only reads, and needs no ownership.
 
 use dm_checkpoint::plan::Situation;
-use dm_fence::{Resume, StreamId};
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_fence::{ChunkRow, Resume, StreamId};
 use dm_model::{GtidSet, TableName};
 use mysql_async::Conn;
 
@@ -55,10 +56,21 @@ pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resu
     Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
 }
 
+/// The rules and the plan of a full copy after which replication has not begun.
+pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<(CopyRules, Vec<ChunkRow>)>> {
+    if !has_facts(conn, target).await? {
+        return Ok(None);
+    }
+    let Some(rules) = task_fact::copy_rules(conn, target).await? else { return Ok(None) };
+    if resume(conn, target).await?.is_some() {
+        return Ok(None);
+    }
+    Ok(Some((rules, chunk::load(conn, target).await?)))
+}
+
 /// Whether a start has left something to do that no worker has done.
 pub async fn has_handover(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
-    let facts = TableName::new(target.meta_schema.clone(), FACT);
-    Ok(exists(conn, &facts).await? && task_fact::handover(conn, target).await?.is_some())
+    Ok(has_facts(conn, target).await? && task_fact::handover(conn, target).await?.is_some())
 }
 
 /// Adds the location in the subtask's progress rows, and what is left to replay. Creates nothing.
@@ -80,4 +92,8 @@ pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Res
 
 async fn has_meta_tables(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
     exists(conn, &TableName::new(target.meta_schema.clone(), PROGRESS)).await
+}
+
+async fn has_facts(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    exists(conn, &TableName::new(target.meta_schema.clone(), FACT)).await
 }

@@ -20,7 +20,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    StateView, password,
+    StateView, password, unfinished_copy,
     wait::{self, Goal},
 };
 use crate::{
@@ -99,6 +99,7 @@ pub(super) async fn check(
             has_start_time: parsed.start_time.is_some(),
         };
         let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
+        unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
         Ok::<_, Error>(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
     };
     match checked.await {
@@ -157,6 +158,9 @@ async fn try_start(
         has_start_time: parsed.start_time.is_some(),
     };
     let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
+    if !request.remove_meta {
+        unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
+    }
     let mut msg = from_dm::text(&plans);
     if request.shown_plan.is_some_and(|shown| shown != msg) {
         let refusal = Error::PlanNotShown.text();
@@ -206,6 +210,11 @@ async fn try_start(
     elements.extend(unknown);
     elements.sort_by(|a, b| a.source.cmp(&b.source));
     Ok(pb::StartTaskResponse { result: true, msg, sources: elements, check_result: verdict.text() })
+}
+
+/// The subtasks that go on from our own meta data, if there is any.
+fn going_on(new: &[SubtaskId], plans: &[from_dm::Planned]) -> Vec<SubtaskId> {
+    new.iter().filter(|id| plans.iter().all(|planned| planned.subtask.id != **id)).cloned().collect()
 }
 
 /// What the locks need from a task file.

@@ -40,6 +40,7 @@ async fn from_dm() {
     cases.run("the way back with changes that wait", Box::pin(way_back::waiting_changes(&bench))).await;
     cases.run("incomplete GTIDs of DM", Box::pin(way_back::incomplete_gtids(&bench))).await;
     cases.run("updates of a task", Box::pin(updates::of_task(&bench))).await;
+    cases.run("other rules during a copy", Box::pin(updates::during_copy(&bench))).await;
     cases.run("updates of the address", Box::pin(updates::of_address(&bench))).await;
     cases.run("a password that looks encrypted", Box::pin(files::password_that_looks_encrypted(&bench))).await;
     cases.run("keys without effect", Box::pin(files::keys_without_effect(&bench))).await;

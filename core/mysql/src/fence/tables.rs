@@ -83,6 +83,7 @@ const COLUMNS: [(&str, &str); 10] = [
   table_command VARCHAR(64),
   unseen_tables LONGTEXT,
   handover LONGTEXT,
+  copy_rules LONGTEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -113,7 +114,7 @@ const COLUMNS: [(&str, &str); 10] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 7] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 8] = [
     (SESSION, "alias", "VARCHAR(64)"),
     (INTENT, "job_floor", "BIGINT UNSIGNED"),
     (INTENT, "sender", "VARCHAR(300)"),
@@ -121,6 +122,7 @@ const ADDED_COLUMNS: [(&str, &str, &str); 7] = [
     (FACT, "unseen_tables", "LONGTEXT"),
     (FACT, "replay", "MEDIUMTEXT"),
     (FACT, "handover", "LONGTEXT"),
+    (FACT, "copy_rules", "LONGTEXT"),
 ];
 
 /// Creates the schema and missing tables.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use dm_checkpoint::{handover::Handover, replay::Replay};
+use dm_config::subtask::copy_rules::CopyRules;
 use dm_model::TableName;
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
@@ -62,6 +63,8 @@ pub enum Fact {
     /// Changes that DM may have written already.
     Replay(Option<Replay>),
     Handover(Option<Handover>),
+    /// The rules with which the full copy was last planned.
+    CopyRules(CopyRules),
 }
 
 /// Stores a fact.
@@ -73,6 +76,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::UnseenTables(tables) => vec![("unseen_tables", json_literal(tables))],
         Fact::Replay(replay) => vec![("replay", json_or_null(replay.as_ref()))],
         Fact::Handover(handover) => vec![("handover", json_or_null(handover.as_ref()))],
+        Fact::CopyRules(rules) => vec![("copy_rules", json_literal(rules))],
         Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
@@ -151,6 +155,11 @@ pub async fn replay(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Repl
 /// [`Fact::Handover`]. The meta tables must exist.
 pub async fn handover(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Handover>> {
     json(conn, target, "handover").await
+}
+
+/// [`Fact::CopyRules`]. The meta tables must exist.
+pub async fn copy_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+    json(conn, target, "copy_rules").await
 }
 
 /// Meta tables of earlier versions lack the column until the next takeover.

@@ -84,6 +84,65 @@ pub(super) async fn of_task(bench: &Bench) -> Result<()> {
     dmctl.ok(&["operate-source", "stop", "changed"]).await.map(drop)
 }
 
+/// `stop-task` and `start-task` with other rules, when `half.t` is copied and `half.u` is not.
+pub(super) async fn during_copy(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let file = |text: &str| bench.file("half.yaml", text);
+    for schema in ["half", "half_gone", "half_more"] {
+        bench.make_rows(schema, 3).await?;
+    }
+    let like = |table: &str| format!("CREATE TABLE {table} (PRIMARY KEY (id)) SELECT * FROM half.t");
+    bench.at_source(&[&like("half.u"), &like("half_gone.u")]).await?;
+    let text = bench.task("half", "all", &["src"], "half").replace("threads: 2", "threads: 4");
+    let with = |schema: &str| text.replace("[\"half\"]", &format!("[half, {schema}]"));
+    let gate = Gate::close_to_table(&bench.target, "half", "u").await?;
+    let fails = "CREATE TRIGGER dm_meta.fails BEFORE INSERT ON dm_meta.dm_snapshot_chunk FOR EACH ROW \
+                 IF NEW.state <> 'planned' AND NEW.src_table = 'u' THEN SIGNAL SQLSTATE '45000'; END IF";
+    bench.target.execute_as_root(&[fails]).await?;
+    dmctl.ok(&["start-task", &file(&with("half_gone").replace("pool-size: 2", "pool-size: 4"))?]).await?;
+    until_target_has(bench, "SELECT COUNT(*) FROM half.t", &["3"]).await?;
+    gate.open().await?;
+    bench.wait_error("half").await?;
+    dmctl.ok(&["stop-task", "half"]).await?;
+    bench.target.execute_as_root(&["DROP TRIGGER dm_meta.fails"]).await?;
+    ensure!(bench.target.number("SELECT COUNT(*) FROM half.u").await? == 0, "the copy has ended");
+
+    let routed = text.replace(INSTANCE, &format!("route-rules: [r]\n    {INSTANCE}"))
+        + "routes: {r: {schema-pattern: half, target-schema: half_moved}}";
+    for (text, why) in [
+        (&routed, "`half`.`t` has another route"),
+        (&with("half_more"), "`half_more`.`t` was left out"),
+        (&text.replace("threads: 4", "where: 'id > 1'"), "`where` has changed"),
+    ] {
+        for command in ["check-task", "start-task"] {
+            says(&dmctl.json(&[command, &file(text)?]).await?, &[r#""result":false"#, "60664", why])?;
+        }
+    }
+
+    // A shorter list and a new filter hold from the beginning of replication.
+    let filtered = |text: &str| {
+        text.replace(INSTANCE, &format!("filter-rules: [f]\n    {INSTANCE}"))
+            + "filters: {f: {schema-pattern: half, table-pattern: t, events: [delete], action: Ignore}}"
+    };
+    let changes =
+        ["DELETE FROM half.t WHERE id = 1", "DELETE FROM half.u WHERE id = 1", "INSERT INTO half.t VALUES (4, '')"];
+    bench.at_source(&changes).await?;
+    dmctl.ok(&["start-task", &file(&filtered(&text))?]).await?;
+    until_target_has(bench, "SELECT id FROM half.t ORDER BY id", &["1", "2", "3", "4"]).await?;
+    until_target_has(bench, "SELECT id FROM half.u ORDER BY id", &["2", "3"]).await?;
+    ensure!(bench.target.number("SELECT COUNT(*) FROM half_gone.u").await? == 0);
+
+    // the workarounds
+    let longer = file(&filtered(&with("half_more")))?;
+    wait::until("the update", SOON, || async { dmctl.ok(&["config", "task", "update", &longer]).await.map(Some) })
+        .await?;
+    bench.same_rows("half_more").await?;
+    dmctl.ok(&["stop-task", "half"]).await?;
+    dmctl.ok(&["start-task", "--remove-meta", &file(&routed)?]).await?;
+    bench.same_table("half", "half_moved").await?;
+    dmctl.ok(&["stop-task", "half"]).await.map(drop)
+}
+
 /// A task that goes by position moves to another server.
 pub(super) async fn of_address(bench: &Bench) -> Result<()> {
     let dmctl = bench.dmctl();

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use dm_config::subtask::copy_rules::CopyRules;
 use dm_ddl::table::Table;
 use dm_fence::ChunkRow;
 use dm_model::TableName;
@@ -16,6 +17,7 @@ use dm_mysql::{
     fence::{
         SqlWrite, chunk,
         structure::{self, StructureRow},
+        task_fact::{self, Fact},
     },
     schema::TableEntry,
 };
@@ -166,6 +168,7 @@ impl SnapshotRun<'_> {
             statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
         }
         if !statements.is_empty() {
+            statements.push(task_fact::put(target, &Fact::CopyRules(CopyRules::of(&self.ownership.config))));
             writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
         }
         let mut ledger = locked(&self.ledger);

@@ -1,0 +1,102 @@
+//! The settings that decide which rows a full copy writes to which tables, and how they may change while it is unfinished.
+//!
+//! Filters are not among them: they apply to replication, which has not begun. These settings are stored as JSON with the plan of
+//! the copy, so names of fields must not change.
+
+use std::collections::BTreeSet;
+
+use dm_model::TableName;
+use dm_rules::{CaseSensitivity, block_allow, route};
+use serde::{Deserialize, Serialize};
+
+use super::SubtaskConfig;
+use crate::{Error, task::OnlineDdlPatterns};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyRules {
+    case: CaseSensitivity,
+    block_allow_list: block_allow::Rule,
+    online_ddl: OnlineDdlPatterns,
+    routes: Vec<route::Rule>,
+    row_condition: Option<String>,
+}
+
+/// A change after which the target would lack rows.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CopyConflict {
+    #[error("`where` has changed")]
+    RowCondition,
+    #[error("{0} has another route")]
+    Routed(TableName),
+    #[error("{0} was left out")]
+    Added(TableName),
+}
+
+impl CopyRules {
+    pub fn of(subtask: &SubtaskConfig) -> Self {
+        Self {
+            case: subtask.case,
+            block_allow_list: subtask.block_allow_list.clone(),
+            online_ddl: subtask.online_ddl.clone(),
+            routes: subtask.routes.clone(),
+            row_condition: subtask.dump.row_condition(),
+        }
+    }
+
+    /// Why a copy that was planned with these rules cannot go on as `new` says. Tables may leave it. `tables`: those of the source
+    /// and those of the plan.
+    pub fn conflict(self, new: &SubtaskConfig, tables: BTreeSet<TableName>) -> Result<Option<CopyConflict>, Error> {
+        let Self { case, block_allow_list, online_ddl, routes, row_condition } = self;
+        if row_condition != new.dump.row_condition() {
+            return Ok(Some(CopyConflict::RowCondition));
+        }
+        let old = SubtaskConfig { case, block_allow_list, online_ddl, routes, ..new.clone() };
+        let tables = new.taken_in(tables)?;
+        let before = old.taken_in(tables.iter().cloned())?;
+        if let Some(table) = tables.difference(&before).next() {
+            return Ok(Some(CopyConflict::Added(table.clone())));
+        }
+        let (old_router, new_router, source) = (old.rules()?.router, new.rules()?.router, new.id.source.as_str());
+        let is_routed = |table: &TableName| {
+            old_router.route_table(table, source).ok() != new_router.route_table(table, source).ok()
+        };
+        Ok(tables.into_iter().find(is_routed).map(CopyConflict::Routed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{SourceConfig, TaskConfig};
+
+    fn config(list: &str, route: &str, instance: &str) -> SubtaskConfig {
+        let text = format!(
+            "name: t\ntask-mode: all\ntarget-database: {{host: h, port: 4000, user: u}}\n\
+             mysql-instances: [{{source-id: s, block-allow-list: b, route-rules: [r], {instance}}}]\n\
+             block-allow-list: {{b: {{do-dbs: [{list}]}}}}\nroutes: {{r: {{{route}}}}}"
+        );
+        let source = SourceConfig::parse("source-id: s\nfrom: {host: h, user: u}\n").unwrap().0;
+        SubtaskConfig::resolve(&TaskConfig::parse(&text).unwrap().0, &source, None).unwrap()
+    }
+
+    #[test]
+    fn tables_may_leave_a_copy_but_not_join_it_or_move() {
+        let route = "schema-pattern: b, table-pattern: t, target-schema: x, target-table: t";
+        let stored = serde_json::to_string(&CopyRules::of(&config("a, b", route, ""))).unwrap();
+        let extracting = format!("{route}, extract-source: {{source-regexp: '(.*)', target-column: c}}");
+        let other = "schema-pattern: b, target-schema: y";
+        for (new, wanted) in [
+            (config("a, b", route, "mydumper: {threads: 1}"), ""),
+            (config("a", other, ""), ""),
+            (config("a, b, none", route, ""), ""),
+            (config("a, b, c", route, ""), "`c`.`t` was left out"),
+            (config("a, b", other, ""), "`b`.`t` has another route"),
+            (config("a, b", &extracting, ""), "`b`.`t` has another route"),
+            (config("a, b", route, "mydumper: {where: 'id > 5'}"), "`where` has changed"),
+        ] {
+            let tables = ["a", "b", "c"].map(|schema| TableName::new(schema, "t")).into();
+            let conflict = serde_json::from_str::<CopyRules>(&stored).unwrap().conflict(&new, tables).unwrap();
+            assert_eq!(conflict.map(|it| it.to_string()).unwrap_or_default(), wanted);
+        }
+    }
+}

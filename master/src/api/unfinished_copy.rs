@@ -1,0 +1,34 @@
+//! Refuses a start with rules that do not fit the rows which an unfinished full copy has written. Nothing is written here.
+//!
+//! `ignore-checking-items` does not switch this off: the target would lack rows, and nothing else would notice.
+
+use dm_config::SubtaskConfig;
+use dm_fence::ChunkState;
+use dm_model::SubtaskId;
+use dm_mysql::source_position;
+
+use crate::{error::Error, precheck::gather::meta_tables, tables};
+
+/// Checks the subtasks in `new`.
+pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Result<(), Error> {
+    for subtask in subtasks.iter().filter(|subtask| new.contains(&subtask.id) && subtask.mode.has_load()) {
+        let read = async {
+            let target = meta_tables(subtask).await?;
+            let mut conn = target.connector().connect().await?;
+            let plan = source_position::copy_plan(&mut conn, &target).await;
+            let _closed = conn.disconnect().await;
+            Ok(plan?)
+        };
+        let Some((rules, chunks)) = tables::in_target(subtask, Box::pin(read)).await? else { continue };
+        // Without copied rows, the worker makes a new plan.
+        if chunks.iter().all(|chunk| chunk.state == ChunkState::Planned) {
+            continue;
+        }
+        let mut names = tables::replicated(subtask).await?;
+        names.extend(chunks.into_iter().map(|chunk| chunk.table));
+        if let Some(conflict) = rules.conflict(subtask, names)? {
+            return Err(Error::CopyRules { source_id: subtask.id.source.clone(), conflict });
+        }
+    }
+    Ok(())
+}
