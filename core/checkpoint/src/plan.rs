@@ -9,21 +9,27 @@ use std::{
 
 use dm_ddl::table::{ForeignKey, IndexOn, Table};
 use dm_model::{
-    GtidSet, Location, TableName,
+    Location, TableName,
     error::{Class, Code, Coded, Level, Scope},
 };
 
 use crate::{
+    order::{Binlog, GtidsBefore, has_reached, of_mariadb},
     replay::Replay,
-    stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint, has_reached},
+    stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint},
     table_info,
 };
+
+/// Stands for the server of a position that the source does not have.
+const FORMER_SERVER: &str = "the server that DM has read";
 
 /// What is known besides DM's tables.
 #[derive(Debug, Clone, Default)]
 pub struct Situation {
     /// The location in our own progress rows.
     pub own: Option<Location>,
+    /// The server that its position belongs to.
+    pub own_server: String,
     /// What an earlier start has left to replay.
     pub replay: Option<Replay>,
     /// An earlier start has left a handover that no worker has done. Then there is no `own` and no `replay`.
@@ -32,8 +38,10 @@ pub struct Situation {
     pub source_end: Location,
     /// The identity of the source's server.
     pub server: String,
-    /// GTIDs that the source has before the position of DM's checkpoint. `None` for a task that goes by position.
-    pub gtids_before: Option<GtidSet>,
+    /// For [`StoredCheckpoint::positions_to_ask`].
+    pub gtids_before: GtidsBefore,
+    /// The source has not executed the GTIDs of DM's checkpoint.
+    pub lacks_gtids: bool,
     /// The replicated tables as the source has them now.
     pub tables: BTreeMap<TableName, Table>,
     /// Target tables in which a repeated change may hit a row of another shard.
@@ -107,6 +115,8 @@ pub enum ImportRefusal {
     Behind { dm: String, own: String },
     #[error("DM's checkpoint [{dm}] is not in the source's binlog, which ends at [{end}]")]
     NotInSource { dm: String, end: String },
+    #[error("DM may have written changes after its checkpoint, and has read them from another server of MariaDB")]
+    OtherServer,
     #[error("DM seems to run this task: it wrote its checkpoint {age_secs} s ago, and has not paused since")]
     Recent { age_secs: u64 },
     #[error("DM has written the checkpoint of this task meanwhile, so it runs the task or has run it")]
@@ -157,6 +167,11 @@ impl Coded for ImportRefusal {
             Self::NotInSource { .. } => {
                 (60566, "Use the same server and the same `enable-gtid` in the source file as DM did.")
             }
+            Self::OtherServer => (
+                60566,
+                "Use the server that DM has read until the task has caught up. If it is gone, `stop-task` and `start-task \
+                 --accept-replay`: that orders changes by their sequence numbers, which is right unless somebody has written to a replica.",
+            ),
             Self::Recent { .. } => {
                 (60560, "Use `stop-task` in DM. If DM was killed, wait for three times `checkpoint-flush-interval`.")
             }
@@ -213,13 +228,14 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     {
         return Err(ImportRefusal::Recent { age_secs });
     }
-    let server = situation.server.clone();
+    let binlog = situation.gtids_before.binlog_of(&global.location);
+    let server = if binlog == Binlog::Same { situation.server.clone() } else { FORMER_SERVER.to_owned() };
     let mut import = Import { global: global.clone(), server, structures: Vec::new(), replay: None, notes: Vec::new() };
     if situation.has_start_time {
         import.notes.push("Replication begins at `--start-time` instead.".to_owned());
         return Ok(import);
     }
-    check(stored, &global.location, situation)?;
+    check(stored, &global.location, binlog, situation)?;
     for point in &stored.tables {
         let structure = structure(&point.table_info, situation.tables.get(&point.table));
         import.structures.extend(structure.map(|structure| (point.table.clone(), structure)));
@@ -228,22 +244,27 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
         "Replication goes on there with DM's structures of {} tables; those of other tables are read from the source.",
         import.structures.len()
     ));
-    let ahead = stored.tables.iter().filter(|point| !has_reached(&global.location, &point.location));
+    let (exit, ahead) = later_points(stored, global, binlog, &situation.gtids_before);
     let replay = Replay {
-        until: global.exit.clone().unwrap_or_else(|| situation.source_end.clone()),
-        ahead: ahead.map(|point| (point.table.clone(), point.location.clone())).collect(),
+        server: if binlog == Binlog::Same { situation.server.clone() } else { String::new() },
+        until: exit.unwrap_or(&situation.source_end).clone(),
+        ahead,
         is_accepted: situation.accepts_replay,
     };
     if global.exit.is_none() {
         import.notes.push("DM was killed or STILL RUNS this task: make sure that it does not.".to_owned());
     }
-    if replay.is_passed(&global.location) {
+    if replay.is_passed(&import.server, &global.location) {
         import.notes.push("No change is repeated.".to_owned());
         return Ok(import);
     }
     // The source's end is not named, because it moves between showing the plan and carrying it out.
-    let until = global.exit.as_ref().map_or("the end of the source's binlog".to_owned(), |exit| format!("[{exit}]"));
+    let until = exit.map_or("the end of the source's binlog".to_owned(), |exit| format!("[{exit}]"));
     import.notes.push(format!("Changes up to {until} are written in safe mode, as DM may have written them."));
+    if binlog == Binlog::Other {
+        replay.clone().on(&situation.server).ok_or(ImportRefusal::OtherServer)?;
+        import.notes.push("DM has read another server. As accepted, sequence numbers tell the order.".to_owned());
+    }
     if !situation.merged.is_empty() {
         let tables = list(&situation.merged);
         if !replay.is_accepted {
@@ -255,7 +276,12 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     Ok(Import { replay: Some(replay), ..import })
 }
 
-fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) -> Result<(), ImportRefusal> {
+fn check(
+    stored: &StoredCheckpoint,
+    location: &Location,
+    binlog: Binlog,
+    situation: &Situation,
+) -> Result<(), ImportRefusal> {
     if !stored.shard_ddls.is_empty() {
         return Err(ImportRefusal::ShardDdls { tables: list(&stored.shard_ddls) });
     }
@@ -267,21 +293,38 @@ fn check(stored: &StoredCheckpoint, location: &Location, situation: &Situation) 
         return Err(ImportRefusal::ShardLock { tables: list(&situation.unequal) });
     }
     // Without `enable-gtid` DM may collect only the GTIDs that it has read. The source would send all others again.
-    if let Some((set, before)) = location.gtid.as_ref().zip(situation.gtids_before.as_ref())
-        && !set.contains_set(before)
-    {
-        return Err(ImportRefusal::IncompleteGtids {
-            dm: location.to_string(),
-            missing: before.minus(set).to_string(),
-        });
+    if let Some(missing) = situation.gtids_before.missing(location) {
+        return Err(ImportRefusal::IncompleteGtids { dm: location.to_string(), missing: missing.to_string() });
     }
-    if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own)) {
+    let of_own = if situation.own_server == situation.server { binlog } else { Binlog::Other };
+    if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own, of_own)) {
         return Err(ImportRefusal::Behind { dm: location.to_string(), own: own.to_string() });
     }
-    if location.is_empty() || !has_reached(&situation.source_end, location) {
+    let is_in_source = match of_mariadb(location) {
+        Some(_) => !situation.lacks_gtids,
+        None => !location.is_empty() && has_reached(&situation.source_end, location, binlog),
+    };
+    if !is_in_source {
         return Err(ImportRefusal::NotInSource { dm: location.to_string(), end: situation.source_end.to_string() });
     }
     Ok(())
+}
+
+/// The exit point, unless it belongs to another server than the checkpoint, and the tables whose own checkpoint is later.
+fn later_points<'a>(
+    stored: &StoredCheckpoint,
+    global: &'a GlobalPoint,
+    binlog: Binlog,
+    gtids: &GtidsBefore,
+) -> (Option<&'a Location>, Vec<(TableName, Location)>) {
+    let (at, exit) = (&global.location, global.exit.as_ref());
+    let is_later = |point: &Location| match binlog {
+        Binlog::Same => gtids.is_later(point, at),
+        Binlog::Other => !has_reached(at, point, binlog) && exit.is_none_or(|exit| has_reached(exit, point, binlog)),
+    };
+    let exit = exit.filter(|exit| of_mariadb(exit).is_none() || exit.gtid == at.gtid || is_later(exit));
+    let ahead = stored.tables.iter().filter(|point| is_later(&point.location));
+    (exit, ahead.map(|point| (point.table.clone(), point.location.clone())).collect())
 }
 
 /// DM's structure of a table, if it can be trusted. Without one, replication finds the structure from the source and its binlog.

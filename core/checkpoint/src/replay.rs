@@ -6,11 +6,14 @@
 use dm_model::{BinlogPosition, Location, TableName, gtid::Gtid};
 use serde::{Deserialize, Serialize};
 
-use crate::stored::has_reached;
+use crate::order::{Binlog, has_reached, of_mariadb};
 
 /// Stored with the subtask's progress until replication has passed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
+    /// The server that the positions belong to. Empty when it is not known.
+    #[serde(default)]
+    pub server: String,
     /// DM has written nothing after it.
     pub until: Location,
     /// Tables whose own checkpoint is after the global one.
@@ -28,6 +31,22 @@ pub enum Written {
 }
 
 impl Replay {
+    /// The same, for judging the events of one server. `None` if only MariaDB's sequence numbers could tell the order there, and
+    /// the user has not accepted that.
+    pub fn on(mut self, server: &str) -> Option<Self> {
+        if of_mariadb(&self.until).is_none() {
+            return Some(self);
+        }
+        match self.binlog_of(server) {
+            Binlog::Same => {
+                self.until.gtid = None;
+                self.ahead.iter_mut().for_each(|(_, point)| point.gtid = None);
+                Some(self)
+            }
+            Binlog::Other => self.is_accepted.then_some(self),
+        }
+    }
+
     /// For a row event that ends at `end`.
     pub fn of_rows(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> Written {
         // A table's checkpoint may be inside a transaction, which its GTID set does not show. And all events of a compressed
@@ -51,8 +70,14 @@ impl Replay {
         includes(&self.until, end, gtid)
     }
 
-    pub fn is_passed(&self, location: &Location) -> bool {
-        has_reached(location, &self.until) && self.ahead.iter().all(|(_, point)| has_reached(location, point))
+    /// `location` is one of `server`.
+    pub fn is_passed(&self, server: &str, location: &Location) -> bool {
+        let is_reached = |point| has_reached(location, point, self.binlog_of(server));
+        is_reached(&self.until) && self.ahead.iter().all(|(_, point)| is_reached(point))
+    }
+
+    fn binlog_of(&self, server: &str) -> Binlog {
+        if !server.is_empty() && self.server == server { Binlog::Same } else { Binlog::Other }
     }
 
     fn point(&self, table: &TableName) -> Option<&Location> {
@@ -75,11 +100,12 @@ mod tests {
     fn rows_are_left_out_then_repeated_then_new() {
         let at = |offset| Location::new(BinlogPosition::new("b.000001", offset), None);
         let (ahead, other) = (TableName::new("s", "ahead"), TableName::new("s", "other"));
-        let replay = Replay { until: at(300), ahead: vec![(ahead.clone(), at(200))], is_accepted: false };
+        let replay =
+            Replay { server: "a".into(), until: at(300), ahead: vec![(ahead.clone(), at(200))], is_accepted: false };
         let of = |table| [199, 200, 300, 301].map(|end| replay.of_rows(table, &at(end).position, None));
         assert_eq!(of(&ahead), [Written::Yes, Written::Maybe, Written::Maybe, Written::No]);
         assert_eq!(of(&other), [Written::Maybe, Written::Maybe, Written::Maybe, Written::No]);
         assert_eq!([200, 201].map(|end| replay.has_ddl(&ahead, &at(end).position, None)), [true, false]);
-        assert_eq!([299, 300].map(|end| replay.is_passed(&at(end))), [false, true]);
+        assert_eq!([299, 300].map(|end| replay.is_passed("a", &at(end))), [false, true]);
     }
 }

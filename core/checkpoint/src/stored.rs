@@ -1,7 +1,11 @@
 //! What DM's tables in the meta schema say about one subtask.
 
-use dm_model::{Epoch, Location, TableName};
+use std::collections::BTreeSet;
+
+use dm_model::{BinlogPosition, Epoch, Location, TableName};
 use serde_json::{Value, json};
+
+use crate::order::must_ask;
 
 /// All that DM has left of a subtask.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +23,16 @@ pub struct StoredCheckpoint {
 }
 
 impl StoredCheckpoint {
+    /// The positions at which the plan needs the source's GTIDs.
+    pub fn positions_to_ask(&self) -> BTreeSet<&BinlogPosition> {
+        let Some(global) = self.global.as_ref().filter(|global| global.location.gtid.is_some()) else {
+            return BTreeSet::new();
+        };
+        let others = global.exit.iter().chain(self.tables.iter().map(|point| &point.location));
+        let doubtful = others.filter(|other| must_ask(other, &global.location));
+        doubtful.chain([&global.location]).map(|location| &location.position).collect()
+    }
+
     /// For a source without `enable-gtid`: DM writes GTID sets for it, too, but they may be incomplete.
     pub fn forget_gtids(&mut self) {
         let global = self.global.iter_mut().flat_map(|global| global.exit.iter_mut().chain([&mut global.location]));
@@ -76,13 +90,5 @@ impl LastWriter {
             Self::Dm => Value::Null.to_string(),
             Self::Ours(epoch) => json!({ Self::KEY: epoch.0.to_string() }).to_string(),
         }
-    }
-}
-
-/// Whether every change before `other` is also before `location`: by GTIDs where both have them.
-pub fn has_reached(location: &Location, other: &Location) -> bool {
-    match (&location.gtid, &other.gtid) {
-        (Some(set), Some(other)) => set.contains_set(other),
-        (None, _) | (_, None) => location.position >= other.position,
     }
 }

@@ -76,7 +76,7 @@ pub async fn has_handover(conn: &mut Conn, target: &FenceTarget) -> Result<bool>
 /// Adds the location in the subtask's progress rows, and what is left to replay. Creates nothing.
 pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: &mut Situation) -> Result<()> {
     if let Some(resume) = resume(conn, target).await? {
-        situation.own = Some(resume.location);
+        (situation.own, situation.own_server) = (Some(resume.location), resume.source_uuid);
         situation.replay = task_fact::replay(conn, target).await?;
     }
     Ok(())
@@ -87,7 +87,9 @@ pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: 
 pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
     Ok(resume.committed_above.is_empty()
         && table_stream::is_empty(conn, target).await?
-        && task_fact::replay(conn, target).await?.is_none_or(|replay| replay.is_passed(&resume.location)))
+        && task_fact::replay(conn, target)
+            .await?
+            .is_none_or(|replay| replay.is_passed(&resume.source_uuid, &resume.location)))
 }
 
 async fn has_meta_tables(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {

@@ -154,11 +154,13 @@ async fn complete(
     if let Some(global) = &stored.global {
         let facts = facts(&mut conn).await?;
         situation.source_end = schema::binlog_status(&mut conn, &facts).await?.unwrap_or_default();
-        if global.location.gtid.is_none() {
-            situation.source_end.gtid = None;
-        } else {
-            situation.gtids_before =
-                Some(probe::gtids_before(&mut conn, facts.flavor, &global.location.position).await?);
+        match &global.location.gtid {
+            Some(set) => situation.lacks_gtids = !schema::has_executed(&mut conn, set).await?,
+            None => situation.source_end.gtid = None,
+        }
+        for position in stored.positions_to_ask() {
+            let before = probe::gtids_before(&mut conn, facts.flavor, position).await?;
+            situation.gtids_before.0.insert(position.clone(), before);
         }
     } else {
         for table in target.tables.keys() {

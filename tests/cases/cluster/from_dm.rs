@@ -56,11 +56,12 @@ async fn from_dm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recorded_states() -> anyhow::Result<()> {
+async fn with_mariadb() -> anyhow::Result<()> {
     let mut cases = Cases::begin("from DM");
     let mut bench =
         Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     let target = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    cases.run("sequence numbers that go back", Box::pin(way_back::numbers_go_back(&bench))).await;
     Box::pin(recorded::all(&mut cases, &mut bench, &target)).await;
     cases.end();
     Ok(())

@@ -1,9 +1,10 @@
 //! Each state in which DM can leave a subtask, and what a start does with it.
 
 use dm_ddl::{SqlMode, table::parse_create};
-use dm_model::{BinlogPosition, Epoch, Flavor};
+use dm_model::{BinlogPosition, Epoch, Flavor, GtidSet, gtid::Gtid};
 
 use super::*;
+use crate::{replay::Written, stored::TablePoint};
 
 fn at(offset: u64) -> Location {
     Location::new(BinlogPosition::new("b.000001", offset), None)
@@ -21,7 +22,7 @@ fn left(exit: Option<u64>) -> StoredCheckpoint {
 }
 
 fn outcome(stored: &StoredCheckpoint, change: impl Fn(&mut Situation)) -> String {
-    let mut situation = Situation { source_end: at(900), ..Situation::default() };
+    let mut situation = Situation { source_end: at(900), server: "a".into(), ..Situation::default() };
     change(&mut situation);
     match decide(stored, &situation) {
         Ok(None) => "nothing".to_owned(),
@@ -72,13 +73,91 @@ fn nothing_is_copied_over_rows_that_dm_has_loaded() {
     }
 }
 
+fn with_gtids(offset: u64, gtids: &str) -> Location {
+    Location { gtid: GtidSet::parse(Flavor::MariaDb, gtids).ok(), ..at(offset) }
+}
+
+/// The source is the server `a`, and has these transactions.
+fn source(binlog: &[Location], stored: &StoredCheckpoint) -> Situation {
+    let asked = binlog.iter().filter(|it| stored.positions_to_ask().contains(&it.position));
+    let gtids_before = GtidsBefore(asked.map(|it| (it.position.clone(), it.gtid.clone().unwrap())).collect());
+    let source_end = binlog.last().unwrap().clone();
+    Situation { server: "a".into(), own_server: "a".into(), source_end, gtids_before, ..Situation::default() }
+}
+
+fn checkpoint(location: &Location, exit: Option<&Location>, of_table: &Location) -> StoredCheckpoint {
+    StoredCheckpoint {
+        global: Some(GlobalPoint { location: location.clone(), exit: exit.cloned(), writer: LastWriter::Dm }),
+        tables: vec![TablePoint {
+            table: TableName::new("s", "t"),
+            location: of_table.clone(),
+            table_info: String::new(),
+        }],
+        ..StoredCheckpoint::default()
+    }
+}
+
 #[test]
-fn a_gtid_set_that_lacks_earlier_transactions_is_refused() {
-    let set = |text| GtidSet::parse(Flavor::MariaDb, text).ok();
-    let mut stored = left(Some(100));
-    stored.global.as_mut().unwrap().location.gtid = set("0-1-5");
-    assert_eq!(outcome(&stored, |it| it.gtids_before = set("0-1-5")), "exact");
-    assert_eq!(outcome(&stored, |it| it.gtids_before = set("0-1-5,7-1-2")), "60566");
+fn a_gtid_set_that_is_not_the_one_of_its_position_is_refused() {
+    let at = with_gtids(100, "0-1-5");
+    let stored = checkpoint(&at, Some(&at), &at);
+    let with = |gtids| outcome(&stored, |it| *it = source(&[with_gtids(100, gtids)], &stored));
+    assert_eq!(["0-1-5", "0-1-5,7-1-2", "0-1-6", "0-2-3"].map(with), ["exact", "60566", "60566", "60566"]);
+}
+
+/// Every place of the checkpoint, of a table's row, of the exit point and of our own progress.
+#[test]
+fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
+    let gtids = ["0-1-7", "0-77-900", "0-78-5", "0-78-6", "0-77-901", "0-1-8"];
+    let binlog: Vec<Location> = (1..).zip(gtids).map(|(n, gtid)| with_gtids(100 * n, gtid)).collect();
+    let (n, table) = (binlog.len(), TableName::new("s", "t"));
+    for (global, of_table) in (0..n).flat_map(|global| (0..n).map(move |of_table| (global, of_table))) {
+        for exit in (global.max(of_table)..n).map(Some).chain([None]) {
+            let stored = checkpoint(&binlog[global], exit.map(|exit| &binlog[exit]), &binlog[of_table]);
+            let (situation, until) = (source(&binlog, &stored), exit.unwrap_or(n - 1));
+            for (own, location) in binlog.iter().enumerate() {
+                let with_own = Situation { own: Some(location.clone()), ..situation.clone() };
+                assert_eq!(decide(&stored, &with_own).is_ok(), own <= global, "{own} {stored:?}");
+            }
+            let Ok(Some(ImportPlan::Import(import))) = decide(&stored, &situation) else { panic!("{stored:?}") };
+            assert_eq!(import.replay.is_some(), until > global, "{stored:?}");
+            let Some(replay) = import.replay else { continue };
+            let on_source = replay.clone().on("a").unwrap();
+            for (change, end) in binlog.iter().enumerate().skip(global + 1) {
+                let gtid = Gtid::MariaDb(*of_mariadb(end).unwrap().iter().next().unwrap());
+                let wanted = match change {
+                    _ if change < of_table => Written::Yes,
+                    _ if change <= until => Written::Maybe,
+                    _ => Written::No,
+                };
+                assert_eq!(on_source.of_rows(&table, &end.position, Some(&gtid)), wanted, "{change} {stored:?}");
+                assert_eq!(on_source.has_ddl(&table, &end.position, Some(&gtid)), change <= of_table);
+                assert_eq!(replay.is_passed("a", end), change >= until);
+            }
+            assert_eq!(replay.on("b"), None);
+        }
+    }
+}
+
+#[test]
+fn a_row_from_before_a_failover_is_not_ahead() {
+    let binlog = [with_gtids(100, "0-2-9"), with_gtids(500, "0-2-10"), with_gtids(900, "0-2-11")];
+    for former in [with_gtids(500, "0-1-3"), with_gtids(555, "0-1-900"), with_gtids(555, "0-2-9")] {
+        let stored = checkpoint(&binlog[0], None, &former);
+        let Ok(Some(ImportPlan::Import(import))) = decide(&stored, &source(&binlog, &stored)) else { panic!() };
+        assert_eq!(import.replay.unwrap().ahead, []);
+    }
+}
+
+#[test]
+fn on_another_server_of_mariadb_changes_are_only_repeated_if_accepted() {
+    let (at, old, binlog) = (with_gtids(123, "0-1-5"), with_gtids(50, "0-7-900"), [with_gtids(900, "0-2-9")]);
+    let with = |exit: Option<&Location>, accepts_replay, lacks_gtids| {
+        let stored = checkpoint(&at, exit, &old);
+        outcome(&stored, |it| *it = Situation { accepts_replay, lacks_gtids, ..source(&binlog, &stored) })
+    };
+    assert_eq!([with(Some(&at), false, false), with(Some(&at), false, true)], ["exact", "60566"]);
+    assert_eq!([with(None, false, false), with(None, true, false)], ["60566", "until 900"]);
 }
 
 #[test]

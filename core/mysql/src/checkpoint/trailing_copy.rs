@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_checkpoint::{
-    stored::{LastWriter, has_reached},
+    stored::LastWriter,
     table_info::{self, DIGEST},
 };
 use dm_ddl::{SqlMode, table::parse_create};
@@ -110,7 +110,7 @@ async fn write_rows(
     let structures = structure::load(conn, target).await?;
     is_ready &= !has_undecided_xa(conn, target).await? && !has_ghost(&structures, &resume);
     match task_fact::replay(conn, target).await? {
-        Some(replay) if has_all_tables && replay.is_passed(&resume.location) => {
+        Some(replay) if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) => {
             store(conn, target, &Fact::Replay(None)).await?;
         }
         Some(_) => is_ready = false,
@@ -163,7 +163,7 @@ async fn write_tables(
         // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
         if outdated
             .get(&table)
-            .is_some_and(|point| point.table_info == digest && has_reached(&resume.location, &point.location))
+            .is_some_and(|point| point.table_info == digest && resume.location.has_reached(&point.location))
         {
             outdated.remove(&table);
         } else {

@@ -188,3 +188,37 @@ pub(super) async fn incomplete_gtids(bench: &Bench) -> Result<()> {
     super::updates::until_all_gtids(&bench.source, &bench.target, "partial", "src").await?;
     dmctl.ok(&["stop-task", "partial"]).await.map(drop)
 }
+
+/// Somebody writes to a replica that is the source, before DM's checkpoint and after it.
+pub(super) async fn numbers_go_back(bench: &Bench) -> Result<()> {
+    let write = async |server: u32, number: u32, sql: &str| {
+        bench.source.execute_as_root(&[&format!("SET SESSION server_id = {server}, gtid_seq_no = {number}"), sql]).await
+    };
+    bench.source.execute_as_root(&["SET GLOBAL gtid_strict_mode = OFF"]).await?;
+    bench.create_source("src").await?;
+    let (task, dmctl) = (start(bench, "low").await?, bench.dmctl());
+    write(77, 900_000, "CREATE TABLE low.keyless (v INT)").await?;
+    until_copied(bench, "low").await?;
+    dmctl.ok(&["stop-task", "low"]).await?;
+    // DM has written this row, and was killed.
+    let insert = "INSERT INTO low.t VALUES (7, 'twice')";
+    write(78, 500, insert).await?;
+    bench.at_target(&[insert]).await?;
+    write_as_dm(bench, "low", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''").await?;
+    says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["safe mode"])?;
+    // DM cannot have written this one.
+    write(79, 100, "INSERT INTO low.keyless VALUES (1)").await?;
+    until_copied(bench, "low").await?;
+    contents::same((&bench.source, "low"), (&bench.target, "low")).await?;
+
+    // DM has read a server with other positions.
+    dmctl.ok(&["stop-task", "low"]).await?;
+    write(79, 101, "INSERT INTO low.t VALUES (8, 'elsewhere')").await?;
+    let elsewhere = ", binlog_name = 'other.000900', exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
+    write_as_dm(bench, "low", elsewhere).await?;
+    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60566", "another server", "--accept-replay"])?;
+    says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["sequence numbers tell the order"])?;
+    until_copied(bench, "low").await?;
+    contents::same((&bench.source, "low"), (&bench.target, "low")).await?;
+    dmctl.ok(&["stop-task", "low"]).await.map(drop)
+}

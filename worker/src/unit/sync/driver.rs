@@ -110,6 +110,8 @@ pub(super) struct Driver {
     reconnects: Reconnects,
     /// GTIDs of the transactions that the target had above the watermark when this run began.
     above: Vec<GtidSet>,
+    /// The engine knows the changes that DM may have written by the positions of the server at the beginning.
+    has_replay: bool,
     archive_questions: mpsc::UnboundedSender<(SequenceNumber, Xid)>,
     unknown_commits: mpsc::UnboundedSender<UnknownCommit>,
     xa_answers: mpsc::Receiver<Result<Input, Report>>,
@@ -177,6 +179,7 @@ impl Driver {
         tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers.clone()));
         let (unknown_commits, asked) = mpsc::unbounded_channel();
         tasks.spawn("prepare search", prepare_search::serve(source.clone(), Arc::clone(&config_ahead), asked, answers));
+        let has_replay = config_ahead.replay.is_some();
         let (rollback_questions, asked) = mpsc::unbounded_channel();
         let (answers, rollback_answers) = mpsc::channel(ANSWER_QUEUE);
         tasks.spawn("rollbacks", LogAhead::new(source.clone(), config_ahead).serve_rollbacks(asked, answers));
@@ -200,6 +203,7 @@ impl Driver {
             reopen_at: Some(Instant::now()),
             reconnects: Reconnects::default(),
             above,
+            has_replay,
             archive_questions,
             unknown_commits,
             xa_answers,
@@ -391,6 +395,10 @@ impl Driver {
         match from {
             FromSource::Started { location, server_uuid } => {
                 crate::fail_point::pass("stream");
+                if self.has_replay && server_uuid != self.source.facts.server_uuid {
+                    let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
+                    return Err(EarlyEnd::TakeOverAgain(report));
+                }
                 self.feed(Input::StreamStarted { location, server_uuid })
             }
             FromSource::Event(raw, permit) => {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_checkpoint::replay::Replay;
+use dm_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_config::task::OnRefused;
 use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
 use dm_model::{
@@ -150,6 +150,12 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     if ownership.config.enable_gtid && resume.location.gtid.is_none() {
         add_gtids(ownership, &mut rows, &mut resume).await?;
     }
+    let is_needed = |replay: &Replay| {
+        away.iter().any(TableStream::is_away) || !replay.is_passed(&resume.source_uuid, &resume.location)
+    };
+    let on_source = |replay: Replay| replay.on(&ownership.source.facts.server_uuid).ok_or(ImportRefusal::OtherServer);
+    let replay = replay.filter(is_needed).map(on_source).transpose();
+    let replay = replay.map_err(|refusal| Failure::new(Report::of(&refusal, Retry::Never)))?;
     let n_appliers = u16::try_from(rows.len()).unwrap_or(u16::MAX);
     if facts.n_appliers < n_appliers
         && let Some(row) = rows.first_mut()

@@ -16,7 +16,8 @@ fn a_cascade_that_the_replay_cannot_correct_stops_unless_it_is_accepted() {
         ("SET NULL", binlog.end, false, None),
     ] {
         let until = dm_model::Location::new(dm_model::BinlogPosition::new(crate::engine::testbed::FILE, until), None);
-        let replay = Some(dm_checkpoint::replay::Replay { until, ahead: Vec::new(), is_accepted });
+        let replay =
+            Some(dm_checkpoint::replay::Replay { server: String::new(), until, ahead: Vec::new(), is_accepted });
         let config = Config { cascades: true, replay, ..config(Shape::MariaDb) };
         let start = Start { children: vec![t()], ..start(Shape::MariaDb, &config) };
         let create = format!("CREATE TABLE t (id INT KEY, v INT, FOREIGN KEY (v) REFERENCES t (id) ON UPDATE {rule})");

@@ -1,0 +1,83 @@
+//! The order of the locations in DM's checkpoint.
+//!
+//! MariaDB's sequence numbers go back when somebody writes to a replica. So file and offset decide wherever they belong to one
+//! binlog. DM does not store its server, and after a failover its rows have positions of several. The GTIDs that the source has
+//! at such a position tell whether it is one of its own.
+
+use std::collections::BTreeMap;
+
+use dm_model::{BinlogPosition, GtidSet, Location, gtid::mariadb};
+
+/// Whose binlog two positions belong to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Binlog {
+    Same,
+    /// Or it is not known. MariaDB's sequence numbers are all that is left.
+    Other,
+}
+
+/// GTIDs that the source has before some positions. For MariaDB they are complete, and empty where no event begins.
+#[derive(Debug, Clone, Default)]
+pub struct GtidsBefore(pub BTreeMap<BinlogPosition, GtidSet>);
+
+impl GtidsBefore {
+    /// Whether the position is one of the source's binlog. That is assumed where no MariaDB GTIDs could tell.
+    pub fn binlog_of(&self, location: &Location) -> Binlog {
+        let Some(set) = of_mariadb(location) else { return Binlog::Same };
+        match self.0.get(&location.position) {
+            // A domain may have been deleted from the binlog.
+            Some(GtidSet::MariaDb(before)) if !before.is_empty() && before.iter().all(|last| has(set, last)) => {
+                Binlog::Same
+            }
+            Some(_) | None => Binlog::Other,
+        }
+    }
+
+    /// Whether `point` is later in the binlog to which `global` belongs. The source must have been asked if [`must_ask`] says so.
+    pub fn is_later(&self, point: &Location, global: &Location) -> bool {
+        !has_reached(global, point, Binlog::Same) && (!must_ask(point, global) || self.binlog_of(point) == Binlog::Same)
+    }
+
+    /// The source's GTIDs before the location's position, as far as the location lacks them.
+    pub fn missing(&self, location: &Location) -> Option<GtidSet> {
+        let (set, before) = location.gtid.as_ref().zip(self.0.get(&location.position))?;
+        let is_complete = match set {
+            GtidSet::MySql(_) => set.contains_set(before),
+            GtidSet::MariaDb(_) => before.is_empty() || self.binlog_of(location) == Binlog::Same,
+        };
+        (!is_complete).then(|| before.minus(set))
+    }
+}
+
+/// Whether every change before `other` is also before `location`.
+pub fn has_reached(location: &Location, other: &Location, binlog: Binlog) -> bool {
+    match (&location.gtid, &other.gtid) {
+        (Some(set @ GtidSet::MariaDb(_)), Some(theirs)) if binlog == Binlog::Same => {
+            set == theirs || location.position >= other.position
+        }
+        (Some(set), Some(theirs)) => set.contains_set(theirs),
+        (None, _) | (_, None) => location.position >= other.position,
+    }
+}
+
+/// Whether only the source can tell if a greater position is later, or is left from a former server. For that it reads a binlog
+/// file, so it is not asked where the same servers have gone on counting.
+pub fn must_ask(point: &Location, global: &Location) -> bool {
+    let Some((later, earlier)) = of_mariadb(point).zip(of_mariadb(global)) else { return false };
+    let goes_on = |(a, b): (&mariadb::Gtid, &mariadb::Gtid)| {
+        (a.domain, a.server) == (b.domain, b.server) && a.sequence >= b.sequence
+    };
+    let counts_on = later.iter().count() == earlier.iter().count() && later.iter().zip(earlier.iter()).all(goes_on);
+    point.position > global.position && !counts_on
+}
+
+pub(crate) fn of_mariadb(location: &Location) -> Option<&mariadb::Set> {
+    match &location.gtid {
+        Some(GtidSet::MariaDb(set)) => Some(set),
+        Some(GtidSet::MySql(_)) | None => None,
+    }
+}
+
+fn has(set: &mariadb::Set, gtid: &mariadb::Gtid) -> bool {
+    set.iter().any(|own| own == gtid)
+}
