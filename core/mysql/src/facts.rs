@@ -30,7 +30,6 @@ pub struct ServerFacts {
     pub port: u16,
     /// `ON`, `OFF`, … of MySQL; `None` on MariaDB, where GTIDs are always there.
     pub gtid_mode: Option<String>,
-    pub gtid_strict_mode: Option<bool>,
     pub log_bin: bool,
     pub binlog_format: String,
     pub row_image: String,
@@ -95,14 +94,13 @@ impl ServerFacts {
 /// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group Replication is set up.
 const PRIMARY_KEYS: [&str; 3] = ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
 
-const VARIABLES: [&str; 25] = [
+const VARIABLES: [&str; 24] = [
     "server_uuid",
     "server_uid",
     "server_id",
     "hostname",
     "port",
     "gtid_mode",
-    "gtid_strict_mode",
     "log_bin",
     "binlog_format",
     "binlog_row_image",
@@ -163,7 +161,6 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
         hostname,
         port,
         gtid_mode: variables.get("gtid_mode").cloned(),
-        gtid_strict_mode: variables.contains_key("gtid_strict_mode").then(|| is_on("gtid_strict_mode")),
         log_bin: is_on("log_bin"),
         binlog_format: text("binlog_format"),
         row_image: text("binlog_row_image"),

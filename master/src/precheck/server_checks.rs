@@ -291,7 +291,6 @@ mod tests {
             hostname: String::new(),
             port: 3306,
             gtid_mode: None,
-            gtid_strict_mode: None,
             log_bin: true,
             binlog_format: "ROW".into(),
             row_image: "FULL".into(),

@@ -167,6 +167,39 @@ on_pairs!(sequence_numbers_that_go_back:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
+/// What a failover looks like, if somebody has written to the replica.
+async fn another_server_with_lower_numbers(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    let numbered = |server: u32, number: u32| format!("SET SESSION server_id = {server}, gtid_seq_no = {number}");
+    let insert = "INSERT INTO app.keyless VALUES (1)";
+    bench
+        .on_source(&["SET GLOBAL gtid_strict_mode = OFF", "CREATE DATABASE app", "CREATE TABLE app.keyless (v INT)"])
+        .await?;
+    bench.on_source(&[&numbered(77, 900_000), insert]).await?;
+    let run = bench.begin().await?;
+    bench.on_source(&[&numbered(78, 500), insert]).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+    bench.on_target(&["UPDATE dm_meta.dm_snapshot_chunk SET snap_server = 'former'"]).await?;
+    bench.on_source(&[&numbered(78, 501), insert]).await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+
+    // The target has 0-78-502 from the former server. This one has gone on without it.
+    bench.on_source(&[&numbered(79, 502), insert, &numbered(78, 503), insert]).await?;
+    bench
+        .on_target(&["UPDATE dm_meta.dm_applier_progress SET low_watermark_gtid = '0-78-502', row_crc = NULL"])
+        .await?;
+    let report = bench.spawn().await?.failure().await?.report;
+    ensure!(report.code == 36069 && format!("{report:?}").contains("missing the GTID 0-78-502"), "{report:?}");
+    Ok(())
+}
+
+on_pairs!(another_server_with_lower_numbers:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
 async fn rolled_back_rows_do_not_come(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench

@@ -194,17 +194,25 @@ impl Appliers {
         let low_watermark = watermark.low_watermark();
         let location = watermark.location().clone();
         let numbers = transactions.iter().map(|(transaction, _)| *transaction).collect();
-        let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
         let inherited = self.inherited.as_ref().filter(|inherited| inherited.last > low_watermark);
         let committed_above_gtid = watermark.gtids_above().map(|mut above| {
+            let mut last = watermark.last_committed();
             if let Some(inherited) = inherited {
-                above.union(&inherited.gtids);
+                if inherited.last > last {
+                    above.follow_all(&inherited.gtids)
+                } else {
+                    above.union(&inherited.gtids)
+                }
+                last = last.max(inherited.last);
             }
-            for gtid in &gtids {
-                let _is_same_flavor = above.insert(gtid);
+            for (transaction, gtid) in transactions.iter().filter_map(|(number, gtid)| Some((number, gtid.as_ref()?))) {
+                // In MariaDB the last transaction counts, not the highest sequence number.
+                let _is_same_flavor = if *transaction > last { above.follow(gtid) } else { above.insert(gtid) };
+                last = last.max(*transaction);
             }
             above
         });
+        let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
         if let Some(state) = self.appliers.get_mut(usize::from(applier)) {
             let reached = Reached { low_watermark, location: location.clone(), src_ts: watermark.src_ts() };
             *state = ApplierState { work, promised: Some(reached.clone()), gtids };

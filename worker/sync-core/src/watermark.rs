@@ -96,16 +96,13 @@ pub struct Watermark {
     pending: BTreeMap<SequenceNumber, Pending>,
     /// By their first number. Two runs never touch.
     committed: BTreeMap<SequenceNumber, CommittedRun>,
-    /// GTIDs of all committed transactions, those above the watermark included; `None` without GTIDs.
-    gtids: Option<GtidSet>,
 }
 
 impl Watermark {
     /// Everything up to `low_watermark` is committed and the source's log goes on at `location`.
     pub fn new(low_watermark: SequenceNumber, location: Location, src_ts: Option<UnixMillis>) -> Self {
-        let gtids = location.gtid.clone();
         let (pending, committed) = (BTreeMap::new(), BTreeMap::new());
-        Self { low_watermark, location, src_ts, last: low_watermark, pending, committed, gtids }
+        Self { low_watermark, location, src_ts, last: low_watermark, pending, committed }
     }
 
     pub fn low_watermark(&self) -> SequenceNumber {
@@ -155,10 +152,19 @@ impl Watermark {
         committed
     }
 
+    /// The newest transaction that is committed.
+    pub fn last_committed(&self) -> SequenceNumber {
+        self.committed.last_key_value().map_or(self.low_watermark, |(_, run)| run.last)
+    }
+
     /// GTIDs of what [`committed_above`](Self::committed_above) gives; `None` without GTIDs.
     pub fn gtids_above(&self) -> Option<GtidSet> {
-        let (all, low) = (self.gtids.as_ref()?, self.location.gtid.as_ref()?);
-        Some(if self.committed.is_empty() { GtidSet::empty(all.flavor()) } else { all.minus(low) })
+        let low = self.location.gtid.as_ref()?;
+        let mut above = GtidSet::empty(low.flavor());
+        for gtids in self.committed.values().filter_map(|run| run.end.as_ref()?.gtids.as_ref()) {
+            above.follow_all(gtids);
+        }
+        Some(above.minus(low))
     }
 
     /// Registers the transaction after [`last`](Self::last) and returns its number. `boundary` is only given for the
@@ -181,12 +187,6 @@ impl Watermark {
     /// effect.
     pub fn commit(&mut self, transaction: SequenceNumber) {
         let Some(pending) = self.pending.remove(&transaction) else { return };
-        if let (Some(gtids), Some(gtid)) =
-            (&mut self.gtids, pending.boundary.as_ref().and_then(|boundary| boundary.gtid.as_ref()))
-        {
-            // The GTIDs have the same flavor, because the decoder and the set do.
-            let _is_same_flavor = gtids.insert(gtid);
-        }
         let mut run = CommittedRun { last: transaction, end: TransactionEnd::new(transaction, pending) };
         let mut first = transaction;
         if let Some((next, behind)) = self.committed.remove_entry(&transaction.next()) {
@@ -343,5 +343,11 @@ mod tests {
         assert!(mark.location().gtid.as_ref().unwrap().is_empty());
         mark.commit(first);
         assert_eq!(mark.location().gtid.as_ref().unwrap().to_string(), "0-1-2");
+
+        // A replica must have the last of the transactions above the watermark, whatever its number.
+        mark.register(TransactionOutcome::Committed, boundary(900, 300), None);
+        mark.register(TransactionOutcome::Pending, boundary(5, 400), None);
+        mark.register(TransactionOutcome::Committed, boundary(6, 500), None);
+        assert_eq!(mark.gtids_above().unwrap().to_string(), "0-1-6");
     }
 }

@@ -11,7 +11,7 @@ use dm_checkpoint::{
 };
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::{IntentState, Resume, StreamId};
-use dm_model::{Location, TableName};
+use dm_model::{Flavor, Location, TableName};
 use mysql_async::Conn;
 use sha2::{Digest, Sha256};
 
@@ -22,7 +22,7 @@ use crate::{
         FenceTarget, intent,
         row::{self, Lock, RowColumns, Which},
         structure::{self, StructureRow},
-        tables::PREPARED,
+        tables::{FACT, PREPARED},
         task_fact::{self, Fact},
     },
     text::literal,
@@ -102,10 +102,20 @@ async fn write_rows(
     if handover.is_some() {
         store(conn, target, &Fact::Handover(None)).await?;
     }
-    let mut is_ready = is_past_copy(&resume) && u32::try_from(resume.location.position.offset).is_ok();
+    let has_passed_copy = is_past_copy(&resume);
+    let mut is_ready = has_passed_copy && u32::try_from(resume.location.position.offset).is_ok();
     // DM would go on after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
+    // On another server, later transactions of MariaDB may have lower numbers than the copy, and would seem to be in it.
+    if has_passed_copy
+        && has_all_tables
+        && target.source_flavor == Flavor::MariaDb
+        && !task_fact::load(conn, target).await?.is_copy_left
+    {
+        let (facts, condition) = (target.table(FACT), target.condition());
+        execute(conn, &format!("UPDATE {facts} SET is_copy_left = TRUE WHERE {condition}")).await?;
+    }
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
     let structures = structure::load(conn, target).await?;
     is_ready &= !has_undecided_xa(conn, target).await? && !has_ghost(&structures, &resume);

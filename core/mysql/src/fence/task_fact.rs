@@ -41,6 +41,7 @@ pub struct TaskFacts {
     pub start_time: Option<String>,
     /// After the full copy, replication was restarted at another place. From there on, the source may have another
     /// history with the same server, positions and GTIDs, so the copy's snapshot positions cannot be compared with it.
+    /// For MariaDB it is also set once replication has passed them.
     pub is_copy_left: bool,
     /// The binlog file that replication was reading.
     pub binlog_file: Option<BinlogFileIdentity>,

@@ -12,7 +12,7 @@ use dm_model::{
     gtid::mysql,
 };
 use dm_mysql::{
-    Connector, Purpose, ServerFacts, facts,
+    Connector, Purpose, facts,
     replica::{DumpStart, Events, Replica},
 };
 use mysql_async::{Conn, GnoInterval, Sid, prelude::Queryable};
@@ -163,7 +163,7 @@ async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
             Retry::Backoff,
         ));
     }
-    prepare(&mut replica, request, &found).await.map_err(|error| of_library(&error))?;
+    prepare(&mut replica, request).await.map_err(|error| of_library(&error))?;
     info!(location = %request.location, by_gtid, server_id = request.server_id, server = %found.server_uuid, "opening the binlog stream");
     let position = &request.location.position;
     let begin = match (&request.location.gtid, by_gtid) {
@@ -190,7 +190,7 @@ async fn identity(conn: &mut Conn, flavor: Flavor) -> mysql_async::Result<Option
     conn.query_first::<Option<String>, _>(identity_sql(flavor)).await.map(Option::flatten)
 }
 
-async fn prepare(replica: &mut Replica, request: &BinlogRequest, found: &ServerFacts) -> mysql_async::Result<()> {
+async fn prepare(replica: &mut Replica, request: &BinlogRequest) -> mysql_async::Result<()> {
     let period_ns = HEARTBEAT.as_nanos();
     replica
         .execute(&format!("SET @master_heartbeat_period = {period_ns}, @source_heartbeat_period = {period_ns}"))
@@ -205,10 +205,8 @@ async fn prepare(replica: &mut Replica, request: &BinlogRequest, found: &ServerF
             replica.execute("SET @mariadb_slave_capability = 4").await?;
             if let (Some(GtidSet::MariaDb(set)), true) = (&request.location.gtid, request.by_gtid) {
                 replica.execute(&format!("SET @slave_connect_state = '{set}'")).await?;
-                let strict = u8::from(found.gtid_strict_mode.unwrap_or(false));
-                replica
-                    .execute(&format!("SET @slave_gtid_strict_mode = {strict}, @slave_gtid_ignore_duplicates = 0"))
-                    .await?;
+                // Otherwise a server that lacks this very GTID silently begins at the next higher number.
+                replica.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0").await?;
             }
         }
     }
