@@ -35,6 +35,11 @@ pub struct GhostDdl {
 }
 
 impl ToolTable {
+    /// Whether a stored structure says that an online schema change is in progress. The trash table of a finished one does not.
+    pub fn is_stored_ghost(text: &str) -> bool {
+        matches!(serde_json::from_str(text), Ok(Self::Ghost(_)))
+    }
+
     /// The table that is gone in the source and is kept in the target because of this one.
     pub(crate) fn keeps(&self) -> Option<&TableName> {
         match self {
@@ -42,5 +47,22 @@ impl ToolTable {
             Self::Original { of, .. } => Some(of),
             Self::Replaced => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_ghost_is_a_change_in_progress() {
+        let stored = |table| serde_json::to_string(&table).unwrap();
+        let texts = [
+            stored(ToolTable::Ghost(Ghost::default())),
+            stored(ToolTable::Replaced),
+            "CREATE TABLE t".into(),
+            String::new(),
+        ];
+        assert_eq!(texts.map(|text| ToolTable::is_stored_ghost(&text)), [true, false, false, false]);
     }
 }

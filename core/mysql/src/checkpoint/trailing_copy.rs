@@ -21,7 +21,7 @@ use crate::{
     fence::{
         FenceTarget, intent,
         row::{self, Lock, RowColumns, Which},
-        structure::{self, StructureRow},
+        structure,
         tables::{FACT, PREPARED},
         task_fact::{self, Fact},
     },
@@ -55,10 +55,12 @@ pub enum TrailingCopyOutcome {
 }
 
 /// `is_past_copy` tells whether the full copy holds no change after a location. Before that, DM would repeat such changes.
+/// `is_ghost` tells whether a stored structure is that of a ghost table.
 pub async fn write(
     target: &FenceTarget,
     appliers: ApplierActivity,
     is_past_copy: impl Fn(&Resume) -> bool,
+    is_ghost: fn(&str) -> bool,
 ) -> Result<TrailingCopyOutcome> {
     let mut conn = target.connector().connect().await?;
     let table = SYNCER.name(target);
@@ -67,7 +69,7 @@ pub async fn write(
         execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}")).await?;
     }
     execute(&mut conn, "BEGIN").await?;
-    let outcome = write_rows(&mut conn, target, appliers, is_past_copy).await?;
+    let outcome = write_rows(&mut conn, target, appliers, is_past_copy, is_ghost).await?;
     execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
     let _closed = conn.disconnect().await;
     Ok(outcome)
@@ -78,6 +80,7 @@ async fn write_rows(
     target: &FenceTarget,
     appliers: ApplierActivity,
     is_past_copy: impl Fn(&Resume) -> bool,
+    is_ghost: fn(&str) -> bool,
 ) -> Result<TrailingCopyOutcome> {
     // Locking a missing row would lock the gap, in which other sources insert their rows.
     let reserve = format!(
@@ -117,8 +120,8 @@ async fn write_rows(
         execute(conn, &format!("UPDATE {facts} SET is_copy_left = TRUE WHERE {condition}")).await?;
     }
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
-    let structures = structure::load(conn, target).await?;
-    is_ready &= !has_undecided_xa(conn, target).await? && !has_ghost(&structures, &resume);
+    let structures = structure::newest(structure::load(conn, target).await?, resume.low_watermark);
+    is_ready &= !has_undecided_xa(conn, target).await? && !structures.values().any(|text| is_ghost(text));
     match task_fact::replay(conn, target).await? {
         Some(replay) if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) => {
             store(conn, target, &Fact::Replay(None)).await?;
@@ -149,26 +152,17 @@ async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool>
         .is_empty())
 }
 
-/// Whether an online schema change is in progress at the watermark. The trash table of a finished one does not count.
-fn has_ghost(structures: &[StructureRow], resume: &Resume) -> bool {
-    let passed = structures.iter().filter(|row| row.from_sequence_number <= resume.low_watermark);
-    let newest: BTreeMap<_, _> = passed.map(|row| (&row.table, &row.create_sql)).collect();
-    newest
-        .values()
-        .any(|text| serde_json::from_str::<serde_json::Value>(text).is_ok_and(|tool| tool["kind"] == "ghost"))
-}
-
 /// Writes the structures that have changed, and deletes the rows of tables without a known structure.
 async fn write_tables(
     conn: &mut Conn,
     target: &FenceTarget,
     resume: &Resume,
-    structures: Vec<StructureRow>,
+    structures: BTreeMap<TableName, String>,
 ) -> Result<()> {
     let points = table_points(conn, target, &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))")).await?;
     let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
     let mut changed = Vec::new();
-    for (table, create_sql) in structure::as_of(structures, resume.low_watermark) {
+    for (table, create_sql) in structure::only_tables(structures) {
         let digest = hex::encode(Sha256::digest(&create_sql));
         // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
         if outdated

@@ -105,12 +105,20 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
 
 /// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of [`load`].
 pub fn as_of(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
+    only_tables(newest(rows, transaction))
+}
+
+/// As [`as_of`], with the texts of tables that are gone or belong to a tool.
+pub fn newest(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
+    let passed = rows.into_iter().filter(|row| row.from_sequence_number <= transaction);
     let mut newest = BTreeMap::new();
-    for row in rows.into_iter().filter(|row| row.from_sequence_number <= transaction) {
-        newest.insert(row.table, row.create_sql);
-    }
-    newest.retain(|_, create_sql| create_sql.starts_with("CREATE"));
+    newest.extend(passed.map(|row| (row.table, row.create_sql)));
     newest
+}
+
+pub(crate) fn only_tables(mut texts: BTreeMap<TableName, String>) -> BTreeMap<TableName, String> {
+    texts.retain(|_, create_sql| create_sql.starts_with("CREATE"));
+    texts
 }
 
 /// All structures of the subtask, by table and transaction.

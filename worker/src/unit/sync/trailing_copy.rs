@@ -18,7 +18,10 @@ use dm_mysql::{
     },
     fence::FenceTarget,
 };
-use dm_sync_core::chunk::timeline::{ChangePosition, Timeline};
+use dm_sync_core::{
+    chunk::timeline::{ChangePosition, Timeline},
+    tool_table::ToolTable,
+};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -101,7 +104,8 @@ impl TrailingCopy {
                 gtid: None,
             })
         };
-        let written = Box::pin(trailing_copy::write(&self.target, appliers, is_past_copy)).await;
+        let written =
+            Box::pin(trailing_copy::write(&self.target, appliers, is_past_copy, ToolTable::is_stored_ghost)).await;
         written
             .inspect_err(|error| warn!(error = %Chain(error), "cannot write the copy of the progress in DM's format"))
     }
