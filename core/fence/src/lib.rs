@@ -13,6 +13,7 @@ pub mod intent;
 pub mod job;
 pub mod progress_row;
 pub mod session;
+pub mod source_position;
 pub mod stream;
 pub mod table_progress;
 pub mod takeover;

@@ -2,8 +2,11 @@
 
 use dm_checkpoint::plan::Situation;
 use dm_config::subtask::copy_rules::CopyRules;
-use dm_fence::{ChunkRow, Resume, StreamId};
-use dm_model::{GtidSet, TableName};
+use dm_fence::{
+    ChunkRow, Resume, StreamId,
+    source_position::{self, OtherProgress, SourcePosition},
+};
+use dm_model::TableName;
 use mysql_async::Conn;
 
 use crate::{
@@ -18,33 +21,15 @@ use crate::{
     },
 };
 
-/// A place in the source's history up to which the target has changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SourcePosition {
-    /// The server that was read. Empty when it is not known.
-    pub server: String,
-    /// Empty when only file and offset are known.
-    pub gtids: Vec<GtidSet>,
-}
-
 /// The position of replication, or else the snapshot positions of an unfinished full copy.
 pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SourcePosition>> {
     if !has_meta_tables(conn, target).await? {
         return Ok(Vec::new());
     }
-    if let Some(Resume { source_uuid, location, committed_above_gtid, .. }) = resume(conn, target).await? {
-        let gtids = location.gtid.map(|set| [vec![set], committed_above_gtid].concat());
-        return Ok(vec![SourcePosition { server: source_uuid, gtids: gtids.unwrap_or_default() }]);
+    match resume(conn, target).await? {
+        Some(resume) => Ok(vec![SourcePosition::of_stream(resume)]),
+        None => Ok(SourcePosition::of_copy(chunk::load(conn, target).await?)),
     }
-    let mut positions = Vec::new();
-    for chunk in chunk::load(conn, target).await? {
-        let Some(snapshot) = chunk.snapshot else { continue };
-        let position = SourcePosition { server: chunk.server, gtids: snapshot.gtid.into_iter().collect() };
-        if !positions.contains(&position) {
-            positions.push(position);
-        }
-    }
-    Ok(positions)
 }
 
 /// Where the main stream goes on. `None` until it has a location.
@@ -82,14 +67,14 @@ pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: 
     Ok(())
 }
 
-/// Whether the location alone says what is committed. Only then can its GTID set stand for the progress: transactions above the
-/// watermark, tables that are away, and changes that DM may have written are known by numbers and offsets of one server.
+/// Reads what [`source_position::is_all_progress`] needs, and asks it.
 pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
-    Ok(resume.committed_above.is_empty()
-        && table_stream::is_empty(conn, target).await?
-        && task_fact::replay(conn, target)
-            .await?
-            .is_none_or(|replay| replay.is_passed(&resume.source_uuid, &resume.location)))
+    let replay = task_fact::replay(conn, target).await?;
+    let other = OtherProgress {
+        has_away_tables: !table_stream::is_empty(conn, target).await?,
+        has_replay: replay.is_some_and(|replay| !replay.is_passed(&resume.source_uuid, &resume.location)),
+    };
+    Ok(source_position::is_all_progress(resume, other))
 }
 
 async fn has_meta_tables(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {

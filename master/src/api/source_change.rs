@@ -1,6 +1,7 @@
 //! Checks a changed source file against the subtasks of the source, before any of them stops. Nothing is written.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_fence::source_position::Requirement;
 use dm_model::{
     SourceId,
     error::{Report, Scope},
@@ -45,13 +46,16 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
         let mut conn = Connector::new(&new.from, Purpose::Check).connect().await?;
         let found = facts(&mut conn).await?;
         for position in positions {
-            let is_comparable = position.gtids.first().is_some_and(|set| set.flavor() == found.flavor);
-            if new.enable_gtid && is_comparable {
-                let behind = |report: Report| Error::ServerBehind { task: task.clone(), why: report.message };
-                gtid_check::check(&mut conn, &found, &position.gtids).await.map_err(behind)?;
-            } else if !position.server.is_empty() && position.server != found.server_uuid {
-                let (expected, found) = (position.server, found.server_uuid);
-                return Err(Error::OtherServer { task: task.clone(), expected, found });
+            match position.requirement(new.enable_gtid.then_some(found.flavor)) {
+                Requirement::HasGtids(gtids) => {
+                    let behind = |report: Report| Error::ServerBehind { task: task.clone(), why: report.message };
+                    gtid_check::check(&mut conn, &found, gtids).await.map_err(behind)?;
+                }
+                Requirement::IsServer(expected) if expected != found.server_uuid => {
+                    let (expected, found) = (expected.to_owned(), found.server_uuid);
+                    return Err(Error::OtherServer { task: task.clone(), expected, found });
+                }
+                Requirement::IsServer(_) | Requirement::Nothing => {}
             }
         }
         let _closed = conn.disconnect().await;
