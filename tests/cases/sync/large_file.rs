@@ -37,9 +37,9 @@ async fn a_task_resumes_at_the_end_of_a_large_file(kind: ServerKind) -> Result<(
     conn.query_drop("INSERT INTO app.t VALUES (10); COMMIT").await?;
     let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await?;
     conn.disconnect().await?;
-    let file = files.iter().find(|row| row.get::<String, _>(0).is_some_and(|name| name == first.file.to_string()));
+    let file = files.iter().find(|row| row.get::<String, _>(0).is_some_and(|name| name == *first.file));
     // The server has closed the file with the name of the next one: a header, an offset, the name and a checksum.
-    let n_rotate_bytes = 19 + 8 + first.file.to_string().len() as u64 + 4;
+    let n_rotate_bytes = 19 + 8 + first.file.len() as u64 + 4;
     let end = file.and_then(|row| row.get::<u64, _>(1)).context("the size of the file")? - n_rotate_bytes;
     ensure!(end > n_mb << 20, "the transaction ends at {end}");
 

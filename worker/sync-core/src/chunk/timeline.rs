@@ -1,18 +1,22 @@
 //! The snapshot positions at which a copy was read, in order, and which changes of a stream came before each.
 //!
 //! Positions are only comparable within the log of one server. For other servers GTIDs are used; without them, no
-//! comparison is possible.
+//! comparison is possible. MariaDB's sequence numbers can go back, so a stream has reached such a GTID when it has read
+//! that very transaction.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeMap};
 
-use dm_model::{BinlogPosition, GtidSet, Location, gtid::Gtid};
+use dm_model::{
+    BinlogPosition, GtidSet, Location,
+    gtid::{Gtid, mariadb},
+};
 
 #[cfg(test)]
 use crate::mutants::{self, Mutant};
 
 /// The order cannot be determined: there are two servers and no GTIDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("positions of different servers have no order, and there are no GTIDs that have")]
+#[error("positions of different servers have no order, and their GTIDs do not tell it")]
 pub struct Unordered;
 
 /// Everything that a snapshot of a source contains.
@@ -44,6 +48,17 @@ pub struct ChangePosition<'a> {
 #[derive(Debug, Clone, Default)]
 pub struct Timeline {
     snapshot_positions: Vec<SnapshotPosition>,
+    /// Whether the stream has read a MariaDB GTID of the snapshot positions, as far as it has shown that.
+    is_read: BTreeMap<mariadb::Gtid, bool>,
+}
+
+fn of_mariadb(location: &Location) -> impl Iterator<Item = &mariadb::Gtid> {
+    let set = if let Some(GtidSet::MariaDb(set)) = &location.gtid { Some(set) } else { None };
+    set.into_iter().flat_map(mariadb::Set::iter)
+}
+
+fn last_in(location: &Location, domain: u32) -> Option<&mariadb::Gtid> {
+    of_mariadb(location).find(|last| last.domain == domain)
 }
 
 fn is_same(server: &str, other: &str) -> bool {
@@ -80,17 +95,6 @@ impl SnapshotPosition {
         };
         has_all && (!is_same || later.location.position >= self.location.position)
     }
-
-    /// False when the snapshot contains the change.
-    fn is_before(&self, change: &ChangePosition<'_>) -> Result<bool, Unordered> {
-        if is_same(&self.server, change.server) {
-            return Ok(*change.end > self.location.position);
-        }
-        match (&self.location.gtid, change.gtid) {
-            (Some(seen), Some(gtid)) => Ok(!seen.contains(gtid)),
-            (Some(_), None) | (None, Some(_) | None) => Err(Unordered),
-        }
-    }
 }
 
 impl Timeline {
@@ -111,7 +115,7 @@ impl Timeline {
                 ordered.insert(at, snapshot_position);
             }
         }
-        Ok(Self { snapshot_positions: ordered })
+        Ok(Self { snapshot_positions: ordered, is_read: BTreeMap::new() })
     }
 
     pub fn oldest(&self) -> Option<&SnapshotPosition> {
@@ -133,7 +137,7 @@ impl Timeline {
     /// How many of the snapshot positions a change is later than.
     pub fn rank(&self, change: &ChangePosition<'_>) -> Result<Rank, Unordered> {
         for (idx, snapshot_position) in self.snapshot_positions.iter().enumerate() {
-            if !snapshot_position.is_before(change)? {
+            if !self.is_before(snapshot_position, change)? {
                 return Ok(Rank(idx));
             }
         }
@@ -148,10 +152,57 @@ impl Timeline {
                 return *change.end > newest.location.position;
             }
             match (&newest.location.gtid, &change.read.gtid) {
+                (Some(GtidSet::MariaDb(seen)), Some(_)) => {
+                    seen.iter().all(|gtid| self.has_read(gtid, change.read) == Ok(true))
+                }
                 (Some(seen), Some(read)) => read.contains_set(seen),
                 (Some(_), None) | (None, Some(_) | None) => false,
             }
         })
+    }
+
+    /// Notes where the stream is. It must be called at the beginning of every transaction, also of a filtered one.
+    pub fn follow(&mut self, next: &ChangePosition<'_>) {
+        let mut older: Vec<&mariadb::Gtid> = Vec::new();
+        for snapshot_position in &self.snapshot_positions {
+            for gtid in of_mariadb(&snapshot_position.location) {
+                let is_read = match last_in(next.read, gtid.domain) {
+                    None => Some(false),
+                    Some(last) if last.server == gtid.server => Some(last.sequence >= gtid.sequence),
+                    Some(_) if older.contains(&gtid) => None,
+                    Some(last) if older.contains(&last) => Some(false),
+                    Some(_) => None,
+                };
+                self.is_read.extend(is_read.map(|is_read| (*gtid, is_read)));
+                older.push(gtid);
+            }
+        }
+    }
+
+    /// False when the snapshot contains the change.
+    fn is_before(&self, snapshot: &SnapshotPosition, change: &ChangePosition<'_>) -> Result<bool, Unordered> {
+        if is_same(&snapshot.server, change.server) {
+            return Ok(*change.end > snapshot.location.position);
+        }
+        match (&snapshot.location.gtid, change.gtid) {
+            (Some(GtidSet::MariaDb(_)), Some(Gtid::MariaDb(gtid))) => match last_in(&snapshot.location, gtid.domain) {
+                None => Ok(true),
+                Some(last) if last.server == gtid.server => Ok(gtid.sequence > last.sequence),
+                Some(last) => self.has_read(last, change.read),
+            },
+            (Some(seen), Some(gtid)) => Ok(!seen.contains(gtid)),
+            (Some(_), None) | (None, Some(_) | None) => Err(Unordered),
+        }
+    }
+
+    /// The numbers of one server id never go back. If a run begins after a transaction of another id, a higher number
+    /// counts as later, as it is after every failover. A lower one tells nothing.
+    fn has_read(&self, gtid: &mariadb::Gtid, read: &Location) -> Result<bool, Unordered> {
+        let Some(last) = last_in(read, gtid.domain) else { return Ok(false) };
+        if last.server == gtid.server {
+            return Ok(last.sequence >= gtid.sequence);
+        }
+        self.is_read.get(gtid).copied().or((last.sequence > gtid.sequence).then_some(true)).ok_or(Unordered)
     }
 }
 

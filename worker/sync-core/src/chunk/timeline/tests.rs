@@ -184,3 +184,35 @@ fn a_copy_goes_on_only_where_everything_copied_was_seen() {
     }
     assert!(at("a", 500, "").is_seen_from(&at("a", 500, "")) && !at("a", 500, "").is_seen_from(&at("a", 499, "")));
 }
+
+/// Server 1 numbers its transactions from 11 on. Server 2 writes in between, with lower or higher numbers. The copy was read
+/// at two places of this order, and a third server sends the changes after the first place.
+#[test]
+fn mariadb_gtids_of_another_server_are_found_whatever_their_numbers() {
+    const N: usize = 6;
+    for (writers, first_of_2) in (0..1_u32 << N).flat_map(|writers| [1, 11, 12, 50].map(|first| (writers, first))) {
+        let mut next = [11, first_of_2];
+        let gtid_at = |at: usize| {
+            let writer = (writers >> at & 1) as usize;
+            next[writer] += 1;
+            mariadb::Gtid { domain: 0, server: writer as u32 + 1, sequence: next[writer] - 1 }
+        };
+        let log: Vec<mariadb::Gtid> = (0..N).map(gtid_at).collect();
+        let after = |at: usize| {
+            let set = GtidSet::MariaDb(mariadb::Set::parse(&log[at].to_string()).unwrap());
+            Location::new(BinlogPosition::new("b.000001", at as u64), Some(set))
+        };
+        for (old, new) in (0..N).flat_map(|old| (old + 1..N).map(move |new| (old, new))) {
+            let snapshot = |at| SnapshotPosition { server: "a".to_owned(), location: after(at) };
+            let mut timeline = Timeline::new([snapshot(old), snapshot(new)]).unwrap();
+            for (at, gtid) in log.iter().enumerate().skip(old + 1) {
+                let (read, gtid) = (after(at - 1), Gtid::MariaDb(*gtid));
+                let change = ChangePosition { server: "b", read: &read, end: &read.position, gtid: Some(&gtid) };
+                timeline.follow(&change);
+                let case = format!("{log:?}, copied at {old} and {new}, change {at}");
+                assert_eq!(timeline.rank(&change), Ok(Rank(1 + usize::from(at > new))), "{case}");
+                assert_eq!(timeline.is_passed(&change), at > new, "{case}");
+            }
+        }
+    }
+}
