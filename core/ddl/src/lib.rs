@@ -9,6 +9,7 @@ pub mod create_table;
 mod engine_option;
 pub mod error;
 pub mod event_kind;
+pub mod fold;
 mod foreign_key;
 pub mod index;
 pub mod lexer;

@@ -1,4 +1,4 @@
-//! The file that `dm_sync_core::keys::collation` reads; its module `classes` describes it.
+//! The file that `dm_ddl::fold` reads; its module `classes` describes it.
 
 use std::collections::BTreeMap;
 

@@ -1,33 +1,12 @@
-//! Converts texts to bytes such that texts which are equal for the target become equal bytes.
+//! Chooses the [`Fold`] of a key's column, so that texts which are equal for the target become equal bytes.
 //!
-//! The classes of equal characters are those of the servers ([`classes`]). Texts that differ in accents, case or
-//! trailing spaces become the same bytes even if the collation distinguishes them, which only reduces parallelism. For
-//! a collation without classes the result is [`Fold::Uncertain`].
+//! A fold may also make texts equal that the collation distinguishes, which only reduces parallelism.
 
-mod classes;
-
+pub use dm_ddl::fold::Fold;
 use dm_ddl::table::{Column, Table};
+use dm_model::{Flavor, KnownFault};
 
-use crate::literal::{
-    Dialect,
-    charset::{charset_of_collation, name_of},
-};
-
-/// How texts are made comparable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fold {
-    /// Equal bytes only.
-    Bytes,
-    /// Equal characters after trailing spaces are cut; `narrow` as below.
-    Bin { narrow: bool },
-    Classes {
-        id: classes::Id,
-        /// The charset has no characters beyond U+FFFF: a lenient server stores `?` for them.
-        narrow: bool,
-    },
-    /// It is not known which texts are equal.
-    Uncertain,
-}
+use crate::literal::{Dialect, charset::name_of};
 
 /// The fold of a column of `table`, from its collation, or from its charset's default collation if the structure
 /// contains none.
@@ -87,76 +66,16 @@ fn default_collation(charset: &str) -> &'static str {
     }
 }
 
-/// The fold of a collation by its name. MariaDB's newer ones do not name their charset, which is given beside them.
+/// The fold of a collation of the target, see [`Fold::of_collation`].
 pub fn fold_of_collation(collation: &str, charset: Option<&str>, dialect: Dialect) -> Fold {
-    let lower = collation.to_ascii_lowercase();
-    if lower == "binary" {
-        return Fold::Bytes;
-    }
-    let (charset, rest) = if lower.starts_with("uca1400") {
-        (charset.unwrap_or("utf8mb4"), lower.as_str())
-    } else {
-        let charset = charset_of_collation(&lower);
-        (charset, lower.strip_prefix(charset).and_then(|rest| rest.strip_prefix('_')).unwrap_or_default())
-    };
-    let is_unicode = matches!(charset, "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32");
-    let narrow = matches!(charset, "utf8" | "utf8mb3" | "ucs2");
-    match rest {
-        "0900_bin" => return Fold::Bytes,
-        "bin" | "nopad_bin" if is_unicode => return Fold::Bin { narrow },
-        _ => {}
-    }
-    let coarse = coarser(rest);
-    let name = match (is_unicode, coarse.starts_with("uca1400")) {
-        (true, true) => coarse,
-        (true, false) => format!("utf8mb4_{coarse}"),
-        (false, _) => format!("{charset}_{coarse}"),
-    };
-    let of_mariadb = (dialect == Dialect::MariaDb).then(|| classes::find(&format!("mariadb:{name}"))).flatten();
-    match of_mariadb.or_else(|| classes::find(&name)) {
-        Some(id) => Fold::Classes { id, narrow },
-        None => Fold::Uncertain,
-    }
-}
-
-/// A collation with classes that considers equal everything that this one does: for the same language if it has special
-/// rules.
-fn coarser(collation: &str) -> String {
-    let padded = collation.replace("nopad_", "");
-    match padded.as_str() {
-        "general_mysql500_ci" | "tolower_ci" => return "general_ci".to_owned(),
-        "zh_0900_as_cs" => return "0900_ai_ci".to_owned(),
-        "ja_0900_as_cs" | "ja_0900_as_cs_ks" => return "ja_0900_as_cs".to_owned(),
-        _ => {}
-    }
-    let finer = ["_as_cs", "_as_ci", "_ai_cs"].into_iter().find_map(|suffix| padded.strip_suffix(suffix));
-    finer.map_or_else(|| padded.clone(), |root| format!("{root}_ai_ci"))
+    Fold::of_collation(collation, charset, if dialect == Dialect::MariaDb { Flavor::MariaDb } else { Flavor::MySql })
 }
 
 /// Appends the same bytes for all texts that are equal to `text`.
 pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
     #[cfg(test)]
     let fold = if crate::mutants::is(crate::mutants::Mutant::KeysAsBytes) { Fold::Bytes } else { fold };
-    match fold {
-        _ if dm_model::KnownFault::KeysAsBytes.is_back() => out.extend_from_slice(text.as_bytes()),
-        Fold::Bytes => out.extend_from_slice(text.as_bytes()),
-        Fold::Bin { narrow } => {
-            let text = text.trim_end_matches(' ');
-            match narrow && text.chars().any(is_wide) {
-                true => out.extend_from_slice(text.replace(is_wide, "?").as_bytes()),
-                false => out.extend_from_slice(text.as_bytes()),
-            }
-        }
-        Fold::Classes { id, narrow: false } => classes::push(id, text.chars(), out),
-        Fold::Classes { id, narrow: true } => {
-            classes::push(id, text.chars().map(|c| if is_wide(c) { '?' } else { c }), out);
-        }
-        Fold::Uncertain => {}
-    }
-}
-
-fn is_wide(c: char) -> bool {
-    u32::from(c) > 0xFFFF
+    if KnownFault::KeysAsBytes.is_back() { Fold::Bytes } else { fold }.push(text, out);
 }
 
 #[cfg(test)]

@@ -1,0 +1,96 @@
+//! Converts texts to bytes such that texts which are equal in a collation become equal bytes.
+//!
+//! The classes of equal characters are those of the servers ([`classes`]). Texts that differ in accents, case or
+//! trailing spaces may become the same bytes even if the collation distinguishes them. For a collation without classes
+//! the result is [`Fold::Uncertain`].
+
+mod classes;
+
+use dm_model::Flavor;
+
+/// How texts are made comparable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fold {
+    /// Equal bytes only.
+    Bytes,
+    /// Equal characters after trailing spaces are cut; `narrow` as below.
+    Bin { narrow: bool },
+    Classes {
+        id: classes::Id,
+        /// The charset has no characters beyond U+FFFF: a lenient server stores `?` for them.
+        narrow: bool,
+    },
+    /// It is not known which texts are equal.
+    Uncertain,
+}
+
+impl Fold {
+    /// The fold of a collation by its name. MariaDB's newer ones do not name their charset, which is given beside them.
+    pub fn of_collation(collation: &str, charset: Option<&str>, flavor: Flavor) -> Self {
+        let lower = collation.to_ascii_lowercase();
+        if lower == "binary" {
+            return Self::Bytes;
+        }
+        let (charset, rest) = if lower.starts_with("uca1400") {
+            (charset.unwrap_or("utf8mb4"), lower.as_str())
+        } else {
+            let charset = lower.split('_').next().unwrap_or_default();
+            (charset, lower.strip_prefix(charset).and_then(|rest| rest.strip_prefix('_')).unwrap_or_default())
+        };
+        let is_unicode = matches!(charset, "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32");
+        let narrow = matches!(charset, "utf8" | "utf8mb3" | "ucs2");
+        match rest {
+            "0900_bin" => return Self::Bytes,
+            "bin" | "nopad_bin" if is_unicode => return Self::Bin { narrow },
+            _ => {}
+        }
+        let coarse = coarser(rest);
+        let name = match (is_unicode, coarse.starts_with("uca1400")) {
+            (true, true) => coarse,
+            (true, false) => format!("utf8mb4_{coarse}"),
+            (false, _) => format!("{charset}_{coarse}"),
+        };
+        let of_mariadb = (flavor == Flavor::MariaDb).then(|| classes::find(&format!("mariadb:{name}"))).flatten();
+        match of_mariadb.or_else(|| classes::find(&name)) {
+            Some(id) => Self::Classes { id, narrow },
+            None => Self::Uncertain,
+        }
+    }
+
+    /// Appends the same bytes for all texts that are equal to `text`.
+    pub fn push(self, text: &str, out: &mut Vec<u8>) {
+        match self {
+            Self::Bytes => out.extend_from_slice(text.as_bytes()),
+            Self::Bin { narrow } => {
+                let text = text.trim_end_matches(' ');
+                match narrow && text.chars().any(is_wide) {
+                    true => out.extend_from_slice(text.replace(is_wide, "?").as_bytes()),
+                    false => out.extend_from_slice(text.as_bytes()),
+                }
+            }
+            Self::Classes { id, narrow: false } => classes::push(id, text.chars(), out),
+            Self::Classes { id, narrow: true } => {
+                classes::push(id, text.chars().map(|c| if is_wide(c) { '?' } else { c }), out);
+            }
+            Self::Uncertain => {}
+        }
+    }
+}
+
+/// A collation with classes that considers equal everything that this one does: for the same language if it has special
+/// rules.
+fn coarser(collation: &str) -> String {
+    let padded = collation.replace("nopad_", "");
+    match padded.as_str() {
+        "general_mysql500_ci" | "tolower_ci" => return "general_ci".to_owned(),
+        "zh_0900_as_cs" => return "0900_ai_ci".to_owned(),
+        "ja_0900_as_cs" | "ja_0900_as_cs_ks" => return "ja_0900_as_cs".to_owned(),
+        _ => {}
+    }
+    let finer = ["_as_cs", "_as_ci", "_ai_cs"].into_iter().find_map(|suffix| padded.strip_suffix(suffix));
+    finer.map_or_else(|| padded.clone(), |root| format!("{root}_ai_ci"))
+}
+
+fn is_wide(c: char) -> bool {
+    u32::from(c) > 0xFFFF
+}
