@@ -56,6 +56,8 @@ pub enum Error {
     /// The value itself belongs to a row and must not appear in messages.
     #[error("a value of {n_bytes} bytes is no {wanted}")]
     Text { n_bytes: usize, wanted: &'static str },
+    #[error("a text has bytes that are no character of its charset")]
+    NoCharacter,
     #[error("a stored chunk bound is corrupt")]
     Bound,
     #[error(transparent)]

@@ -65,6 +65,8 @@ pub const BAD_OPTION: Code = Code::new(
     "Remove it from `extra-args` in `mydumpers`; `block-allow-list` says which tables are copied.",
 );
 
+const CORRECT_TEXT: &str = "Correct the text in the source, then `resume-task`. `UPDATE … SET c = CONVERT(c USING utf8mb4)` writes `?` for such bytes.";
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -150,6 +152,8 @@ pub enum Error {
     /// The cause would show the value.
     #[error("a value of chunk {chunk} of {table} is not what its column's type says")]
     Value { table: TableName, chunk: u32 },
+    #[error("a text of {table} has bytes that are no character of its charset, and the target takes only characters")]
+    NoCharacter { table: TableName },
     #[error("a value of {table} does not fit its column in the target")]
     Timestamp {
         table: TableName,
@@ -170,6 +174,7 @@ impl Error {
         let table = table.clone();
         match error {
             chunk::Error::Literal(source @ literal::Error::Timestamp) => Self::Timestamp { table, source },
+            chunk::Error::NoCharacter => Self::NoCharacter { table },
             _ => Self::Value { table, chunk },
         }
     }
@@ -203,6 +208,7 @@ impl Error {
             | Self::NoBinlog
             | Self::NoProof
             | Self::Value { .. }
+            | Self::NoCharacter { .. }
             | Self::Timestamp { .. }
             | Self::Refused { .. }
             | Self::Option { .. }
@@ -237,6 +243,7 @@ impl Coded for Error {
             Self::NoBinlog => NO_BINLOG,
             Self::NoView(_) | Self::NoProof => LOCK,
             Self::Refused { number, .. } => workaround::specific(ROWS_REFUSED, Some(*number)),
+            Self::NoCharacter { .. } => Code { workaround: CORRECT_TEXT, ..ROWS_REFUSED },
             Self::Timestamp { .. } => Code { workaround: mapping::USE_DATETIME, ..ROWS_REFUSED },
             Self::Option { .. } => BAD_OPTION,
             Self::Corrupt(_) => dm_mysql::error::CORRUPT_META,

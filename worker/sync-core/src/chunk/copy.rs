@@ -11,7 +11,7 @@ use super::{
     Chunk, ChunkKey, Error,
     bound::Bound,
     select,
-    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected, write_text},
+    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_text},
 };
 use crate::{
     literal::{text::push_binary, write_to},
@@ -56,7 +56,7 @@ impl Copy {
                 ValueOrigin::Row { column, plan } => {
                     let Some(source) = spec.source_structure.columns.get(*column) else { continue };
                     let kind = TextKind::of(source, spec.source_structure, spec.dialect);
-                    select_list.push(selected(source, kind));
+                    select_list.push(selected_value(spec.source_structure, source, kind));
                     TextColumn::Selected { kind, plan: plan.clone() }
                 }
                 ValueOrigin::Constant { literal, .. } => TextColumn::Constant(literal.clone()),

@@ -12,10 +12,13 @@ use crate::{
     change::LiteralRow,
     literal::{
         Dialect, LiteralPlan,
-        charset::Charset,
+        charset::{Charset, name_of},
         text::{push_hex, push_quoted},
     },
 };
+
+/// No text in UTF-8 begins with this byte.
+const RAW_MARK: u8 = 0xFF;
 
 /// A column of an answer.
 #[derive(Debug, Clone)]
@@ -137,6 +140,22 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
     }
 }
 
+/// As [`selected`], for a value that goes to the target. The source would send `?` for bytes that are no character of
+/// their charset, and one character for several codes. Such a text comes as its bytes, behind [`RAW_MARK`].
+pub(super) fn selected_value(table: &Table, column: &Column, kind: TextKind) -> String {
+    let name = selected(column, kind);
+    let may_lose_bytes = |charset: &&str| {
+        charset.eq_ignore_ascii_case("ascii")
+            || matches!(Charset::parse(charset, Dialect::MySql), Charset::Other { .. })
+    };
+    let is_text = kind == TextKind::Text && column.data_type.has_charset();
+    let Some(charset) = name_of(table, column).filter(|_| is_text).filter(may_lose_bytes) else { return name };
+    let (bytes, utf8) = (format!("CAST({name} AS BINARY)"), format!("CONVERT({name} USING utf8mb4)"));
+    format!(
+        "IF(CAST(CONVERT({utf8} USING {charset}) AS BINARY)={bytes},CAST({utf8} AS BINARY),CONCAT(x'{RAW_MARK:X}',{bytes}))"
+    )
+}
+
 /// Writes a value of an answer as a literal.
 pub(super) fn write_text(
     kind: TextKind,
@@ -162,6 +181,10 @@ pub(super) fn write_text(
             }
         }
         TextKind::Bit => plan.write(&Value::Bit(bytes), out)?,
+        TextKind::Text if bytes.first() == Some(&RAW_MARK) => match plan.charset() {
+            Some(charset) if !charset.can_write(&bytes[1..]) => return Err(Error::NoCharacter),
+            Some(_) | None => plan.write(&Value::Bytes(&bytes[1..]), out)?,
+        },
         TextKind::Quoted | TextKind::Text => match std::str::from_utf8(bytes) {
             Ok(text) => {
                 plan.check_text(text)?;

@@ -198,6 +198,14 @@ impl Charset {
         }
     }
 
+    /// False for bytes without a character, if the target takes only characters.
+    pub(crate) fn can_write(self, bytes: &[u8]) -> bool {
+        let Self::Other { name, decode, transcode: true } = self else { return true };
+        // encoding_rs reads some of them as control characters, or as characters for private use.
+        let is_made_up = |character| matches!(character, '\u{80}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}');
+        differences::decode(name.as_bytes(), decode, bytes).is_some_and(|text| !text.contains(is_made_up))
+    }
+
     /// The text of a column's bytes; `None` when they are invalid in the charset, or when it cannot be decoded here.
     pub(crate) fn decode(self, bytes: &[u8]) -> Option<Cow<'_, str>> {
         match self {
