@@ -10,7 +10,7 @@ use crate::lexer::{Span, TokenKind};
 use crate::parser::Parser;
 use crate::sql_mode::SqlMode;
 use crate::statement::TableRole;
-use crate::table::{Column, DataType, ForeignKey, Generated};
+use crate::table::{Checks, Column, DataType, ForeignKey, Generated};
 
 mod data_type;
 
@@ -29,6 +29,7 @@ pub struct ColumnDef {
     pub explicit_null: bool,
     /// Whether it says `DEFAULT NULL`, which [`Column::default`] does not tell from no default.
     pub default_null: bool,
+    pub(crate) checks: Checks,
     /// The last token of its type.
     pub(crate) type_end: Span,
     /// The tokens of its type. The name is the token before them.
@@ -112,6 +113,7 @@ impl Parser<'_> {
             binary_collation: false,
             explicit_null: false,
             default_null: false,
+            checks: Checks::None,
             type_end: Span { start: 0, end: 0 },
             type_run: self.at..self.at,
             attribute_runs: Vec::new(),
@@ -217,7 +219,11 @@ impl Parser<'_> {
         } else if self.take(&["COLUMN_FORMAT"]) || self.take(&["STORAGE"]) || self.take(&["SRID"]) {
             self.skip_one()?;
         } else if self.is_word(0, "CONSTRAINT") || self.is_word(0, "CHECK") {
+            let start = self.at;
+            let is_json = self.is_word(2, "JSON_VALID") && def.column.data_type == DataType::LongText;
             self.check()?;
+            // `CHECK (json_valid(name))` has seven tokens.
+            def.checks = def.checks.max(if is_json && self.at == start + 7 { Checks::Json } else { Checks::Any });
         } else if self.take_any(&["VISIBLE", "SIGNED", "COMPRESSED", "NOT SECONDARY"])
             || self.take(&["NOT", "SECONDARY"])
             || self.take(&["WITH", "SYSTEM", "VERSIONING"])

@@ -146,6 +146,11 @@ impl Piece {
         clauses.iter().map(|clause| &clause.change)
     }
 
+    /// Whether it is an ALTER IGNORE TABLE.
+    pub fn is_alter_ignore(&self) -> bool {
+        matches!(&self.statement.body, Body::AlterTable(alter) if alter.ignore)
+    }
+
     /// Whether it adds a foreign key.
     pub fn adds_foreign_key(&self) -> bool {
         self.statement.tables.iter().any(|t| t.role == TableRole::ForeignKeyParent)

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 mod altered;
 mod build;
 mod charset;
+mod checks;
 mod difference;
 mod identity;
 mod normalize;
@@ -20,6 +21,7 @@ mod tests;
 pub(crate) use altered::Setting;
 pub use build::Unknown;
 pub use charset::{max_bytes_per_char, of_collation};
+pub use checks::Checks;
 pub use difference::AmbiguousColumns;
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
@@ -36,6 +38,9 @@ pub struct Table {
     pub comment: Option<String>,
     /// The text after the column list that is not modelled (partitions, row format, …), byte-exact.
     pub tail: String,
+    /// It is stored with the text of the structure. The shard-DDL lock, which takes no ALTER IGNORE, does not get it.
+    #[serde(skip)]
+    pub checks: Checks,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

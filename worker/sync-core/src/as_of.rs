@@ -26,6 +26,7 @@ use crate::{
     table_map_check::{fits, misfit},
 };
 
+mod checks;
 pub(crate) mod foreign_keys;
 mod from_target;
 pub(crate) mod lineage;
@@ -183,7 +184,8 @@ impl Since {
     pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
         let table = self.columns(known)?;
         let is_switched_off = KnownFault::NewestStructure.is_back() || KnownFault::TargetCharsets.is_back();
-        if is_switched_off { Ok(table) } else { self.with_redefined_columns(table, known) }
+        let table = if is_switched_off { table } else { self.with_redefined_columns(table, known)? };
+        Ok(Table { checks: table.checks.max(known.lineage.checks()), ..table })
     }
 
     /// The columns in their order. Their signs and charsets may still be those of today or of the target.

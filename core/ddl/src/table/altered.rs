@@ -7,7 +7,7 @@
 use dm_model::{Flavor, KnownFault, TableName};
 
 use crate::alter::{Change, PartitionChange};
-use crate::table::{SchemaDefaults, Table, Unknown};
+use crate::table::{Checks, SchemaDefaults, Table, Unknown};
 
 mod charset;
 mod columns;
@@ -47,6 +47,7 @@ impl Table {
         keys::add(&mut next, self, setting.name, changes)?;
         next.primary_key_is_not_null();
         for change in changes {
+            next.checks = next.checks.max(Checks::of_change(change));
             match change {
                 Change::Partition(PartitionChange::PartitionBy { text }) => next.set_partitioning(text),
                 Change::Partition(PartitionChange::RemovePartitioning) => next.set_partitioning(""),

@@ -7,7 +7,7 @@ use crate::index::Constraint;
 use crate::table::charset::{max_bytes_per_char, of_collation};
 use dm_model::TableName;
 
-use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table};
+use crate::table::{Checks, Column, DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table};
 
 /// A clause whose effect on the structure is not known: the structure must be read from the server again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +17,8 @@ impl Table {
     /// The table that a CREATE TABLE without LIKE or query describes. [`Unknown`] where a type depends on a charset that the text
     /// does not tell.
     pub(crate) fn of_create(create: &CreateTable, name: &TableName) -> Result<Self, Unknown> {
-        let mut table = Self { tail: create.tail.clone(), ..Self::default() };
+        let checks = create.elements.iter().map(Checks::of_element).max().unwrap_or_default();
+        let mut table = Self { tail: create.tail.clone(), checks, ..Self::default() };
         for option in &create.options {
             table.set_option(option);
         }
@@ -157,7 +158,7 @@ impl Table {
         }
     }
 
-    fn free_index_name(&self, index: &Index) -> String {
+    pub(crate) fn free_index_name(&self, index: &Index) -> String {
         let base = match index.parts.first().map(|p| &p.on) {
             Some(IndexOn::Column(name)) => name.clone(),
             Some(IndexOn::Expression(_)) | None => "functional_index".to_owned(),

@@ -46,7 +46,7 @@ impl Table {
     pub fn hash(&self) -> String {
         let mut digest = Sha256::new();
         digest.update(b"dm-ddl structure 1\n");
-        digest.update(self.definition().as_bytes());
+        digest.update(Self { checks: super::Checks::None, ..self.clone() }.definition().as_bytes());
         digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 }

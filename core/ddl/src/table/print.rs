@@ -1,5 +1,5 @@
 //! A [`Table`] as CREATE TABLE, in the grammar both MySQL and MariaDB take. What the structure does not keep (display
-//! widths, checks, index comments) is not there. Reading the text again gives the same structure.
+//! widths, the conditions of checks, index comments) is not there. Reading the text again gives the same structure.
 
 use std::fmt::Write as _;
 
@@ -16,7 +16,8 @@ impl Table {
 
     /// Everything behind the name.
     pub(crate) fn definition(&self) -> String {
-        let mut lines: Vec<String> = self.columns.iter().map(column).collect();
+        let mut lines: Vec<String> =
+            self.columns.iter().enumerate().map(|(idx, it)| column(it) + self.mark_of_checks(idx)).collect();
         lines.extend(self.indexes.iter().map(index));
         lines.extend(self.foreign_keys.iter().map(foreign_key));
         let mut out = format!("(\n  {}\n)", lines.join(",\n  "));

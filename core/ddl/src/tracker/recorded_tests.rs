@@ -51,6 +51,7 @@ fn essence(table: &Table) -> Table {
         }
     }
     out.foreign_keys.clear();
+    out.checks = crate::table::Checks::None;
     (out.charset, out.collation, out.engine, out.tail) = (None, None, None, String::new());
     out
 }

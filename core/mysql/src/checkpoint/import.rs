@@ -4,6 +4,7 @@ use dm_checkpoint::{
     handover::Handover,
     plan::{Import, ImportPlan},
 };
+use dm_ddl::table::{Checks, Table};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
@@ -60,7 +61,8 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
         return Err(Error::Takeover(TakeoverError::Lost { n_tries: 1 }));
     }
     for (table, structure) in &import.structures {
-        let create_sql = structure.to_create_sql(table);
+        // DM does not store checks.
+        let create_sql = Table { checks: Checks::Any, ..structure.clone() }.to_create_sql(table);
         let row =
             StructureRow { table: table.clone(), from_sequence_number: SequenceNumber(0), create_sql, copied: None };
         conn.query_drop(structure::put(target, &row).sql).await.map_err(Error::query("store DM's structures"))?;

@@ -371,3 +371,21 @@ fn a_structure_is_found_without_rows() {
         assert_eq!(then(changes, None, last, target).ok().as_deref(), expected, "{changes}");
     }
 }
+
+#[test]
+fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
+    use dm_ddl::table::Checks;
+    let (name, ignore) = (TableName::new("d", "t"), "ALTER IGNORE TABLE t MODIFY a TINYINT");
+    for (changes, now, checks) in [
+        (&[ignore][..], "a TINYINT", Checks::None),
+        (&[ignore], "a TINYINT, CHECK (a > 200)", Checks::Any),
+        (&[ignore, "ALTER TABLE t DROP CONSTRAINT c"], "a TINYINT", Checks::Any),
+    ] {
+        let (now, target, later) = (structure(now), structure("a INT"), later(changes));
+        let lineage = &Lineage::of(&name, Some(&now), &later);
+        let (servers, collations) = (&servers(Product::TiDb), &BTreeMap::new());
+        let (now, target) = (Some(&now), Some(&target));
+        let known = TableFacts { table: &name, rows: None, lineage, now, target, servers, collations };
+        assert_eq!(Since::of(&name, &later).structure(known).unwrap().checks, checks, "{changes:?}");
+    }
+}

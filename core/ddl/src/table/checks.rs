@@ -1,0 +1,58 @@
+//! Whether a table may have CHECK constraints. ALTER IGNORE deletes the rows that they refuse, and does not log that.
+//!
+//! Their names and conditions are not followed. So a check that was dropped still counts.
+
+use super::{DataType, Table};
+use crate::alter::Change;
+use crate::create_table::Element;
+use crate::index::Constraint;
+
+/// See the module. Each value includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Checks {
+    #[default]
+    None,
+    /// `JSON_VALID` of LONGTEXT columns: that is how MariaDB shows its JSON type.
+    Json,
+    Any,
+}
+
+impl Checks {
+    pub(super) fn of_element(element: &Element) -> Self {
+        match element {
+            Element::Column(def) => def.checks,
+            Element::Constraint(constraint) => Self::of_constraint(constraint),
+        }
+    }
+
+    /// Those that the clause adds.
+    pub(crate) fn of_change(change: &Change) -> Self {
+        match change {
+            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                def.checks
+            }
+            Change::AddList { elements, .. } => {
+                elements.iter().map(|listed| Self::of_element(&listed.element)).max().unwrap_or_default()
+            }
+            Change::AddConstraint(constraint) => Self::of_constraint(constraint),
+            _ => Self::None,
+        }
+    }
+
+    fn of_constraint(constraint: &Constraint) -> Self {
+        if matches!(constraint, Constraint::Check { .. }) { Self::Any } else { Self::None }
+    }
+}
+
+impl Table {
+    /// The text behind a column from which [`Table::checks`] is read again. Servers pass over it.
+    pub(super) fn mark_of_checks(&self, column_idx: usize) -> &'static str {
+        match self.checks {
+            Checks::Any if column_idx == 0 => " /*!99999 CHECK (TRUE) */",
+            Checks::Json if self.columns[column_idx].data_type == DataType::LongText => {
+                " /*!99999 CHECK (json_valid(NULL)) */"
+            }
+            Checks::None | Checks::Json | Checks::Any => "",
+        }
+    }
+}
