@@ -11,8 +11,10 @@ mod capabilities;
 mod collation;
 mod column;
 mod conversion;
+mod copy_again;
 mod create;
 mod default_value;
+mod doubt;
 mod duplicates;
 mod editor;
 mod expression;
@@ -36,6 +38,8 @@ use dm_model::TableName;
 
 pub use self::capabilities::{Capabilities, Feature, Product, Servers};
 pub use self::collation::{CollationPolicy, standard_name};
+use self::conversion::Conversions;
+use self::doubt::{Doubt, StopsIf};
 pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
 pub use self::refusal::{Refusal, Unsupported, VALUE_FOUND};
 pub use self::rewrite::Subject;
@@ -153,8 +157,8 @@ impl Translator {
             Change::Partition(change) => change.removes_rows() && (self.servers.is_to_tidb() || is_partitioned_by_text),
             _ => false,
         };
-        let ignores = matches!(&piece.statement.body, Body::AlterTable(alter) if alter.ignore);
-        self.servers.source.product != self.servers.target.product && (ignores || piece.alter_changes().any(needs))
+        self.servers.source.product != self.servers.target.product
+            && (piece.is_alter_ignore() || piece.alter_changes().any(needs))
     }
 
     /// Whether the column of `target` may tell texts apart that are equal for the same column of `source`.
@@ -208,26 +212,44 @@ impl Translator {
         let piece = without_version_comments(&piece, self.servers.target.product)?;
         let after = piece.structure_after(subject);
         let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, subject.before, after.as_ref());
-        let mut rebuild = Rebuild::new(&piece, subject, after.as_ref(), &rewrite.conversions(), |create| {
-            self.definition(create).ok()?.steps.pop().map(|step| step.piece)
-        });
-        let check = rewrite.value_check(subject.target.unwrap_or(&piece.table()));
-        let texts = match rewrite.alter_table(subject.target) {
-            Err(Refusal::Unsupported(unsupported)) if unsupported.advice.is_empty() => {
-                return Err(Refusal::Unsupported(rebuild.offer(unsupported)));
-            }
-            texts => texts?,
+        let rebuild = |conversions: &Conversions| {
+            Rebuild::new(&piece, subject, after.as_ref(), conversions, |create| {
+                self.definition(create).ok()?.steps.pop().map(|step| step.piece)
+            })
         };
+        let (converting, table) = (rebuild(&rewrite.conversions()), piece.table());
+        let (texts, last_doubt) = match rewrite.alter_table(subject.target) {
+            Ok(texts) => (texts, rewrite.conversion_check()),
+            // The rebuild, too, may only be offered for values that have passed their check.
+            Err(Refusal::Unsupported(reason)) if converting.is_possible() && rewrite.has_doubts() => {
+                (Vec::new(), Some(Doubt { reason, stops_if: StopsIf::Always }))
+            }
+            Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(converting.offer(reason))),
+            Err(other) => return Err(other),
+        };
+        let changes = texts.iter().map(|text| piece.sibling(text)).collect::<Result<Vec<_>, _>>()?;
         let mut steps = Vec::new();
-        if let Some((query, reason)) = check {
-            steps.push(Step { piece: piece.sibling(&query)?, if_unsupported: Some(reason) });
+        let mut check = |stops_if: StopsIf, reason| {
+            let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
+            steps.push(Step { piece: query, if_unsupported: Some(reason) });
+            Ok::<(), Refusal>(())
+        };
+        for Doubt { reason, stops_if } in rewrite.value_check().into_iter().chain(std::mem::take(&mut rewrite.doubts)) {
+            check(stops_if, Unsupported { advice: copy_again::advice_or_accept(&piece, &changes), ..reason })?;
         }
-        for text in texts {
-            let piece = piece.sibling(&text)?;
-            let reason = self.servers.is_to_tidb().then(|| Unsupported::in_tidb(&piece, subject.before));
-            let if_unsupported = reason.map(|reason| rebuild.offer(reason));
-            rebuild.follow(&piece);
-            steps.push(Step { piece, if_unsupported });
+        if let Some(Doubt { reason, stops_if }) = last_doubt {
+            check(stops_if, converting.offer(reason))?;
+        }
+        // The values have passed all checks, so none needs an expression.
+        let mut rebuild = rebuild(&Conversions::new());
+        let has_deleted = changes.iter().any(|step| step.statement.written_table().is_some());
+        let of_ignore = rewrite.refused_by_ignore().filter(|_| !has_deleted);
+        for step in changes {
+            let in_tidb =
+                || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step, subject.before)));
+            let if_unsupported = of_ignore.clone().or_else(in_tidb);
+            rebuild.follow(&step);
+            steps.push(Step { piece: step, if_unsupported });
         }
         Ok(Translation { steps, warnings: rewrite.warnings })
     }

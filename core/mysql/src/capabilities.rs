@@ -52,8 +52,15 @@ pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
         if checks.is_none_or(|(_, value)| value != "ON") {
             found.features.remove(&Feature::Check);
         }
+        found.features.extend(is_recent_tidb(&facts.version).then_some(Feature::DropWithOtherClauses));
     }
     Ok(found)
+}
+
+/// Release 9 or later, or a build from the source. No question tells which clauses TiDB takes together.
+fn is_recent_tidb(version: &str) -> bool {
+    let major = version.split_once("-TiDB-v").and_then(|(_, release)| release.split('.').next()?.parse::<u16>().ok());
+    major.is_some_and(|major| major >= 9) || version.ends_with("this-is-a-placeholder")
 }
 
 /// Pairs of charset and collation. MariaDB lists its `uca1400` collations without the charset in their name.

@@ -4,8 +4,12 @@
 
 #[path = "translation/forms.rs"]
 mod forms;
+#[path = "translation/offers.rs"]
+mod offers;
 #[path = "translation/recording.rs"]
 pub(crate) mod recording;
+#[path = "translation/together.rs"]
+mod together;
 
 use std::{collections::BTreeMap, path::Path};
 

@@ -1,9 +1,7 @@
 //! Rows into TiDB: its kinds of tables, its limits, and a target that others change.
 
 use anyhow::{Result, ensure};
-use dm_model::TableName;
 use dm_tests::{Version, require_tidb};
-use dm_worker::assignment::TableAction;
 use mysql_async::{Row, prelude::Queryable};
 
 use super::setup::{pair, stops_with};
@@ -71,42 +69,5 @@ async fn a_copy_shrinks_to_the_memory_quota_and_other_limits_have_workarounds() 
         pair.settle(&run).await?;
     }
     pair.same(&["app"]).await?;
-    run.drain().await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_that_only_the_source_knows_arrive_by_the_offered_copy() -> Result<()> {
-    require_tidb!();
-    let pair = pair(Version::TIDB).await?;
-    let mut run = pair.begin().await?;
-    for (table, options, alter) in [
-        ("hashed", "PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE @ TRUNCATE PARTITION p0"),
-        ("rehashed", "", "ALTER TABLE @ PARTITION BY KEY (id) PARTITIONS 2; ALTER TABLE @ TRUNCATE PARTITION p0"),
-        (
-            "ranged",
-            "CHARSET latin1 PARTITION BY RANGE COLUMNS (s) \
-             (PARTITION p VALUES LESS THAN ('C'), PARTITION q VALUES LESS THAN (MAXVALUE))",
-            "ALTER TABLE @ DROP PARTITION p",
-        ),
-        ("checked", "", "ALTER IGNORE TABLE @ ADD CHECK (id > 1)"),
-        ("ignored", "CHARSET latin1", "ALTER IGNORE TABLE @ ADD UNIQUE (s)"),
-        ("converted", "CHARSET latin2", "ALTER TABLE @ MODIFY s BLOB"),
-    ] {
-        let key = if table == "ranged" { "id, s" } else { "id" };
-        for sql in [
-            &format!("CREATE TABLE @ (id INT, s VARCHAR(9), PRIMARY KEY ({key})) {options}"),
-            "INSERT INTO @ VALUES (1, 'ä'), (2, 'Ä'), (3, 'b'), (4, 'c')",
-            alter,
-            "INSERT INTO @ VALUES (5, 'd')",
-        ] {
-            pair.on_source(&[&sql.replace('@', &format!("app.{table}"))]).await?;
-        }
-        let report = run.failure().await?.report;
-        ensure!(report.message.contains("TiDB cannot") && report.workaround.contains("table copy"), "{report}");
-        run = pair.spawn().await?;
-        run.command(TableName::new("app", table), TableAction::Copy).await?;
-        pair.on_source(&[&format!("UPDATE app.{table} SET id = id + 10")]).await?;
-        pair.settle_same(&run, &["app"]).await?;
-    }
     run.drain().await
 }

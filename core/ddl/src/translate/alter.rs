@@ -33,9 +33,9 @@ impl<'a> Rewrite<'a> {
         let Body::AlterTable(alter) = &self.piece.statement.body else { return Ok(Vec::new()) };
         let table = self.piece.table();
         let mut statements = Vec::new();
-        let keeps_ignore = alter.ignore && self.servers.is_to_mariadb() && self.any_key_collation().is_none();
+        let keeps_ignore = self.keeps_ignore();
         if alter.ignore && !keeps_ignore {
-            statements.extend(self.delete_duplicates(target.unwrap_or(&table))?);
+            statements.extend(self.delete_duplicates(target.unwrap_or(&table)));
         }
         let ignore = if keeps_ignore { "IGNORE " } else { "" };
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
@@ -189,8 +189,8 @@ impl<'a> Rewrite<'a> {
 
     fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), Refusal> {
         let old = self.before.and_then(|table| table.column(old)).map(|(_, column)| column);
-        if let Some(old) = old.filter(|old| self.converts_otherwise(old, &def.column)) {
-            return Err(self.cannot_convert(&old.name));
+        if let Some(old) = old.filter(|old| self.cannot_convert_any(old, &def.column)) {
+            return Err(Refusal::Unsupported(self.cannot_convert(&old.name)));
         }
         self.column(def, old)?;
         self.column_default(def);
@@ -278,8 +278,8 @@ impl<'a> Rewrite<'a> {
         run: Range<usize>,
         out: &mut Clauses,
     ) -> Result<(), Refusal> {
-        if let Some(column) = self.conversions().keys().next() {
-            return Err(self.cannot_convert(column));
+        if let Some((old, _)) = self.kept_columns().find(|(old, new)| self.cannot_convert_any(old, new)) {
+            return Err(Refusal::Unsupported(self.cannot_convert(&old.name)));
         }
         let old = self.before.and_then(|table| self.table_collation(table));
         if let Some(collation) = self.collation_to_write(said, old.as_deref())? {
@@ -346,6 +346,12 @@ impl<'a> Rewrite<'a> {
     fn redefine(&mut self, name: &str, column: &Column) -> Result<String, Refusal> {
         let definition = print::column(&Column { left_out: false, charset_guessed: false, ..column.clone() });
         self.extra_clause(&format!("CHANGE {} {definition}", quote_identifier(name)))
+    }
+
+    /// Each column that the statement does not drop, before and after it.
+    pub(super) fn kept_columns(&self) -> impl Iterator<Item = (&'a Column, &'a Column)> {
+        let old = self.before.into_iter().flat_map(|table| &table.columns);
+        old.filter_map(|old| Some((old, self.column_after(self.piece.column_name_after(&old.name)?)?)))
     }
 
     fn column_after(&self, name: &str) -> Option<&'a Column> {

@@ -35,6 +35,8 @@ pub enum Feature {
     Check,
     /// A TIMESTAMP may be after January 2038: MariaDB from 11.5 on, on 64-bit machines.
     LateTimestamp,
+    /// TiDB drops a foreign key, or the key of an AUTO_INCREMENT column, in an ALTER with other clauses.
+    DropWithOtherClauses,
 }
 
 /// The answers of one server. Charsets and collations have their [standard names](super::standard_name).

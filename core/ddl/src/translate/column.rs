@@ -32,7 +32,9 @@ impl Rewrite<'_> {
             if let (Some(binary), Some(own)) = (&of_key, self.column_collation(self.after, &column)) {
                 // The policy may forbid a substitute.
                 self.choose(&own, None)?;
-                self.warn(format!("in columns of unique and foreign keys, {}", describe(&own, binary)));
+                let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
+                let columns = if has_members { "with equal members" } else { "of unique and foreign keys" };
+                self.warn(format!("in columns {columns}, {}", describe(&own, binary)));
             }
             if let Some(collation) = of_key.or(nearest) {
                 self.write_collation(def, &collation);

@@ -1,34 +1,47 @@
 //! Columns whose values the target would convert in another way than the source, because it holds them in a substitute
-//! type or charset. For some of them, an expression gives the source's result.
+//! type or charset. For some of them, an expression gives the source's result, and ASCII needs none.
 
 use std::collections::BTreeMap;
 
 use dm_model::name::quote_identifier;
 
-use super::refusal::{Refusal, Unsupported};
-use super::rewrite::Rewrite;
+use super::doubt::{Doubt, StopsIf, hex, is_beyond_ascii};
+use super::{collation::charset_of, column::is_bytes, refusal::Unsupported, rewrite::Rewrite};
 use crate::table::{Column, DataType};
 
 /// The characters of MySQL's latin1 from 0x80 to 0x9F. All others have their number in Unicode.
-const LATIN1_FROM_0X80: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+pub(super) const LATIN1_FROM_0X80: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// By the new name of each such column: the expression over the old table, if there is one.
 pub(super) type Conversions = BTreeMap<String, Option<String>>;
 
 impl Rewrite<'_> {
     pub(super) fn conversions(&self) -> Conversions {
-        let conversion = |old: &Column| {
-            let (_, new) = self.after?.column(self.piece.column_name_after(&old.name)?)?;
-            self.converts_otherwise(old, new).then(|| (new.name.clone(), self.converted(old, new)))
-        };
-        self.before.iter().flat_map(|table| &table.columns).filter_map(conversion).collect()
+        let converted = self.kept_columns().filter(|(old, new)| self.converts_otherwise(old, new));
+        converted.map(|(old, new)| (new.name.clone(), self.converted(old, new))).collect()
     }
 
-    pub(super) fn cannot_convert(&self, column: &str) -> Refusal {
+    /// Whether not even ASCII gives the source's result.
+    pub(super) fn cannot_convert_any(&self, old: &Column, new: &Column) -> bool {
+        let collation = self.column_collation(self.before, old).or_else(|| self.column_collation(self.after, new));
+        let has_ascii =
+            collation.is_some_and(|name| !["ucs2", "utf16", "utf16le", "utf32", "swe7"].contains(&charset_of(&name)));
+        self.converts_otherwise(old, new) && !(has_ascii && (is_bytes(old) || is_bytes(new)))
+    }
+
+    /// Finds the values that are not ASCII, in the columns that change between text and bytes.
+    pub(super) fn conversion_check(&self) -> Option<Doubt> {
+        let converted = self.kept_columns().filter(|(old, new)| self.converts_otherwise(old, new));
+        let names: Vec<&str> = converted.map(|(old, _)| old.name.as_str()).collect();
+        let found = names.iter().map(|name| StopsIf::RowMatches(is_beyond_ascii(&quote_identifier(name))));
+        Some(Doubt { stops_if: found.reduce(StopsIf::or)?, reason: self.cannot_convert(&names.join("` or `")) })
+    }
+
+    pub(super) fn cannot_convert(&self, column: &str) -> Unsupported {
         let what =
             format!("convert the values of column `{column}` as the source does: it lacks their type or charset");
         let page = "mysql-compatibility/#unsupported-features";
-        Refusal::Unsupported(Unsupported::cannot(self.servers.target.product, &what, page))
+        Unsupported::cannot(self.servers.target.product, &what, page)
     }
 
     fn converted(&self, old: &Column, new: &Column) -> Option<String> {
@@ -43,16 +56,11 @@ impl Rewrite<'_> {
                 // Without strict mode, the source turns other texts into NULL.
                 Some(format!("IF({name} REGEXP '^[0-9a-fA-F](-*[0-9a-fA-F]){{31}}$', {uuid}, NULL)"))
             }
-            (
-                DataType::VarChar { .. }
-                | DataType::TinyText
-                | DataType::Text
-                | DataType::MediumText
-                | DataType::LongText,
-                to,
-            ) if collation.starts_with("latin1_") && (to.is_blob() || matches!(to, DataType::VarBinary { .. })) => {
-                Some(latin1_bytes(&name))
-            }
+            _ if collation.starts_with("latin1_") && is_bytes(new) => Some(latin1_bytes(&name)),
+            _ if is_bytes(old) && self.servers.is_to_tidb() => self
+                .column_collation(self.after, new)
+                .filter(|it| it.starts_with("latin1_"))
+                .map(|_| latin1_text(&name)),
             _ => None,
         }
     }
@@ -66,10 +74,21 @@ fn uuid_text(digits: &str) -> String {
 /// byte is written only after all sequences that begin with it are gone.
 fn latin1_bytes(column: &str) -> String {
     let replace = |text: String, (byte, character): (u8, char)| {
-        let utf8: String = character.to_string().bytes().map(|it| format!("{it:02X}")).collect();
-        format!("REPLACE({text},x'{utf8}',x'{byte:02X}')")
+        format!("REPLACE({text},x'{}',x'{byte:02X}')", hex(&character.to_string()))
     };
     let special = (0x80..).zip(LATIN1_FROM_0X80.chars()).filter(|(_, character)| !character.is_control());
-    let text = special.fold(format!("REPLACE(CAST({column} AS BINARY),x'C2','')"), replace);
+    // TiDB's CAST to BINARY would cut a VARCHAR(n) to n bytes here.
+    let text = special.fold(format!("REPLACE(UNHEX(HEX({column})),x'C2','')"), replace);
     (0xC4..=0xFF).chain(0xC0..=0xC3).map(|byte: u8| (byte, char::from(byte))).fold(text, replace)
+}
+
+/// The other way round, for TiDB. Each byte is written as `_E4` first, so that no result is replaced again.
+fn latin1_text(column: &str) -> String {
+    let marked = format!("REGEXP_REPLACE(HEX({column}),'(..)',CONVERT(x'{}' USING utf8mb4))", hex(r"_\1"));
+    let characters =
+        (0x80..).zip(LATIN1_FROM_0X80.chars()).chain((0xA0..=0xFF).map(|byte: u8| (byte, char::from(byte))));
+    let text = characters.fold(marked, |text, (byte, character)| {
+        format!("REPLACE({text},'_{byte:02X}','{}')", hex(&character.to_string()))
+    });
+    format!("CONVERT(UNHEX(REPLACE({text},'_','')) USING utf8mb4)")
 }

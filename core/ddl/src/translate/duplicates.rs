@@ -6,58 +6,117 @@
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use super::refusal::{COPY_AGAIN, Refusal, Unsupported};
-use super::rewrite::Rewrite;
-use crate::table::{Column, Index, IndexOn, IndexPart, Table};
+use super::doubt::{Doubt, StopsIf, utf8_hex};
+use super::refusal::{ROW_REFUSED, Unsupported};
+use super::{copy_again, rewrite::Rewrite};
+use crate::alter::Change;
+use crate::table::{Column, DataType, Index, IndexOn, IndexPart, Table};
 
-impl Rewrite<'_> {
-    /// The DELETE that comes before the ALTER. Without one, the target refuses the new key if there are duplicates.
-    ///
-    /// # Errors
-    /// The target would not notice the duplicates, because its key compares otherwise.
-    pub(super) fn delete_duplicates(&mut self, target: &TableName) -> Result<Option<String>, Refusal> {
+/// They compare the printable characters of ASCII as `utf8mb4_general_ci` does: only case and trailing spaces do not count.
+const PLAIN_FOR_ASCII: [&str; 8] = [
+    "cp1251_general_ci",
+    "latin1_general_ci",
+    "latin1_swedish_ci",
+    "latin2_general_ci",
+    "utf8mb3_uca1400_ai_ci",
+    "utf8mb3_unicode_520_ci",
+    "utf8mb4_uca1400_ai_ci",
+    "utf8mb4_unicode_520_ci",
+];
+
+impl<'a> Rewrite<'a> {
+    /// Whether the target executes an ALTER IGNORE as it is.
+    pub(super) fn keeps_ignore(&self) -> bool {
+        self.piece.is_alter_ignore() && self.servers.is_to_mariadb() && self.any_key_collation().is_none()
+    }
+
+    /// The DELETE that comes before the ALTER. Without one, the target refuses the new key if there are duplicates. Where
+    /// it would not notice them, because its key compares otherwise, there is a doubt.
+    pub(super) fn delete_duplicates(&mut self, target: &TableName) -> Option<String> {
         self.warn("ALTER IGNORE runs as ALTER without strict mode");
-        let (Some(before), Some(after)) = (self.before, self.after) else { return Ok(None) };
-        let is_old = |key: &Index| before.indexes.contains(key) && columns(before, key) == columns(after, key);
-        let new: Vec<&Index> = after.unique_keys().filter(|key| !is_old(key)).collect();
-        let compares_otherwise = |column: &Column| {
-            let collation = self.column_collation(self.after, column).filter(|name| !name.ends_with("_bin"));
-            collation.is_some_and(|name| self.in_target(&name, None) != name)
+        let (after, new) = (self.after?, self.new_unique_keys());
+        let delete = self.delete(target, &new);
+        let mut found = Vec::new();
+        for key in new {
+            found.extend(self.shortened(after, key).map(|_| StopsIf::HasRows));
+            for column in columns(after, key) {
+                let is_printable = format!("{} REGEXP '^([2-6].|7[^F])*$'", utf8_hex(&quote_identifier(&column.name)));
+                found.extend(self.lacking_collation(column).map(|own| match delete {
+                    Some(_) if PLAIN_FOR_ASCII.contains(&own.as_str()) => {
+                        StopsIf::RowMatches(format!("NOT ({is_printable})"))
+                    }
+                    Some(_) | None => StopsIf::HasRows,
+                }));
+            }
+        }
+        let what = "tell which rows ALTER IGNORE has deleted: its key compares otherwise";
+        let page = "character-set-and-collation/#character-sets-and-collations-supported-by-tidb";
+        let reason = Unsupported::cannot(self.servers.target.product, what, page);
+        self.doubts.extend(found.into_iter().reduce(StopsIf::or).map(|stops_if| Doubt { reason, stops_if }));
+        delete
+    }
+
+    /// What it means if the target refuses a step of an ALTER IGNORE whose rows it has not deleted.
+    pub(super) fn refused_by_ignore(&self) -> Option<Unsupported> {
+        let may_delete = !self.new_unique_keys().is_empty()
+            || self.piece.alter_changes().any(|it| matches!(it, Change::Partition(_)));
+        let what = "make this change and delete the rows that ALTER IGNORE has deleted";
+        let reason = Unsupported::cannot(self.servers.target.product, what, "mysql-compatibility/#ddl-operations");
+        (self.piece.is_alter_ignore() && !self.keeps_ignore() && may_delete).then(|| Unsupported {
+            advice: copy_again::advice(self.piece),
+            own_errors: &ROW_REFUSED,
+            ..reason
+        })
+    }
+
+    /// Also those whose columns change.
+    fn new_unique_keys(&self) -> Vec<&'a Index> {
+        let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
+        let collations =
+            |table, key| columns(table, key).into_iter().map(move |it| self.column_collation(Some(table), it));
+        let is_old = |key: &'a Index| {
+            before.indexes.contains(key)
+                && columns(before, key) == columns(after, key)
+                && collations(before, key).eq(collations(after, key))
         };
-        if new
-            .iter()
-            .any(|key| self.shortened(after, key).is_some() || columns(after, key).into_iter().any(compares_otherwise))
-        {
-            let what = "tell which rows ALTER IGNORE has deleted: its key compares otherwise";
-            let page = "character-set-and-collation/#character-sets-and-collations-supported-by-tidb";
-            let reason = Unsupported::cannot(self.servers.target.product, what, page);
-            let advice = format!(
-                "{COPY_AGAIN} If the source has deleted no row, `binlog replace` the statement without IGNORE."
-            );
-            return Err(Refusal::Unsupported(Unsupported { advice, ..reason }));
-        }
+        after.unique_keys().filter(|key| !is_old(key)).collect()
+    }
+
+    fn lacking_collation(&self, column: &Column) -> Option<String> {
+        // The keys of these types are numbers.
+        let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
+        self.column_collation(self.after, column)
+            .filter(|own| !has_members && !own.ends_with("_bin") && self.in_target(own, None) != *own)
+    }
+
+    fn delete(&self, target: &TableName, new_keys: &[&Index]) -> Option<String> {
+        let (before, after) = (self.before?, self.after?);
         let is_reordered = self.editor.find(self.editor.all(), &["ORDER"]).is_some();
-        let ([key], Some(order), false) = (new.as_slice(), read_order(before), is_reordered) else { return Ok(None) };
+        let ([key], Some(order), false) = (new_keys, read_order(before), is_reordered) else { return None };
         if !self.piece.keeps_columns() || columns(before, key) != columns(after, key) {
-            return Ok(None);
+            return None;
         }
-        let value = |(part, column): (&IndexPart, &Column)| match (quote_identifier(&column.name), part.prefix) {
-            (name, Some(n_chars)) => format!("LEFT({name}, {n_chars})"),
-            (name, None) => name,
+        let value = |(part, column): (&IndexPart, &Column)| {
+            let name = quote_identifier(&column.name);
+            let text = part.prefix.map_or_else(|| name.clone(), |n_chars| format!("LEFT({name}, {n_chars})"));
+            match self.lacking_collation(column) {
+                Some(_) => format!("CONVERT({text} USING utf8mb4) COLLATE utf8mb4_general_ci"),
+                None => text,
+            }
         };
         let values: Vec<String> = key.parts.iter().zip(columns(before, key)).map(value).collect();
         let (id, not_null, group) =
             (quote_identifier(&order.name), values.join(" IS NOT NULL AND "), values.join(", "));
-        Ok(Some(format!(
+        Some(format!(
             "DELETE FROM {target} WHERE {not_null} IS NOT NULL AND {id} NOT IN \
              (SELECT kept FROM (SELECT MIN({id}) AS kept FROM {target} GROUP BY {group}) AS first_rows)"
-        )))
+        ))
     }
 }
 
 /// The integer column in whose order the source reads the table, if there is one.
 fn read_order(table: &Table) -> Option<&Column> {
-    use crate::table::DataType::{BigInt, Int, MediumInt, SmallInt, TinyInt};
+    use DataType::{BigInt, Int, MediumInt, SmallInt, TinyInt};
     let key = table.primary_key().filter(|key| matches!(key.parts.as_slice(), [part] if !part.descending))?;
     let is_innodb = table.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"));
     let is_ordered = is_innodb && table.partitioning().is_empty();

@@ -79,6 +79,15 @@ pub(super) fn mentions(text: &str, name: &str) -> bool {
     tokens(text).iter().any(|(kind, text)| is_name(kind) && unquote_name(text) == name)
 }
 
+/// The text up to a keyword, or all of it.
+pub(super) fn text_before<'a>(text: &'a str, keyword: &str) -> &'a str {
+    let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;
+    let found = tokens
+        .iter()
+        .find(|it| text.get(it.span.start..it.span.end).is_some_and(|word| word.eq_ignore_ascii_case(keyword)));
+    found.and_then(|it| text.get(..it.span.start)).unwrap_or(text)
+}
+
 /// In lower case.
 fn tokens(text: &str) -> Vec<(TokenKind, String)> {
     let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;

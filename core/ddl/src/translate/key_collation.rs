@@ -3,7 +3,7 @@
 //! Versions of Unicode disagree about some letters and sequences (`ა` and `Ა`, the two spellings of Tamil `ொ`). That does
 //! no harm in other columns, which keep the nearest substitute.
 
-use super::{expression::mentions, rewrite::Rewrite};
+use super::{collation::charset_of, expression::mentions, rewrite::Rewrite, value_check::has_equal_members};
 use crate::alter::Change;
 use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table};
 
@@ -12,9 +12,12 @@ impl<'a> Rewrite<'a> {
     pub(super) fn key_collation(&self, table: Option<&Table>, column: &Column) -> Option<String> {
         let (own, target) = (self.column_collation(table, column)?, &self.servers.target);
         let for_keys = target.nearest_collation_for_keys(&own);
-        // The keys of these types are numbers.
-        let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
-        if has_members || for_keys == target.nearest_collation(&own) || !is_in_key(table?, &column.name) {
+        // The keys of these types are numbers. But TiDB takes no members that are equal.
+        if let DataType::Enum { members } | DataType::Set { members } = &column.data_type {
+            let nearest = target.nearest_collation(&own).filter(|_| self.servers.is_to_tidb())?;
+            return has_equal_members(members, &nearest).then(|| format!("{}_bin", charset_of(&nearest)));
+        }
+        if for_keys == target.nearest_collation(&own) || !is_in_key(table?, &column.name) {
             return None;
         }
         for_keys

@@ -1,79 +1,248 @@
-//! Decides whether TiDB takes several clauses in one ALTER, which it calls a multi-schema change. Readers then never see a part
-//! of the change.
+//! Decides whether TiDB takes an ALTER whole and makes of it what the source did. Readers then never see a part of the change.
 //!
 //! TiDB checks each clause against the table as it was before, and refuses a statement that names a column or a key twice.
-//! Where that is not certain, the answer is no: [steps](super::steps) work in every case.
+//! It takes some statements with another meaning, so trying the whole first would not be safe.
+//! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
 
 use std::collections::BTreeSet;
 
-use crate::alter::{AlterClause, Change, ColumnPosition};
+use super::{capabilities::Feature, expression::mentions, rewrite::Rewrite};
+use crate::Piece;
+use crate::alter::{Change, ColumnPosition};
+use crate::create_table::TableOption;
 use crate::index::Constraint;
-use crate::table::{Index, IndexKind, IndexOn, Table};
+use crate::table::{Column, ForeignKey, Index, IndexKind, IndexOn, Table};
 
-/// The names in the clauses so far, in lower case.
-#[derive(Debug, Default)]
-struct UsedNames {
-    changed_columns: BTreeSet<String>,
-    /// By a key, or by AFTER.
-    mentioned_columns: BTreeSet<String>,
+/// The clauses so far. Names are in lower case.
+struct Whole<'a> {
+    rewrite: &'a Rewrite<'a>,
+    translated: &'a Piece,
+    before: &'a Table,
+    after: &'a Table,
+    /// Added, dropped, or the old or new name of a renamed one.
+    named_columns: BTreeSet<String>,
+    modified_columns: BTreeSet<String>,
+    /// By a key or an expression.
+    used_columns: BTreeSet<String>,
+    /// By AFTER.
+    neighbours: BTreeSet<String>,
     keys: BTreeSet<String>,
+    has_converted: bool,
 }
 
-pub(super) fn tidb_takes_together(clauses: &[AlterClause], before: &Table) -> bool {
-    let mut names = UsedNames::default();
-    clauses.iter().all(|clause| names.add(&clause.change, before))
-        && names.changed_columns.is_disjoint(&names.mentioned_columns)
+impl Rewrite<'_> {
+    /// `translated`: the whole ALTER, with clauses that TiDB understands. False if the structure is not known.
+    pub(super) fn tidb_takes_whole(&self, translated: &Piece) -> bool {
+        let (Some(before), Some(after)) = (self.before, self.after) else { return false };
+        let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
+        let mut whole = Whole {
+            rewrite: self,
+            translated,
+            before,
+            after,
+            named_columns,
+            modified_columns,
+            used_columns,
+            neighbours,
+            keys,
+            has_converted: false,
+        };
+        translated.alter_changes().all(|change| whole.takes(change))
+            && whole.named_columns.is_disjoint(&whole.modified_columns)
+            && whole.named_columns.is_disjoint(&whole.neighbours)
+            && whole.named_columns.is_disjoint(&whole.used_columns)
+            && whole.modified_columns.is_disjoint(&whole.used_columns)
+            && !before
+                .indexes
+                .iter()
+                .any(|key| self.missing_kind(key).is_none() && self.is_in_the_way(key, before, after))
+    }
 }
 
-impl UsedNames {
-    /// False if the clause needs a statement of its own.
-    fn add(&mut self, change: &Change, before: &Table) -> bool {
+impl<'a> Whole<'a> {
+    fn takes(&mut self, change: &Change) -> bool {
+        let before = self.before;
         match change {
-            Change::AddColumn { def, place, .. } => {
-                if let ColumnPosition::After(other) = place {
-                    self.mentioned_columns.insert(other.to_lowercase());
-                }
-                def.column.generated.is_none() && !def.column.auto_increment && self.change_column(&def.column.name)
+            Change::AddColumn { def, place, .. } => self.add_name(&def.column.name) && self.define(&def.column, place),
+            Change::DropColumn { name, .. } => {
+                before.columns.len() > 1
+                    && !self.is_computed_from(name)
+                    && !self.is_in_foreign_key(name)
+                    && self.named_columns.insert(name.to_lowercase())
             }
-            Change::DropColumn { name, .. } => is_unused(before, name) && self.change_column(name),
-            Change::ModifyColumn { def, place: ColumnPosition::Same, .. } => {
-                is_unused(before, &def.column.name) && self.change_column(&def.column.name)
+            Change::ModifyColumn { def, place, .. } => {
+                self.change(&def.column.name, &def.column.name) && self.define(&def.column, place)
             }
-            Change::SetDefault { column, .. } => self.change_column(column),
-            Change::AddConstraint(Constraint::Index(def)) => {
-                // A key without a name is called after its first column, or gets a number if the old table has that name.
-                let name = match def.index.parts.first().map(|part| &part.on) {
-                    Some(IndexOn::Column(column)) if def.index.name.is_empty() => column,
-                    Some(_) | None => &def.index.name,
-                };
-                before.index(name).is_none() && self.change_key(name, &def.index)
+            Change::ChangeColumn { old, def, place, .. } => {
+                self.change(old, &def.column.name) && self.define(&def.column, place)
             }
-            Change::DropIndex { name, .. } => {
-                // A foreign key or an AUTO_INCREMENT column may need the key until another one is there.
-                let is_needed = !before.foreign_keys.is_empty() || before.columns.iter().any(|it| it.auto_increment);
-                !is_needed && before.index(name).is_some_and(|key| self.change_key(name, key))
+            Change::RenameColumn { from, to } => self.change(from, to),
+            Change::SetDefault { column, .. } => {
+                before.column(column).is_some() && self.modified_columns.insert(column.to_lowercase())
             }
-            _ => false,
+            Change::AddConstraint(Constraint::Index(def)) => self.add_key(&def.index),
+            Change::AddConstraint(Constraint::ForeignKey(key)) => self.add_foreign_key(key),
+            Change::DropIndex { name, .. } => before.index(name).is_some_and(|key| self.drop_key(key)),
+            Change::DropPrimaryKey => before.primary_key().is_some_and(|key| self.drop_key(key)),
+            Change::DropForeignKey { .. } => !self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses),
+            Change::RenameIndex { from, to } => {
+                before.index(to).is_none()
+                    && self.keys.insert(from.to_lowercase())
+                    && self.keys.insert(to.to_lowercase())
+            }
+            Change::IndexVisibility { name, .. } => self.keys.insert(name.to_lowercase()),
+            Change::Options(options) => options.iter().all(|option| match option {
+                TableOption::Charset(_) | TableOption::Collation(_) => !self.is_converted(),
+                TableOption::Comment(_) | TableOption::AutoIncrement => true,
+                TableOption::Engine(_) | TableOption::Other(_) => false,
+            }),
+            Change::ConvertCharset { .. } => !std::mem::replace(&mut self.has_converted, true),
+            Change::AddList { .. }
+            | Change::AddConstraint(Constraint::Check { .. } | Constraint::Other)
+            | Change::SetVisibility { .. }
+            | Change::DropConstraint { .. }
+            | Change::Check
+            | Change::RenameTable { .. }
+            | Change::Partition(_)
+            | Change::Ttl { .. }
+            | Change::Hint
+            | Change::Inert
+            | Change::NotModelled => false,
         }
     }
 
-    fn change_column(&mut self, name: &str) -> bool {
-        self.changed_columns.insert(name.to_lowercase())
+    fn add_name(&mut self, column: &str) -> bool {
+        self.before.column(column).is_none() && self.named_columns.insert(column.to_lowercase())
     }
 
-    fn change_key(&mut self, name: &str, key: &Index) -> bool {
+    fn change(&mut self, old: &str, new: &str) -> bool {
+        let column =
+            |table: &'a Table, name| table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable));
+        let Some(was) = column(self.before, old) else { return false };
+        // A constraint forbids a new type also if the statement drops it.
+        let is_in_dropped_primary_key =
+            self.before.primary_key().is_some_and(|key| self.rewrite.is_dropped(key) && has(key, old));
+        let is_held =
+            Some(was) != column(self.after, new) && (is_in_dropped_primary_key || self.is_in_foreign_key(old));
+        if is_held || self.is_computed_from(old) {
+            return false;
+        }
+        if old.eq_ignore_ascii_case(new) {
+            return self.modified_columns.insert(old.to_lowercase());
+        }
+        self.add_name(new) && self.named_columns.insert(old.to_lowercase())
+    }
+
+    fn define(&mut self, column: &Column, place: &ColumnPosition) -> bool {
+        if let ColumnPosition::After(other) = place {
+            self.neighbours.insert(other.to_lowercase());
+        }
+        if let Some(generated) = &column.generated {
+            self.use_expression(&generated.expression);
+        }
+        // In the source, the column gets the table's new collation. In TiDB it gets the old one, unless a CONVERT TO
+        // follows, or comes while its values are converted.
+        let inherits = column.charset.is_none() && column.collation.is_none();
+        let default = |table| self.rewrite.table_collation(table).map(|own| self.rewrite.in_target(&own, None));
+        let gets_same_collation = if self.is_converted() {
+            let old = self.before.column(&column.name).map(|(_, old)| old).filter(|old| old.data_type.has_charset());
+            inherits && old.is_some_and(|old| !self.has_converted || self.rewrite.rewrites_values(old, column))
+        } else {
+            !inherits || default(self.before) == default(self.after)
+        };
+        !column.data_type.has_charset() || gets_same_collation
+    }
+
+    fn add_key(&mut self, key: &Index) -> bool {
         for part in &key.parts {
-            let IndexOn::Column(column) = &part.on else { return false };
-            self.mentioned_columns.insert(column.to_lowercase());
+            match &part.on {
+                IndexOn::Column(name) => self.used_columns.extend([name.to_lowercase()]),
+                IndexOn::Expression(text) => self.use_expression(text),
+            }
         }
-        key.kind != IndexKind::Primary && self.keys.insert(name.to_lowercase())
+        // TiDB would build the key in the old collation, and read it in the new one.
+        let is_reordered =
+            |(old, new): (&Column, &Column)| has(key, &old.name) && self.rewrite.gets_other_collation(old, new);
+        if self.rewrite.kept_columns().any(is_reordered) {
+            return false;
+        }
+        // TiDB chooses a name that the old table does not have; the source may take that of a dropped key.
+        let name = if key.name.is_empty() { self.before.free_index_name(key) } else { key.name.clone() };
+        let is_named_alike =
+            self.after.index(&name).is_some_and(|there| there.kind == key.kind && columns(there) == columns(key));
+        self.before.index(&name).is_none()
+            && (is_named_alike || !key.name.is_empty())
+            && self.keys.insert(name.to_lowercase())
+    }
+
+    fn add_foreign_key(&mut self, key: &ForeignKey) -> bool {
+        let is_own = key.parent(&self.translated.table()) == self.translated.table();
+        let parent_columns = if is_own { key.parent_columns.as_slice() } else { &[] };
+        self.used_columns.extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
+        let name = key.name.as_deref().unwrap_or_default();
+        // Without a key for it in the old table, TiDB adds one, also where another clause does.
+        let n_alike = self.after.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first()).count();
+        let gets_own_key = n_alike == 1
+            && self.before.index(name).is_none()
+            && !self.before.indexes.iter().chain(&self.after.indexes).any(|index| begins_with(index, &key.columns));
+        self.before.foreign_key(name).is_none()
+            && (!is_own || self.keeps_key_for(parent_columns))
+            && (gets_own_key || self.keeps_key_for(&key.columns))
+    }
+
+    fn drop_key(&mut self, key: &Index) -> bool {
+        let is_needed_for = |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
+        // The structure does not show the foreign keys of other tables. They refer to unique keys.
+        let own = columns(key);
+        let is_replaced = self.after.indexes.iter().any(|new| begins_with(new, &own));
+        let may_have_children =
+            matches!(key.kind, IndexKind::Primary | IndexKind::Unique) && is_replaced && is_needed_for(&own);
+        let has_counter = self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses)
+            && self.before.columns.iter().any(|it| it.auto_increment && has(key, &it.name));
+        !may_have_children
+            && !has_counter
+            && !self.before.foreign_keys.iter().any(|it| is_needed_for(&it.columns))
+            && self.keys.insert(key.name.to_lowercase())
+    }
+
+    fn use_expression(&mut self, expression: &str) {
+        let all = self.before.columns.iter().chain(&self.after.columns);
+        self.used_columns.extend(all.filter(|it| mentions(expression, &it.name)).map(|it| it.name.to_lowercase()));
+    }
+
+    /// Whether a key that begins with these columns is there before and after the statement.
+    fn keeps_key_for(&self, columns: &[String]) -> bool {
+        self.before.indexes.iter().any(|key| begins_with(key, columns) && !self.rewrite.is_dropped(key))
+    }
+
+    fn is_computed_from(&self, column: &str) -> bool {
+        let keys = self.before.indexes.iter().filter(|key| self.rewrite.missing_kind(key).is_none());
+        let mut generated = self.before.columns.iter().filter_map(|it| it.generated.as_ref());
+        generated.any(|it| mentions(&it.expression, column))
+            || keys
+                .flat_map(|key| &key.parts)
+                .any(|part| matches!(&part.on, IndexOn::Expression(text) if mentions(text, column)))
+    }
+
+    fn is_in_foreign_key(&self, column: &str) -> bool {
+        self.before.foreign_keys.iter().flat_map(|key| &key.columns).any(|name| name.eq_ignore_ascii_case(column))
+    }
+
+    fn is_converted(&self) -> bool {
+        self.translated.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }))
     }
 }
 
-/// Whether nothing else in the table can depend on the column.
-fn is_unused(table: &Table, column: &str) -> bool {
-    let is_other = |on: &IndexOn| matches!(on, IndexOn::Column(name) if !name.eq_ignore_ascii_case(column));
-    table.indexes.iter().flat_map(|key| &key.parts).all(|part| is_other(&part.on))
-        && table.columns.iter().all(|it| it.generated.is_none())
-        && table.partitioning().is_empty()
+/// In lower case. An expression has no name.
+fn columns(key: &Index) -> Vec<String> {
+    let name = |on: &IndexOn| if let IndexOn::Column(name) = on { name.to_lowercase() } else { String::new() };
+    key.parts.iter().map(|part| name(&part.on)).collect()
+}
+
+fn has(key: &Index, column: &str) -> bool {
+    columns(key).contains(&column.to_lowercase())
+}
+
+fn begins_with(key: &Index, first: &[String]) -> bool {
+    columns(key).starts_with(&first.iter().map(|name| name.to_lowercase()).collect::<Vec<_>>())
 }

@@ -1,15 +1,17 @@
 //! Translates the partition clauses of an ALTER TABLE.
 //!
-//! DROP, TRUNCATE and EXCHANGE PARTITION remove rows without logging them. So they are refused if the target may have
-//! other rows in that partition than the source had.
+//! DROP, TRUNCATE and EXCHANGE PARTITION remove rows without logging them. So they stop the task if the target may
+//! have other rows in that partition than the source had.
 
 use std::ops::Range;
 
-use super::expression::mentions;
-use super::refusal::{COPY_AGAIN, Refusal, Unsupported};
-use super::rewrite::Rewrite;
+use super::doubt::{Doubt, StopsIf};
+use super::expression::{mentions, text_before};
+use super::refusal::{Refusal, Unsupported};
+use super::{Product, rewrite::Rewrite};
+use crate::SqlMode;
 use crate::alter::PartitionChange;
-use crate::table::{Column, IndexOn, Table};
+use crate::table::{Column, IndexOn, Table, plain_words};
 
 impl Rewrite<'_> {
     pub(super) fn partitions(&mut self, change: &PartitionChange, run: Range<usize>) -> Result<(), Refusal> {
@@ -20,7 +22,10 @@ impl Rewrite<'_> {
             let what = format!("tell which rows the source has in a partition by {kind}");
             let reason =
                 Unsupported::cannot(self.servers.target.product, &what, "partitioned-table/#partitioning-types");
-            return Err(Refusal::Unsupported(Unsupported { advice: COPY_AGAIN.to_owned(), ..reason }));
+            if matches!(change, PartitionChange::Exchange { .. }) {
+                return Err(Refusal::Unsupported(reason));
+            }
+            self.doubts.push(Doubt { reason, stops_if: StopsIf::HasRows });
         }
         if self.servers.is_to_tidb()
             && self.editor.is(run.start, &["REBUILD", "OPTIMIZE", "REPAIR", "CHECK", "ANALYZE"])
@@ -32,13 +37,15 @@ impl Rewrite<'_> {
 
     /// The kind of partitioning, if the target may put a row into another partition than the source.
     fn places_rows_otherwise(&self, table: &Table, change: &PartitionChange) -> Option<&'static str> {
+        // TiDB has no subpartitions, and refuses their names.
         let text = table.partitioning();
+        let text = if self.servers.is_to_tidb() { text_before(&text, "subpartition") } else { &text };
         // Only partitions by RANGE or LIST can be dropped, and their subpartitions go with them.
-        let is_hashed = |word| mentions(&text, word) && !matches!(change, PartitionChange::Drop { .. });
+        let is_hashed = |word| mentions(text, word) && !matches!(change, PartitionChange::Drop { .. });
         if self.servers.is_to_tidb() && (is_hashed("key") || is_hashed("linear")) {
             return Some("KEY or LINEAR HASH");
         }
-        let mut columns: Vec<&Column> = table.columns.iter().filter(|it| mentions(&text, &it.name)).collect();
+        let mut columns: Vec<&Column> = table.columns.iter().filter(|it| mentions(text, &it.name)).collect();
         if columns.is_empty() && is_hashed("key") {
             // `KEY ()` means the primary key, or a unique one.
             let parts = || table.unique_keys().flat_map(|key| &key.parts);
@@ -47,8 +54,19 @@ impl Rewrite<'_> {
             };
             columns = table.columns.iter().filter(is_in_key).collect();
         }
-        let has_substitute =
-            |it: &&Column| self.compares_otherwise(table, it) || self.type_in_target(Some(table), it) != it.data_type;
+        // With a binary collation the target takes only the listed values. MariaDB may have a partition for all others.
+        let takes_only_listed = |it: &Column| {
+            let is_list = plain_words(text, SqlMode::default()).get(2).is_some_and(|word| word == "list");
+            let collation = self.column_collation(Some(table), it).map(|own| self.in_target(&own, None));
+            is_list
+                && !is_hashed("key")
+                && self.servers.source.product == Product::MySql
+                && collation.is_some_and(|name| name.ends_with("_bin"))
+        };
+        let has_substitute = |it: &&Column| {
+            (self.compares_otherwise(table, it) && !takes_only_listed(it))
+                || self.type_in_target(Some(table), it) != it.data_type
+        };
         columns.iter().any(has_substitute).then_some("a column that has another collation or type in the target")
     }
 }

@@ -7,12 +7,12 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use super::conversion::Conversions;
-use super::refusal::{COPY_AGAIN, Unsupported};
-use super::{default_value::implicit_default, expression::is_volatile, rewrite::Subject};
+use super::refusal::{Unsupported, replace_command};
+use super::{copy_again, default_value::implicit_default, expression::is_volatile, rewrite::Subject};
 use crate::Piece;
 use crate::alter::Change;
 use crate::statement::Statement;
-use crate::table::{Column, IndexOn, Table};
+use crate::table::{Checks, Column, IndexOn, Table};
 
 const PREFIX: &str = "_dm_rebuild_";
 const MAX_NAME_CHARS: usize = 64;
@@ -31,6 +31,8 @@ pub fn fills_rebuild_table(statement: &Statement) -> bool {
 pub(super) struct Rebuild {
     /// `None`: the structure is not known, or the target cannot compute the rows after the statement.
     plan: Option<RebuildPlan>,
+    /// The advice without a plan.
+    copy_again: String,
 }
 
 struct RebuildPlan {
@@ -65,6 +67,7 @@ impl Rebuild {
             plan: after
                 .filter(|_| !may_change_rows)
                 .and_then(|after| RebuildPlan::new(alter, subject, after, conversions, translate)),
+            copy_again: copy_again::advice(alter),
         }
     }
 
@@ -77,8 +80,15 @@ impl Rebuild {
         }
     }
 
+    pub(super) fn is_possible(&self) -> bool {
+        self.plan.is_some()
+    }
+
     pub(super) fn offer(&self, reason: Unsupported) -> Unsupported {
-        Unsupported { advice: self.plan.as_ref().map_or_else(|| COPY_AGAIN.to_owned(), RebuildPlan::advice), ..reason }
+        Unsupported {
+            advice: self.plan.as_ref().map_or_else(|| self.copy_again.clone(), RebuildPlan::advice),
+            ..reason
+        }
     }
 }
 
@@ -106,7 +116,7 @@ impl RebuildPlan {
             }
         }
         let is_left_out = |name: &str| left_out.iter().any(|it| it.eq_ignore_ascii_case(name));
-        let mut table = after.clone();
+        let mut table = Table { checks: Checks::None, ..after.clone() };
         table.columns.retain(|column| !is_left_out(&column.name));
         table.columns.iter_mut().for_each(|column| (column.left_out, column.charset_guessed) = (false, false));
         table
@@ -135,14 +145,14 @@ impl RebuildPlan {
         let loss = match left_out.join("`, `") {
             names if names.is_empty() => names,
             names => format!(
-                " It leaves out `{names}`, whose values in existing rows only the source knows; to get them, copy the table again instead."
+                " It leaves out `{names}`, whose values in existing rows only the source knows; to get them, use `dmctl table copy` instead."
             ),
         };
-        let quoted = format!("{create}; {copy}; {swap}").replace('\'', r"'\''");
+        let command = replace_command(&[create.clone(), copy, swap.clone()]);
         format!(
             "This command copies the rows into a new table, in one transaction, and drops the old table.{loss} \
              First add what else SHOW CREATE TABLE shows in the target (own columns and keys, checks, newer partitions): \
-             dmctl binlog replace <task> '{quoted}'"
+             {command}"
         )
     }
 }

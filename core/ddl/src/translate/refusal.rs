@@ -20,7 +20,13 @@ const COLLATION: Code = Code::new(
     Level::High,
     "Set `collation_compatible: loose` in the task, or create the schema or table in the target yourself",
 );
-const UNSUPPORTED: Code = Code::new(60501, Class::SyncUnit, Scope::Downstream, Level::High, COPY_AGAIN);
+const UNSUPPORTED: Code = Code::new(
+    60501,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Copy the table again: `dmctl table copy <task> <schema.table>`",
+);
 const UNREADABLE: Code = Code::new(
     60502,
     Class::Functional,
@@ -28,10 +34,11 @@ const UNREADABLE: Code = Code::new(
     Level::High,
     "Create or change the table in the target yourself, and report the statement",
 );
-/// Where no statement in the target can give the source's rows.
-pub(super) const COPY_AGAIN: &str = "Only the source knows the rows after this statement, so copy the table again: \
-    `dmctl table copy <task> <schema.table>`. Or give the target's table the structure and the rows that the source's had after \
-    this statement, and `binlog skip`.";
+/// The errors with which the target says that it cannot make a change that the source has made.
+const NOT_SUPPORTED: [u16; 14] =
+    [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
+/// Those with which it refuses a row that ALTER IGNORE deletes: a duplicate, and one that fits no partition.
+pub(super) const ROW_REFUSED: [u16; 2] = [1062, 1526];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
@@ -50,6 +57,8 @@ pub struct Unsupported {
     pub message: String,
     /// What the operator can do.
     pub advice: String,
+    /// Errors of the target that have this meaning only for this statement.
+    pub(super) own_errors: &'static [u16],
 }
 
 impl Coded for Refusal {
@@ -63,9 +72,10 @@ impl Coded for Refusal {
 }
 
 impl Unsupported {
-    /// The errors with which the target says that it cannot make a change that the source has made.
-    pub const ERROR_NUMBERS: [u16; 14] =
-        [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
+    /// Whether this is what an error of the target means.
+    pub fn explains(&self, error_number: u16) -> bool {
+        NOT_SUPPORTED.contains(&error_number) || self.own_errors.contains(&error_number)
+    }
 
     pub fn to_report(&self) -> Report {
         Report { workaround: self.advice.clone(), ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone()) }
@@ -73,7 +83,7 @@ impl Unsupported {
 
     /// Without advice so far. `page` is a place in TiDB's manual.
     pub(super) fn tidb_cannot(what: &str, page: &str) -> Self {
-        Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new() }
+        Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new(), own_errors: &[] }
     }
 
     /// The same for any target.
@@ -81,7 +91,7 @@ impl Unsupported {
         match target {
             Product::TiDb => Self::tidb_cannot(what, tidb_page),
             Product::MySql | Product::MariaDb => {
-                Self { message: format!("this {target} cannot {what}"), advice: String::new() }
+                Self { message: format!("this {target} cannot {what}"), advice: String::new(), own_errors: &[] }
             }
         }
     }
@@ -89,10 +99,20 @@ impl Unsupported {
     /// What it means if TiDB does not support a step.
     pub(super) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
         let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
-        // Of the clauses that may share a step, TiDB refuses only these.
-        let modifies = step.alter_changes().find(|it| matches!(it, Change::ModifyColumn { .. }));
-        let adds = || step.alter_changes().find(|it| matches!(it, Change::AddColumn { .. }));
-        let (what, page) = match modifies.or_else(adds).or_else(|| step.alter_changes().next()) {
+        // Of the clauses that share a step, TiDB most likely refuses the first in this order.
+        let rank = |change: &&Change| match change {
+            Change::DropPrimaryKey => 0,
+            Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. }
+                if def.column.auto_increment && !had_counter =>
+            {
+                1
+            }
+            Change::ModifyColumn { .. } | Change::ChangeColumn { .. } => 2,
+            Change::ConvertCharset { .. } => 3,
+            Change::AddColumn { .. } | Change::RenameColumn { .. } => 4,
+            _ => 5,
+        };
+        let (what, page) = match step.alter_changes().min_by_key(rank) {
             Some(Change::DropPrimaryKey) => {
                 ("drop or change a clustered primary key", "clustered-indexes/#limitations")
             }
@@ -120,4 +140,13 @@ impl Unsupported {
         };
         Self::tidb_cannot(what, page)
     }
+}
+
+/// The command that executes these statements in place of the refused one.
+pub(super) fn replace_command(statements: &[String]) -> String {
+    format!("dmctl binlog replace <task> {}", shell_word(&statements.join("; ")))
+}
+
+pub(super) fn shell_word(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }

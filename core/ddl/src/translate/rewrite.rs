@@ -6,7 +6,7 @@ use dm_model::TableName;
 
 use super::capabilities::Servers;
 use super::collation::{CollationPolicy, charset_of, describe, standard_name};
-use super::{editor::Editor, refusal::Refusal};
+use super::{doubt::Doubt, editor::Editor, refusal::Refusal};
 use crate::table::{Column, Table, of_collation};
 use crate::{Piece, table::SchemaDefaults};
 
@@ -33,6 +33,8 @@ pub(super) struct Rewrite<'a> {
     pub(super) warnings: BTreeSet<String>,
     /// Names that were written into definitions of keys without one.
     pub(super) given_names: BTreeSet<&'a str>,
+    /// Clauses that remove rows without logging them, where the target may remove others.
+    pub(super) doubts: Vec<Doubt>,
 }
 
 impl<'a> Rewrite<'a> {
@@ -44,7 +46,7 @@ impl<'a> Rewrite<'a> {
         after: Option<&'a Table>,
     ) -> Self {
         let (editor, warnings, given_names) = (Editor::new(piece), BTreeSet::new(), BTreeSet::new());
-        Self { servers, policy, piece, before, after, editor, warnings, given_names }
+        Self { servers, policy, piece, before, after, editor, warnings, given_names, doubts: Vec::new() }
     }
 
     pub(super) fn warn(&mut self, text: impl Into<String>) {

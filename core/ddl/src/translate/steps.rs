@@ -5,11 +5,11 @@
 
 use dm_model::name::quote_identifier;
 
-use super::{editor::Editor, multi_change::tidb_takes_together, refusal::Refusal, rewrite::Rewrite};
+use super::{editor::Editor, expression::mentions, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
 use crate::alter::{Change, ColumnPosition, PartitionChange};
 use crate::index::Constraint;
-use crate::table::{Index, IndexKind, IndexOn, Table, print};
+use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, print};
 
 /// The order of the steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +27,8 @@ enum Phase {
     ChangeInPlace,
     /// In the order of the text, because AFTER may name a column of an earlier clause.
     AddOrMove,
+    /// A generated column that uses the column of a later clause.
+    AddComputed,
     AddKey,
     /// A key stays until the one that replaces it is there: queries and foreign keys need it.
     DropReplacedKey,
@@ -45,14 +47,23 @@ struct StepPlan {
 impl Rewrite<'_> {
     /// The clauses of each step. `translated`: the whole ALTER, with clauses that TiDB understands.
     pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
-        let mut plan = StepPlan::default();
         let editor = Editor::new(translated);
+        if let ([first, .., last] | [first @ last], true) = (translated.clauses(), self.tidb_takes_whole(translated)) {
+            return Ok(vec![editor.text(first.run.start..last.run.end)]);
+        }
+        let mut plan = StepPlan::default();
         for clause in translated.clauses() {
             let mut text = editor.text(clause.run.clone());
             match &clause.change {
                 Change::RenameColumn { from, to } => plan.column_renames.push((from.clone(), to.clone())),
                 Change::RenameIndex { from, to } => plan.key_renames.push((from.clone(), to.clone())),
                 Change::DropIndex { name, .. } => self.drop_key(name, &mut plan),
+                Change::AddColumn { def, place: ColumnPosition::Same, .. }
+                    if self.place_of_computed(&def.column).is_some() =>
+                {
+                    let previous = self.place_of_computed(&def.column).unwrap_or_default();
+                    plan.steps.push((Phase::AddComputed, format!("{text} AFTER {}", quote_identifier(previous))));
+                }
                 change => {
                     if let (Change::ChangeColumn { old, def, .. }, 2..) = (change, translated.clauses().len()) {
                         plan.column_renames.push((old.clone(), def.column.name.clone()));
@@ -63,14 +74,7 @@ impl Rewrite<'_> {
             }
         }
         if let (Some(before), Some(after)) = (self.before, self.after) {
-            let n_steps = plan.steps.len();
             self.recreate_keys(before, after, &mut plan)?;
-            if let [first, .., last] = translated.clauses()
-                && plan.steps.len() == n_steps
-                && tidb_takes_together(translated.clauses(), before)
-            {
-                return Ok(vec![editor.text(first.run.start..last.run.end)]);
-            }
         }
         let renames = [renames("COLUMN", plan.column_renames), renames("INDEX", plan.key_renames)].concat();
         plan.steps.extend(renames.into_iter().map(|text| (Phase::Rename, text)));
@@ -113,9 +117,32 @@ impl Rewrite<'_> {
         }
     }
 
+    /// The column before an added one, if that is computed from an added column behind it.
+    fn place_of_computed(&self, column: &Column) -> Option<&str> {
+        let (after, generated) = (self.after?, column.generated.as_ref()?);
+        let (earlier, later) = after.columns.split_at(after.column(&column.name)?.0);
+        let added = self.piece.added_columns();
+        let is_used = |it: &Column| added.contains(&it.name.as_str()) && mentions(&generated.expression, &it.name);
+        earlier.last().filter(|_| later.iter().any(is_used)).map(|it| it.name.as_str())
+    }
+
+    /// Whether a foreign key of this table or of another one may need the key, and its columns stay as they are.
+    fn may_be_needed(&self, key: &Index) -> bool {
+        let stays = |on: &IndexOn| {
+            let IndexOn::Column(name) = on else { return false };
+            self.kept_columns().any(|(old, new)| {
+                old.name.eq_ignore_ascii_case(name) && old == new && !self.gets_other_collation(old, new)
+            })
+        };
+        (key.kind == IndexKind::Unique || self.before.is_some_and(|table| !table.foreign_keys.is_empty()))
+            && key.parts.iter().all(|part| stays(&part.on))
+    }
+
     fn drop_key(&self, name: &str, plan: &mut StepPlan) {
         let adds_key = self.changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))));
-        if adds_key && self.piece.keeps_columns() && !name.eq_ignore_ascii_case("PRIMARY") {
+        let key = self.before.and_then(|table| table.index(name));
+        let may_stay = self.piece.keeps_columns() || key.is_some_and(|key| self.may_be_needed(key));
+        if adds_key && may_stay && !name.eq_ignore_ascii_case("PRIMARY") {
             let spare = format!("_dm_replaced_{}", plan.key_renames.len());
             plan.steps.push((Phase::DropReplacedKey, format!("DROP INDEX `{spare}`")));
             plan.key_renames.push((name.to_owned(), spare));
@@ -129,12 +156,13 @@ impl Rewrite<'_> {
         for key in &before.indexes {
             let rename = plan.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
             let kept = after.index(rename.map_or(&key.name, |at| &plan.key_renames[at].1));
-            let is_affected =
-                |on: &IndexOn| matches!(on, IndexOn::Column(name) if self.blocks_keys(name, before, after));
-            let outgrows =
-                kept.is_some_and(|kept| self.shortened(after, kept).is_some() && self.shortened(before, key).is_none());
-            let is_in_the_way = outgrows || key.parts.iter().any(|part| is_affected(&part.on));
-            if !is_in_the_way || self.is_dropped(key) || self.missing_kind(key).is_some() {
+            let is_in_the_way = self.is_in_the_way(key, before, after);
+            // Where a new column takes the name, the source keeps the key. TiDB does not.
+            let is_gone = key
+                .parts
+                .iter()
+                .all(|part| matches!(&part.on, IndexOn::Column(name) if self.piece.column_name_after(name).is_none()));
+            if !(is_in_the_way || is_gone) || self.is_dropped(key) || self.missing_kind(key).is_some() {
                 continue;
             }
             plan.steps.push(drop_step(&key.name));
@@ -151,17 +179,45 @@ impl Rewrite<'_> {
         Ok(())
     }
 
-    fn is_dropped(&self, key: &Index) -> bool {
+    /// Whether TiDB refuses a change of the key's columns while the key is there.
+    pub(super) fn is_in_the_way(&self, key: &Index, before: &Table, after: &Table) -> bool {
+        let mut renamed = key.clone();
+        let mut is_affected = false;
+        for part in &mut renamed.parts {
+            let IndexOn::Column(name) = &mut part.on else { continue };
+            let Some((old, new)) = self.kept_columns().find(|(old, _)| old.name.eq_ignore_ascii_case(name)) else {
+                // A secondary key goes with its only column.
+                return key.parts.len() > 1 || key.kind == IndexKind::Primary;
+            };
+            let is_built_anew = key.kind != IndexKind::Primary
+                && self.rewrites_values(old, new)
+                && !self.changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+            is_affected |= new.data_type == DataType::Json || (self.gets_other_collation(old, new) && !is_built_anew);
+            name.clone_from(&new.name);
+        }
+        is_affected || (self.shortened(after, &renamed).is_some() && self.shortened(before, key).is_none())
+    }
+
+    /// Whether TiDB converts each value for the new type. It then builds the column's keys anew, in any collation but gbk's.
+    pub(super) fn rewrites_values(&self, old: &Column, new: &Column) -> bool {
+        let collations = [self.column_collation(self.before, old), self.column_collation(self.after, new)];
+        let (from, to) = (self.type_in_target(self.before, old), self.type_in_target(self.after, new));
+        let is_shorter = from.declared_length().zip(to.declared_length()).is_some_and(|(from, to)| to < from);
+        let is_string = |it: &DataType| it.takes_prefix() || it.has_charset();
+        let is_char = |it: &DataType| matches!(it, DataType::Char { .. } | DataType::Binary { .. });
+        (is_shorter || is_string(&from) != is_string(&to) || is_char(&from) != is_char(&to))
+            && !collations.iter().flatten().any(|name| name.starts_with("gb"))
+    }
+
+    pub(super) fn is_dropped(&self, key: &Index) -> bool {
         self.changes().any(|change| match change {
             Change::DropIndex { name, .. } | Change::DropConstraint { name } => name.eq_ignore_ascii_case(&key.name),
             other => *other == Change::DropPrimaryKey && key.kind == IndexKind::Primary,
         })
     }
 
-    /// Whether the column is dropped, or gets another collation in the target.
-    fn blocks_keys(&self, name: &str, before: &Table, after: &Table) -> bool {
-        let new = self.piece.column_name_after(name).and_then(|name| after.column(name));
-        let (Some((_, old)), Some((_, new))) = (before.column(name), new) else { return true };
+    /// In the target.
+    pub(super) fn gets_other_collation(&self, old: &Column, new: &Column) -> bool {
         let is_converted = self.changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
         let of_new_key = if is_converted { self.any_key_collation() } else { self.key_collation(self.after, new) };
         let of_old_key = self.key_collation(self.before, old);

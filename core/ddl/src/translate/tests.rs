@@ -4,7 +4,8 @@ use super::*;
 
 /// From MariaDB to a TiDB with few collations and no features.
 fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
-    let charsets = [("latin1".to_owned(), "latin1_swedish_ci".to_owned())].into();
+    let charsets = [("latin1", "swedish"), ("latin2", "general"), ("utf16", "general")];
+    let charsets = charsets.map(|(name, rules)| (name.to_owned(), format!("{name}_{rules}_ci"))).into();
     let source = Capabilities { charsets, ..Capabilities::new(Product::MariaDb) };
     let collations = ["utf8mb4_bin", "utf8mb4_general_ci", "latin1_bin"].map(str::to_owned).into();
     let target = Capabilities { collations, ..Capabilities::new(Product::TiDb) };
@@ -17,13 +18,12 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
 #[test]
 fn what_would_give_other_rows_is_refused() {
     for (columns, sql) in [
-        ("(s CHAR(3)) CHARSET latin1", "ALTER TABLE t MODIFY s BLOB"),
-        ("(s BLOB) CHARSET latin1", "ALTER TABLE t MODIFY s TEXT"),
+        ("(s CHAR(3)) CHARSET latin2", "ALTER TABLE t MODIFY s BLOB"),
+        ("(s BLOB) CHARSET utf16", "ALTER TABLE t MODIFY s TEXT"),
         ("(s CHAR(32))", "ALTER TABLE t MODIFY s INET6"),
-        ("(s TEXT) CHARSET latin1 COLLATE latin1_bin", "ALTER TABLE t MODIFY s BINARY(9)"),
-        ("(s CHAR(3)) CHARSET latin1", "ALTER TABLE t CONVERT TO CHARACTER SET binary"),
+        ("(s CHAR(3)) CHARSET latin2", "ALTER TABLE t CONVERT TO CHARACTER SET binary"),
         // The rebuild for the first clause would copy other bytes for the second.
-        ("(a INT, s BLOB) CHARSET latin1", "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT"),
+        ("(a INT, s BLOB) CHARSET latin2", "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT"),
         ("(id INT PRIMARY KEY, s CHAR(3)) CHARSET latin1", "ALTER IGNORE TABLE t ADD UNIQUE (s)"),
         ("(id INT) PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE t TRUNCATE PARTITION p0"),
         (
@@ -31,10 +31,20 @@ fn what_would_give_other_rows_is_refused() {
             "ALTER TABLE t DROP PARTITION p",
         ),
         ("", "ALTER TABLE t ADD w INT DEFAULT (a + 1)"),
+        ("(s CHAR(3))", "ALTER TABLE t ADD w INT DEFAULT (1 + 1), MODIFY s INT"),
     ] {
-        let Err(Refusal::Unsupported(reason)) = translate(columns, sql) else { panic!("{sql}") };
+        let reason = match translate(columns, sql) {
+            Err(Refusal::Unsupported(reason)) => reason,
+            Ok(Translation { steps, .. }) if steps[0].piece.statement().queried_table().is_some() => {
+                steps[0].if_unsupported.clone().unwrap()
+            }
+            other => panic!("{sql}: {other:?}"),
+        };
         assert!(reason.message.starts_with("TiDB cannot") && reason.message.contains("https://"), "{reason:?}");
-        assert!(reason.advice.starts_with(refusal::COPY_AGAIN), "{reason:?}");
+        assert!(
+            reason.advice.contains("'DROP TABLE `d`.`t`' && dmctl table copy <task> '`d`.`t`'"),
+            "{sql}: {reason:?}"
+        );
     }
 }
 
@@ -51,10 +61,10 @@ fn storage_options_are_left_out_with_one_warning_each() {
 
 #[test]
 fn a_rebuild_reads_the_routed_table_as_the_earlier_steps_have_left_it() {
-    let steps = translate("(a INT, b INT)", "ALTER TABLE t CHANGE a c BIGINT, DROP b").unwrap().steps;
+    let steps = translate("(a INT, b INT)", "ALTER TABLE t CHANGE a b BIGINT, DROP b").unwrap().steps;
     let advice = |step: &Step| step.if_unsupported.clone().unwrap().advice;
-    assert!(advice(&steps[0]).contains("INSERT INTO `to`.`_dm_rebuild_u` (`c`) SELECT `a` FROM `to`.`u`"));
-    assert!(advice(&steps[2]).contains("(`c`) SELECT `c` FROM"));
+    assert!(advice(&steps[0]).contains("INSERT INTO `to`.`_dm_rebuild_u` (`b`) SELECT `a` FROM `to`.`u`"));
+    assert!(advice(&steps[2]).contains("(`b`) SELECT `b` FROM"));
     assert!(advice(&steps[2]).ends_with("DROP TABLE `d`.`t`; RENAME TABLE `to`.`_dm_rebuild_u` TO `d`.`t`'"));
 }
 
@@ -105,7 +115,7 @@ fn the_partitioning_of_an_earlier_alter_counts() {
         let table = tracker.table(&TableName::new("d", "t")).unwrap();
         assert!(tail.is_none_or(|tail| table.tail == tail), "{}", table.tail);
         let truncated = translate(&format!("(id INT) {}", table.tail), "ALTER TABLE t TRUNCATE PARTITION p0");
-        assert_eq!(truncated.is_err(), sql.contains("KEY"), "{sql}");
+        assert_eq!(truncated.unwrap().steps.len() == 2, sql.contains("KEY"), "{sql}");
     }
 }
 
@@ -123,10 +133,65 @@ fn an_added_column_gets_its_final_definition_at_once() {
     }
 }
 
+/// What the query before the ALTER looks for.
+fn condition(columns: &str, sql: &str) -> Option<String> {
+    let steps = translate(columns, sql).unwrap().steps;
+    steps[0].piece.statement().queried_table()?;
+    Some(steps[0].piece.text().split_once(" WHERE ")?.1.rsplit_once(" LIMIT ")?.0.to_owned())
+}
+
 #[test]
-fn alter_ignore_with_a_new_check_goes_on_only_in_an_empty_table() {
-    let steps = translate("(a INT)", "ALTER IGNORE TABLE t ADD CHECK (a > 1)").unwrap().steps;
-    assert!(steps[0].piece.text().contains("FROM `to`.`u` WHERE TRUE"), "{steps:?}");
+fn alter_ignore_stops_where_a_check_may_delete_rows() {
+    let invalid = Some("NOT JSON_VALID(CONVERT(`j` USING utf8mb4))");
+    for (columns, clause, wanted) in [
+        ("(a INT)", "MODIFY a TINYINT", None),
+        ("(a INT)", "ADD CHECK (a > 1)", Some("TRUE")),
+        ("(a INT, CHECK (a > 200))", "MODIFY a TINYINT", Some("TRUE")),
+        ("(a INT, b INT CHECK (b > a))", "MODIFY a TINYINT", Some("TRUE")),
+        ("(a INT, j LONGTEXT CHECK (json_valid(`j`)))", "ADD UNIQUE (a)", invalid),
+        ("(a INT, j LONGTEXT CHECK (json_valid(`j`) AND a > 1))", "ADD UNIQUE (a)", Some("TRUE")),
+        ("(a INT, j JSON)", "ADD UNIQUE (a)", invalid),
+        ("(a INT)", "ADD j JSON NOT NULL", Some("TRUE")),
+        ("", "ADD UNIQUE (a)", Some("TRUE")),
+    ] {
+        assert_eq!(
+            condition(columns, &format!("ALTER IGNORE TABLE t {clause}")).as_deref(),
+            wanted,
+            "{columns} {clause}"
+        );
+    }
+}
+
+#[test]
+fn checks_outlast_other_alters_and_the_stored_text() {
+    use crate::table::Checks;
+    let (mut tracker, name) = (crate::tracker::Tracker::new(true), TableName::new("d", "t"));
+    for (sql, checks) in [
+        ("CREATE TABLE t (a INT)", Checks::None),
+        ("ALTER TABLE t ADD j LONGTEXT CHECK (json_valid(j))", Checks::Json),
+        ("ALTER TABLE t ADD CONSTRAINT c CHECK (a > 1)", Checks::Any),
+        ("ALTER TABLE t ADD b INT FIRST", Checks::Any),
+    ] {
+        assert_eq!(tracker.apply(&pieces(sql, &ParseContext::default(), "d").unwrap()[0]), std::slice::from_ref(&name));
+        let stored = tracker.table(&name).unwrap().to_create_sql(&name);
+        assert_eq!(parse_create(&stored, SqlMode::default()).unwrap().2.checks, checks, "{stored}");
+    }
+}
+
+#[test]
+fn only_members_that_may_become_others_are_looked_for() {
+    for (old, new, options, wanted) in [
+        ("ENUM('a','ä','b')", "ENUM('a','ä','b','c')", "COLLATE utf8mb4_general_ci", Some("`e` + 0 IN (2)")),
+        ("SET('b','a','ä')", "SET('a','ä','b')", "COLLATE utf8mb4_general_ci", Some("CAST(`e` AS UNSIGNED) & 6 <> 0")),
+        ("ENUM('a','ä')", "ENUM('a','ä','c')", "COLLATE utf8mb4_bin", None),
+        ("ENUM('a','ä')", "ENUM('a','ä') NOT NULL", "COLLATE utf8mb4_general_ci", None),
+        ("ENUM('x','xl','l','男')", "ENUM('女','x','xl','l','男')", "COLLATE utf8mb4_0900_ai_ci", None),
+        ("ENUM('a','b')", "ENUM('A','b')", "COLLATE utf8mb4_general_ci", None),
+        ("ENUM('a','b')", "ENUM('A','b')", "CHARSET latin1", Some("`e` + 0 IN (1)")),
+    ] {
+        let found = condition(&format!("(e {old}) {options}"), &format!("ALTER TABLE t MODIFY e {new}"));
+        assert_eq!(found.as_deref(), wanted, "{old} to {new}, {options}");
+    }
 }
 
 #[test]
@@ -139,14 +204,14 @@ fn a_generated_column_of_text_with_a_substitute_gets_a_warning() {
 }
 
 #[test]
-fn an_alter_is_split_only_if_tidb_may_refuse_it_whole() {
+fn an_alter_is_split_only_if_tidb_does_not_take_it_whole() {
     for (clauses, n_steps) in [
         ("ADD w INT AFTER a, ADD x INT FIRST, DROP b, MODIFY c BIGINT", 1),
         ("ADD INDEX j (b), ADD UNIQUE (c), DROP INDEX i", 1),
         ("ADD w INT, ADD INDEX (w)", 2),
         ("ADD w INT, ADD x INT AFTER w", 2),
         ("DROP b, ADD b INT", 2),
-        ("MODIFY a BIGINT, ADD w INT", 2),
+        ("MODIFY a BIGINT, ADD w INT", 1),
         ("DROP INDEX i, ADD INDEX i (b)", 3),
         ("ADD UNIQUE (b), ADD INDEX b (c)", 2),
     ] {
@@ -160,4 +225,10 @@ fn damaged_members_stop_an_empty_table_too() {
     let sql = "ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin";
     let steps = translate("(e ENUM('ä')) CHARSET latin1", sql).unwrap().steps;
     assert!(steps[0].piece.text().contains("(SELECT COUNT(*) FROM `to`.`u` WHERE"), "{steps:?}");
+}
+
+#[test]
+fn an_older_tidb_drops_a_foreign_key_alone() {
+    let columns = "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
+    assert_eq!(translate(columns, "ALTER TABLE t ADD w INT, DROP FOREIGN KEY f").unwrap().steps.len(), 2);
 }

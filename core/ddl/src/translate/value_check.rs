@@ -5,21 +5,21 @@
 //! value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries the list on
 //! real servers, without strict mode and without the types of class `Other`.
 
-use dm_model::TableName;
+mod ignored_checks;
+mod members;
+mod substitutes;
+
 use dm_model::name::quote_identifier;
 
+pub(super) use self::members::has_equal_members;
 use super::capabilities::{Product, Servers};
 use super::collation::charset_of;
-use super::refusal::{COPY_AGAIN, Unsupported};
-use super::{column::is_bytes, expression::is_volatile, rewrite::Rewrite};
+use super::doubt::{Doubt, StopsIf};
+use super::{column::is_bytes, expression::is_volatile, refusal::Unsupported, rewrite::Rewrite};
 use crate::SqlMode;
 use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::index::Constraint;
-use crate::statement::Body;
 use crate::table::{Column, DataType, Table, max_bytes_per_char};
-
-/// The condition for a change that makes later rows differ, too.
-const EVEN_IF_EMPTY: &str = "'any table' IS NULL";
 
 /// Types whose values are converted by the same rules. The numbers are the digits of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,59 +70,46 @@ impl TypeClass {
 }
 
 impl Rewrite<'_> {
-    /// The query that comes before the ALTER, and what its failure means. `target`: the table's name there.
-    pub(super) fn value_check(&self, target: &TableName) -> Option<(String, Unsupported)> {
-        let doubts =
-            self.random_defaults().chain(self.ignored_check()).chain(self.doubtful_columns().unwrap_or_default());
-        let (names, conditions): (Vec<String>, Vec<String>) = doubts.unzip();
-        if conditions.is_empty() {
-            return None;
-        }
-        // COUNT gives a row also for an empty table.
-        let selected = if conditions.iter().any(|it| it.contains(EVEN_IF_EMPTY)) { "COUNT(*)" } else { "1" };
-        let found = format!("SELECT {selected} FROM {target} WHERE {} LIMIT 1", conditions.join(" OR "));
+    pub(super) fn value_check(&self) -> Option<Doubt> {
+        let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
+        let doubts = self.doubtful_defaults().chain(ignored).chain(self.doubtful_columns().unwrap_or_default());
+        let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
         let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
         let page = "sql-statement-modify-column/#mysql-compatibility";
-        let advice = format!("{COPY_AGAIN} To accept the target's results, `binlog replace` the statement by itself.");
-        let reason = Unsupported { advice, ..Unsupported::cannot(self.servers.target.product, &what, page) };
-        Some((format!("SELECT (SELECT 1 UNION ALL SELECT 1 FROM ({found}) AS doubtful)"), reason))
+        let reason = Unsupported::cannot(self.servers.target.product, &what, page);
+        Some(Doubt { reason, stops_if: found.into_iter().reduce(StopsIf::or)? })
+    }
+
+    pub(super) fn has_doubts(&self) -> bool {
+        !self.doubts.is_empty() || self.value_check().is_some()
     }
 
     /// New columns whose default, such as `UUID()`, gives every row a value that only the source knows.
-    fn random_defaults(&self) -> impl Iterator<Item = (String, String)> {
+    fn doubtful_defaults(&self) -> impl Iterator<Item = (String, StopsIf)> {
+        let is_doubtful =
+            |column: &&Column| column.default.as_deref().is_some_and(is_volatile) || self.is_doubtful_member(column);
         let added = self.piece.added_definitions().into_iter();
-        let random = added.filter(|column| column.default.as_deref().is_some_and(is_volatile));
-        random.map(|column| (quote_identifier(&column.name), "TRUE".to_owned()))
+        added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }
 
-    /// ALTER IGNORE deletes the rows that a new CHECK refuses. The target does not.
-    fn ignored_check(&self) -> Option<(String, String)> {
-        let adds_check = |clause: &AlterClause| {
-            !matches!(clause.change, Change::Check | Change::Partition(_))
-                && self.editor.find(clause.run.clone(), &["CHECK"]).is_some()
-        };
-        (self.ignores() && self.piece.clauses().iter().any(adds_check))
-            .then(|| ("the rows that a new CHECK refuses".to_owned(), "TRUE".to_owned()))
-    }
-
-    /// Existing columns, each with the condition that finds its doubtful values.
-    fn doubtful_columns(&self) -> Option<Vec<(String, String)>> {
-        let (before, after) = (self.before?, self.after?);
-        let (may_copy, mut columns) = (self.may_copy_rows(before, after), Vec::new());
-        for old in &before.columns {
-            let new = self.piece.column_name_after(&old.name).and_then(|name| after.column(name));
-            let Some((_, new)) = new.filter(|(_, new)| new.generated.is_none()) else { continue };
-            let mut doubts = self.doubtful_conversions(old, new);
+    /// Existing columns, each with what finds its doubtful values.
+    fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
+        let (may_copy, mut columns) = (self.may_copy_rows(self.before?, self.after?), Vec::new());
+        for (old, new) in self.kept_columns().filter(|(_, new)| new.generated.is_none()) {
+            // These have their own check.
+            let mut conditions =
+                if self.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
+            conditions.extend(self.doubtful_members(old, new));
+            conditions.extend(self.kept_by_substitute(old, new));
+            // The target may lack a column that an operator's statement has added.
+            if may_copy && !old.left_out {
+                conditions.extend(self.doubtful_dates(old));
+            }
+            let mut doubts: Vec<StopsIf> = conditions.into_iter().map(StopsIf::RowMatches).collect();
             if !self.servers.is_to_mariadb() || self.servers.source.product != Product::MariaDb {
                 doubts.extend(self.doubtful_between_versions(old, new));
             }
-            // The target may lack a column that an operator's statement has added.
-            if may_copy && !old.left_out {
-                doubts.extend(self.doubtful_dates(old));
-            }
-            if !doubts.is_empty() {
-                columns.push((quote_identifier(&old.name), doubts.join(" OR ")));
-            }
+            columns.extend(doubts.into_iter().reduce(StopsIf::or).map(|found| (quote_identifier(&old.name), found)));
         }
         Some(columns)
     }
@@ -193,12 +180,20 @@ impl Rewrite<'_> {
     }
 
     /// Here even the versions of MySQL disagree.
-    fn doubtful_between_versions(&self, old: &Column, new: &Column) -> Option<String> {
+    fn doubtful_between_versions(&self, old: &Column, new: &Column) -> Option<StopsIf> {
         let text = as_text(old);
         match &old.data_type {
             // Rounding computes with the date.
             DataType::DateTime { fsp: 1.. } if old.data_type != new.data_type => {
-                Some(format!("({text} REGEXP '[.]0*[1-9]' AND ({text} LIKE '%-00%' OR {}))", is_invalid_date(&text)))
+                let is_odd = format!("{text} LIKE '%-00%' OR {}", is_invalid_date(&text));
+                Some(StopsIf::RowMatches(format!("({text} REGEXP '[.]0*[1-9]' AND ({is_odd}))")))
+            }
+            // If the bytes stay as many, MySQL 8 keeps the spaces that fill a CHAR. The others fill with zeros.
+            DataType::Char { n_chars } => {
+                let width = max_bytes_per_char(charset_of(&self.column_collation(self.before, old)?))?;
+                let n_bytes = n_chars * u32::from(width);
+                let is_short = format!("CHAR_LENGTH({}) < {n_bytes}", quote_identifier(&old.name));
+                (new.data_type == DataType::Binary { n_bytes }).then_some(StopsIf::RowMatches(is_short))
             }
             // CONVERT TO keeps the bytes of the members, which damages those that need other bytes.
             DataType::Enum { members } | DataType::Set { members }
@@ -210,7 +205,7 @@ impl Rewrite<'_> {
                 let keeps_bytes = charsets[0] == charsets[1]
                     || charsets.iter().all(|name| name.starts_with("utf8"))
                     || (!is_wide && members.iter().all(|member| member.is_ascii()));
-                (!keeps_bytes).then(|| EVEN_IF_EMPTY.to_owned())
+                (!keeps_bytes).then_some(StopsIf::Always)
             }
             _ => None,
         }
@@ -299,11 +294,7 @@ impl Rewrite<'_> {
     }
 
     fn is_strict(&self) -> bool {
-        self.sql_mode().is_strict() && !self.ignores()
-    }
-
-    fn ignores(&self) -> bool {
-        matches!(&self.piece.statement.body, Body::AlterTable(alter) if alter.ignore)
+        self.sql_mode().is_strict() && !self.piece.is_alter_ignore()
     }
 
     fn sql_mode(&self) -> SqlMode {

@@ -358,9 +358,7 @@ impl ApplierTask {
                 ApplierOutcome::Data { number, statement, error } => {
                     let report = report_of(&ApplierOutcome::Data { number, statement, error });
                     break DdlOutcome::Refused(match &command.if_unsupported {
-                        Some(reason) if dm_ddl::translate::Unsupported::ERROR_NUMBERS.contains(&number) => {
-                            reason.to_report().with_cause(report.raw_cause)
-                        }
+                        Some(reason) if reason.explains(number) => reason.to_report().with_cause(report.raw_cause),
                         Some(_) | None => report,
                     });
                 }

@@ -1,0 +1,56 @@
+//! The advice for an ALTER after which only the source knows the rows.
+//!
+//! No `binlog replace` is offered that leaves a table with other rows until its copy begins: replication would go on
+//! meanwhile, and a cascade, a RENAME or an EXCHANGE PARTITION could carry them to tables that nobody copies.
+
+use dm_model::TableName;
+
+use super::refusal::{replace_command, shell_word};
+use crate::Piece;
+use crate::alter::{Change, PartitionChange};
+use crate::statement::TableRole;
+
+pub(super) fn advice(alter: &Piece) -> String {
+    let of_role = |wanted: TableRole| alter.tables().filter(move |(role, _)| *role == wanted).map(|(_, table)| table);
+    let partner = || of_role(TableRole::ExchangePartner);
+    let drops: Vec<String> =
+        of_role(TableRole::Target).chain(partner()).map(|table| format!("DROP TABLE {table}")).collect();
+    let copies: Vec<String> =
+        [alter.renamed_to().unwrap_or_else(|| alter.table())].into_iter().chain(partner()).map(copy_command).collect();
+    let (replace, copies) = (replace_command(&drops), copies.join(" && "));
+    // A copy into the existing table changes neither its name nor its partitions.
+    let outlasts_copy = |change: &Change| match change {
+        Change::Partition(change) => *change != PartitionChange::Truncate,
+        other => matches!(other, Change::RenameTable { .. }),
+    };
+    let anew = format!(
+        "The table is missing until its copy begins, and loses what you have added to it in the target: {replace} && {copies}"
+    );
+    if alter.alter_changes().any(outlasts_copy) {
+        return format!(
+            "Only the source knows the rows after this statement. Have the table created and copied again. {anew}"
+        );
+    }
+    format!(
+        "Only the source knows the rows after this statement. This command changes the table and copies them: {copies} \
+         ; or have it created again, too. {anew}"
+    )
+}
+
+/// Also offers the target's own results. `steps`: what it would execute.
+pub(super) fn advice_or_accept(alter: &Piece, steps: &[Piece]) -> String {
+    let alters = steps.iter().filter(|step| step.statement.written_table().is_none());
+    let texts: Vec<String> = alters.map(|step| step.text().to_owned()).collect();
+    if texts.is_empty() || alter.alter_changes().any(|it| matches!(it, Change::Partition(it) if it.removes_rows())) {
+        return advice(alter);
+    }
+    format!(
+        "{} ; or accept that the target's rows may DIFFER from the source's: {}",
+        advice(alter),
+        replace_command(&texts)
+    )
+}
+
+fn copy_command(table: TableName) -> String {
+    format!("dmctl table copy <task> {}", shell_word(&table.to_string()))
+}

@@ -1,0 +1,28 @@
+//! ALTER IGNORE deletes the rows that a CHECK refuses, also if the check is older than the statement. No target does: it
+//! lacks the check, or its session does not apply checks.
+
+use dm_model::name::quote_identifier;
+
+use crate::table::{Checks, Column, DataType};
+use crate::translate::{doubt::StopsIf, rewrite::Rewrite};
+
+impl Rewrite<'_> {
+    pub(super) fn ignored_checks(&self) -> Option<StopsIf> {
+        if !self.piece.is_alter_ignore() {
+            return None;
+        }
+        let Some(after) = self.after.filter(|table| table.checks != Checks::Any) else { return Some(StopsIf::HasRows) };
+        let is_json = |column: &&Column| {
+            column.data_type == DataType::Json
+                || (after.checks == Checks::Json && column.data_type == DataType::LongText)
+        };
+        let invalid = |new: &Column| match self.kept_columns().find(|(_, kept)| kept.name == new.name) {
+            Some((old, _)) => {
+                let name = quote_identifier(&old.name);
+                Some(StopsIf::RowMatches(format!("NOT JSON_VALID(CONVERT({name} USING utf8mb4))")))
+            }
+            None => (!new.nullable || new.default.is_some()).then_some(StopsIf::HasRows),
+        };
+        after.columns.iter().filter(is_json).filter_map(invalid).reduce(StopsIf::or)
+    }
+}

@@ -1,0 +1,60 @@
+//! Without strict mode, the source cuts a text that its new type cannot hold, and writes `?` for characters that its new
+//! charset lacks. The target keeps such a text if it has a larger type or charset in their place.
+
+use dm_model::name::quote_identifier;
+
+use super::TypeClass;
+use crate::table::{Column, max_bytes_per_char};
+use crate::translate::doubt::{hex, utf8_hex};
+use crate::translate::{collation::charset_of, conversion::LATIN1_FROM_0X80, rewrite::Rewrite};
+
+/// The charsets that have all characters.
+const COMPLETE: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
+
+impl Rewrite<'_> {
+    /// Conditions that find such texts.
+    pub(super) fn kept_by_substitute(&self, old: &Column, new: &Column) -> Vec<String> {
+        let (from, to) = (self.column_collation(self.before, old), self.column_collation(self.after, new));
+        let Some(to) = to.filter(|_| !self.is_strict() && TypeClass::of(new) == TypeClass::Text) else {
+            return Vec::new();
+        };
+        let keeps_charset = from.as_deref().map(charset_of) == Some(charset_of(&to));
+        let lost = from.filter(|_| !keeps_charset).and_then(|from| self.has_lost_character(old, &from, &to));
+        let (own, grown) = (new.data_type.max_text_bytes(), old.data_type.max_text_bytes());
+        let grows = old.data_type == new.data_type || grown.is_some_and(|old| own.is_some_and(|own| old < own));
+        lost.into_iter().chain(self.is_cut(old, new, &to).filter(|_| !(keeps_charset && grows))).collect()
+    }
+
+    fn is_cut(&self, old: &Column, new: &Column, collation: &str) -> Option<String> {
+        let width = u64::from(max_bytes_per_char(charset_of(collation)).unwrap_or(4));
+        let n_chars =
+            new.data_type.declared_length().map(u64::from).or(new.data_type.max_text_bytes().map(|n| n / width))?;
+        let always_fits = old.data_type.declared_length().is_some_and(|old| u64::from(old) <= n_chars);
+        (!always_fits && self.type_in_target(self.after, new) != new.data_type)
+            .then(|| format!("CHAR_LENGTH({}) > {n_chars}", quote_identifier(&old.name)))
+    }
+
+    /// `from` and `to` are the collations in the source.
+    fn has_lost_character(&self, old: &Column, from: &str, to: &str) -> Option<String> {
+        let (name, charset) = (quote_identifier(&old.name), charset_of(to));
+        if charset_of(&self.in_target(to, Some(from))) == charset
+            || COMPLETE.contains(&charset)
+            || charset_of(from) == "ascii"
+        {
+            return None;
+        }
+        let text = utf8_hex(&name);
+        Some(match charset {
+            "utf8mb3" | "ucs2" if !COMPLETE.contains(&charset_of(from)) => return None,
+            "utf8mb3" | "ucs2" => format!("{text} REGEXP '^(..)*F'"),
+            "latin1" => {
+                let special: Vec<String> = LATIN1_FROM_0X80.chars().map(|it| hex(&it.to_string())).collect();
+                format!("{text} NOT REGEXP '^([0-7].|C2[AB].|C3..|{})*$'", special.join("|"))
+            }
+            "gbk" if self.servers.target.charsets.contains_key(charset) => {
+                format!("{text} <> {}", utf8_hex(&format!("CONVERT({name} USING gbk)")))
+            }
+            _ => format!("{text} REGEXP '^(..)*[89A-F]'"),
+        })
+    }
+}
