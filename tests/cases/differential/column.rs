@@ -138,7 +138,7 @@ pub(crate) fn any(dice: &mut StdRng, servers: Servers) -> Type {
         9 => (pick(dice, &["BINARY(5)", "VARBINARY(40)", "BLOB", "TINYBLOB", "LONGBLOB"]).to_owned(), Class::Binary),
         10 => {
             let kind = pick(dice, &["ENUM", "SET"]);
-            // No two members are equal in any collation (translation.md, "Limits").
+            // No two members are equal in any collation: that would stop the task (translation.md).
             let members = pick(dice, &["'a','b','c'", "'b','a','ö'", "'2','1','','x'", "'x','y','z','a'"]);
             (format!("{kind}({members}){}", text_clause(dice, servers)), Class::Member)
         }
