@@ -243,7 +243,8 @@ impl<'a> SnapshotRun<'a> {
             end: &resume.location.position,
             gtid: None,
         };
-        let is_passed = !is_fresh && !self.has_away_tables && timeline.is_passed(&next);
+        // A table that is away now has left its stream after the copy was left.
+        let is_passed = !is_fresh && (self.is_left || !self.has_away_tables) && timeline.is_passed(&next);
         let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
         let view = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
         self.show(view);
