@@ -14,6 +14,8 @@ use std::{
 
 use dm_fence::{Intent, ServerRun};
 
+use crate::error_number;
+
 /// Whether an applier does nothing but wait for the end of a DDL. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct DdlWaiting {
@@ -42,6 +44,17 @@ impl DdlWaiting {
 /// What the server has answered to a statement: nothing, or the number and the text of an error.
 pub(super) type Answer = Result<(), (u16, String)>;
 
+/// `None` if the error does not tell how the statement has ended. A server that closes the connection may have executed it.
+pub(super) fn answer(error: Option<mysql_async::Error>) -> Option<Answer> {
+    match error {
+        None => Some(Ok(())),
+        Some(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
+            Some(Err((error.code, error.message)))
+        }
+        Some(_) => None,
+    }
+}
+
 /// The answers that such appliers have got, by the uuids of their intents. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LeftAnswers(Arc<Mutex<BTreeMap<String, (ServerRun, Answer)>>>);
@@ -55,5 +68,21 @@ impl LeftAnswers {
     pub(super) fn of(&self, sent: &Intent, now: &ServerRun) -> Option<Answer> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&sent.uuid).filter(|(server, _)| server.is_same_run(now)).map(|(_, answer)| answer.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_connection_does_not_say_that_a_statement_has_failed() {
+        let said = |code| {
+            let error = mysql_async::ServerError { code, message: String::new(), state: String::new() };
+            answer(Some(mysql_async::Error::Server(error)))
+        };
+        assert_eq!([1053, 1927, 3169].map(said), [None, None, None]);
+        assert_eq!(said(1062), Some(Err((1062, String::new()))));
+        assert_eq!(answer(None), Some(Ok(())));
     }
 }

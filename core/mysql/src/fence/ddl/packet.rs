@@ -122,12 +122,7 @@ impl Applier {
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
-            let answer = match results.error {
-                None => Some(Ok(())),
-                Some(mysql_async::Error::Server(error)) => Some(Err((error.code, error.message))),
-                Some(_) => None,
-            };
-            if let Some(answer) = answer {
+            if let Some(answer) = crate::fence::ddl_waiting::answer(results.error) {
                 self.target.left_answers.put(announced, facts.run(), answer);
                 self.target.known();
             }
