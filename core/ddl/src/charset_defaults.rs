@@ -7,7 +7,7 @@ use crate::lexer::{Span, Token, TokenKind, unquote_name};
 use crate::parser::TokenizedText;
 use crate::piece::Piece;
 use crate::statement::{Body, StatementKind, parse};
-use crate::table::SchemaDefaults;
+use crate::table::{SchemaDefaults, of_collation};
 
 /// The source's defaults when the statement ran, as names of collations. `None`: not known, so the target's defaults
 /// are used.
@@ -31,11 +31,56 @@ impl Piece {
             edits.extend(bare_utf8mb4(source).map(|token| added(source, token, &format!(" COLLATE {collation}"))));
         }
         edits.extend(self.missing_default(defaults, schema));
+        edits.extend(schema.into_iter().flat_map(|schema| self.named_default(schema)));
         if edits.is_empty() || dm_model::KnownFault::TargetDefaults.is_back() {
             return Ok(self.clone());
         }
         edits.sort_by_key(|(span, _)| span.start);
         Ok(Self { statement: parse(&self.edited(&edits), &source.context)? })
+    }
+
+    /// Whether it says `CHARACTER SET DEFAULT` of a table, which means the charset of the table's schema.
+    pub fn names_schema_charset(&self) -> bool {
+        self.default_words().next().is_some()
+    }
+
+    /// The places of this `DEFAULT` among the tokens.
+    fn default_words(&self) -> impl Iterator<Item = usize> {
+        let source = &self.statement.source;
+        let is_of_table = matches!(self.statement.body, Body::AlterTable(_) | Body::CreateTable(_));
+        let tokens = if is_of_table { &source.lexed.tokens[..] } else { &[] };
+        let is_it = move |at: &usize| {
+            let words = tokens[..*at].iter().rev().take(3).map(|token| source.raw(token).to_ascii_uppercase());
+            let before: Vec<String> = words.filter(|word| word != "=").collect();
+            let has_equals = source.raw(&tokens[at.saturating_sub(1)]) == "=";
+            match before.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+                ["SET", "CHARACTER" | "CHAR", ..] | ["CHARSET", "TO" | "DEFAULT", ..] => true,
+                // Otherwise it may be a name.
+                ["CHARSET", ..] => has_equals,
+                _ => false,
+            }
+        };
+        (0..tokens.len()).filter(move |at| source.raw(&tokens[*at]).eq_ignore_ascii_case("DEFAULT")).filter(is_it)
+    }
+
+    /// The target's schema may have another charset by the time the statement runs there.
+    fn named_default(&self, schema: &SchemaDefaults) -> Vec<(Span, String)> {
+        let (source, collation) = (&self.statement.source, schema.collation.as_deref());
+        let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else { return Vec::new() };
+        let edit = |at: usize| {
+            let tokens = &source.lexed.tokens;
+            let goes_on = |token: &&Token| !matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));
+            let mut clause =
+                tokens[at..].iter().take_while(goes_on).chain(tokens[..at].iter().rev().take_while(goes_on));
+            let text = match collation {
+                Some(collation) if !clause.any(|token| source.raw(token).eq_ignore_ascii_case("COLLATE")) => {
+                    format!("{charset} COLLATE {collation}")
+                }
+                Some(_) | None => charset.to_owned(),
+            };
+            (tokens[at].span, text)
+        };
+        self.default_words().map(edit).collect()
     }
 
     /// The charset of a new schema or table that names none.
@@ -122,6 +167,24 @@ mod tests {
         let pieces = sqls.iter().flat_map(|sql| pieces(sql, &ParseContext::default(), "d").unwrap());
         let texts = pieces.map(|piece| format!("{}\n", piece.with_charsets(&defaults, Some(&schema)).unwrap().text()));
         expected.assert_eq(&texts.collect::<String>());
+    }
+
+    #[test]
+    fn the_word_default_is_replaced_by_the_charset_of_the_schema() {
+        check(
+            &[
+                "ALTER TABLE t CONVERT TO CHARACTER SET DEFAULT",
+                "ALTER TABLE t CONVERT TO CHARSET default COLLATE gbk_chinese_ci",
+                "ALTER TABLE t CHARSET = DEFAULT",
+                "ALTER TABLE t ALTER charset SET DEFAULT 1",
+            ],
+            &expect![[r"
+                ALTER TABLE `d`.`t` CONVERT TO CHARACTER SET gbk COLLATE gbk_bin
+                ALTER TABLE `d`.`t` CONVERT TO CHARSET gbk COLLATE gbk_chinese_ci
+                ALTER TABLE `d`.`t` CHARSET = gbk COLLATE gbk_bin
+                ALTER TABLE `d`.`t` ALTER charset SET DEFAULT 1
+            "]],
+        );
     }
 
     #[test]

@@ -12,6 +12,7 @@ use dm_ddl::{
     table::Table,
     tracker::Tracker,
 };
+use dm_fence::StreamId;
 use dm_model::{KnownFault, Location, TableName};
 
 use super::{Blocked, Command, DdlEvent, Need, Reader};
@@ -38,7 +39,7 @@ impl Reader {
             // The target's table shows the result already.
             _ if self.numbering.was_committed(transaction) => Ok(()),
             (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => {
-                self.learn_table(&table, &piece)
+                self.learn_named_default(&table, &piece).and_then(|()| self.learn_table(&table, &piece))
             }
             (Body::CreateTable(_), Some(like)) => self.learn_table(like, &piece),
             (Body::CreateTable(create), None) => {
@@ -87,6 +88,27 @@ impl Reader {
                 self.structures.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             Ok(None) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The main stream may have executed a later ALTER DATABASE, so a catch-up stream cannot leave `CHARACTER SET DEFAULT`
+    /// to the target.
+    fn learn_named_default(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let is_known = self.structures.schema_defaults(&table.schema).is_some();
+        if self.away.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
+            return Ok(());
+        }
+        let schema = TableName::new(table.schema.as_str(), "");
+        let answer = self.answer_from(&schema, self.after_event())?;
+        match (&answer.now, &answer.change_of_schema) {
+            (Some(defaults), None) => self.keep_for_ddl(schema, Arc::new(defaults.clone())),
+            (Some(_), Some(change)) => {
+                let why = format!("it uses the default charset of its schema, which was changed later ({change})");
+                self.structures.doubts.insert(table.clone(), Doubt::Translation(why));
+            }
+            // The table is dropped with its schema.
+            (None, _) => {}
         }
         Ok(())
     }
