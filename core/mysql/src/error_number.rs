@@ -85,6 +85,12 @@ pub fn refuses_rows_at_commit(number: u16) -> bool {
     matches!(number, 1062 | 8025 | 8141 | 8147) || is_too_large(number)
 }
 
+/// True when a DDL may be refused because another table has the name of its constraint. MariaDB and MySQL 5.7 use
+/// general numbers for that.
+pub fn may_be_name_in_use(number: u16) -> bool {
+    matches!(number, 1005 | 1022 | 1025 | 1826 | 3822)
+}
+
 /// True when the connection cannot be used any more, although the server answered.
 pub fn ends_connection(number: u16) -> bool {
     matches!(number, 1053 | 1077 | 1078 | 1079 | 1152 | 1159 | 1161 | 1184 | 1927 | 2006 | 2013 | 3169 | 4031)

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, subtask::LIMIT, wait};
-use dm_worker::status::AwayState;
+use dm_worker::{assignment::TableAction, status::AwayState};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -146,6 +146,86 @@ on_pairs!(ddls_of_other_tables_pass_a_blocked_one:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
+
+/// With one applier, `a` leaves as soon as its DDL is long.
+async fn ddls_that_need_a_waiting_table_wait_with_it(mut bench: Bench) -> Result<()> {
+    bench.syncer = "worker-count: 1".to_owned();
+    let run = bench.begin().await?;
+    let key = |name, parent| format!("CONSTRAINT {name} FOREIGN KEY (id) REFERENCES {parent} (id)");
+    let create = |table| format!("CREATE TABLE {table} (id INT PRIMARY KEY)");
+    script(&bench, &["p", "q", "b", "other"].map(create).join("; ")).await?;
+    script(&bench, &format!("CREATE TABLE a (id INT PRIMARY KEY, {})", key("f", "p"))).await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "app.a").await?;
+    script(&bench, "ALTER TABLE a ADD w INT; INSERT INTO other VALUES (1)").await?;
+    until_waiting(&run, &["a", "p"], "ADD w INT").await?;
+    let steps = [
+        "ALTER TABLE a DROP FOREIGN KEY f".to_owned(),
+        format!("CREATE TABLE c (id INT, {})", key("f", "q")),
+        format!("RENAME TABLE p TO old; {}; ALTER TABLE b ADD {}", create("p"), key("g", "p")),
+        "INSERT INTO q VALUES (1); INSERT INTO c VALUES (1); INSERT INTO other VALUES (2)".to_owned(),
+    ];
+    script(&bench, &steps.join("; ")).await?;
+    until_rows(&bench.target, "app.other", 2).await?;
+    until_waiting(&run, &["a", "b", "c", "old", "p", "q"], "ADD w INT").await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    let keys = "information_schema.referential_constraints \
+                WHERE (table_name, referenced_table_name) IN (('b', 'p'), ('c', 'q'))";
+    until_rows(&bench.target, keys, 2).await?;
+    run.drain().await
+}
+
+on_pairs!(ddls_that_need_a_waiting_table_wait_with_it:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// A table that waits for its DDL is behind in the same way.
+async fn a_table_that_is_behind_gets_the_charset_that_its_schema_had(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v VARCHAR(9)) CHARSET ascii").await?;
+    bench.settle(&run).await?;
+    crate::suspended::command(&run, "a", TableAction::Suspend).await?;
+    script(
+        &bench,
+        "ALTER TABLE a CONVERT TO CHARACTER SET DEFAULT; INSERT INTO a VALUES (_utf8mb4 X'C3A4'); \
+         ALTER DATABASE app CHARACTER SET latin1; CREATE TABLE other (id INT); INSERT INTO other VALUES (1)",
+    )
+    .await?;
+    until_rows(&bench.target, "app.other", 1).await?;
+    crate::suspended::command(&run, "a", TableAction::Resume).await?;
+    bench.settle(&run).await?;
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.a WHERE HEX(v) = 'C3A4'").await? == 1);
+    run.drain().await
+}
+
+on_pairs!(a_table_that_is_behind_gets_the_charset_that_its_schema_had:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_ddl_of_a_merged_table_passes_three_blocked_ones() -> Result<()> {
+    let mut group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;
+    for shard in group.shards() {
+        group.on(shard, "CREATE TABLE x_# (id INT); CREATE TABLE y_# (id INT)").await?;
+        group.settle().await?;
+    }
+    let mut reader = group.target.connect().await?;
+    reader.query_drop("BEGIN; SELECT * FROM app.orders, app.log, app.x").await?;
+    let alter = |name| format!("ALTER TABLE {name}_# ADD c INT");
+    group.on((0, 0), &["orders", "log", "x"].map(alter).join("; ")).await?;
+    group.runs[0].until("three are blocked", |view| view.running_ddls.len() == 3).await?;
+    group.on((0, 0), &alter("y")).await?;
+    until_rows(&group.target, "information_schema.columns WHERE table_name = 'y' AND column_name = 'c'", 1).await?;
+    group.fail_over(0).await?;
+    reader.query_drop("ROLLBACK").await?;
+    for shard in group.shards().into_iter().skip(1) {
+        group.on(shard, &["orders", "log", "x", "y"].map(alter).join("; ")).await?;
+    }
+    group.write().await?;
+    group.finish().await
+}
 
 /// The blocked ALTER makes the server hold back the rows of all shards, also those of the other source.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

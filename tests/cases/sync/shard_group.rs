@@ -1,6 +1,6 @@
 //! Two sources whose tables `app.orders_*` and `app.log_*` are merged into `app.orders` and `app.log`.
 //!
-//! `log` has no key, so a change that is applied twice shows there.
+//! `log` has no key, so a change that is applied twice shows there. A test may add `app.x_*` and `app.y_*`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -60,16 +60,15 @@ impl Group {
                 "{name}: {{schema-pattern: app, table-pattern: \"{name}_*\", target-schema: app, target-table: {name}}}"
             )
         };
-        let instance = |n| format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log]}}");
+        let instance = |n| format!("{{source-id: s{n}, block-allow-list: b, route-rules: [orders, log, x, y]}}");
         let task = format!(
             "{}shard-mode: {}\nonline-ddl: true\n\
-             mysql-instances: [{}, {}]\nblock-allow-list: {{b: {{do-dbs: [app]}}}}\nroutes: {{{}, {}}}\n",
+             mysql-instances: [{}, {}]\nblock-allow-list: {{b: {{do-dbs: [app]}}}}\nroutes: {{{}}}\n",
             config_text::task_head("t", "all", &config_text::database(self.target.port())),
             self.mode,
             instance(0),
             instance(1),
-            route("orders"),
-            route("log"),
+            ["orders", "log", "x", "y"].map(route).join(", "),
         );
         // One source is read by GTID, the other by position.
         let from = config_text::source(

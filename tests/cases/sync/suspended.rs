@@ -35,7 +35,7 @@ async fn until_blocked(run: &Run, text: &str) -> Result<()> {
     run.until(text, |view| view.blocked_on.as_ref().is_some_and(|it| it.contains(text))).await
 }
 
-async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
+pub(crate) async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
     run.command(TableName::new("app", table), action).await
 }
 

@@ -27,7 +27,7 @@ use self::{copy::Attempts, refusal::Retries};
 pub use self::{
     copy::{CopyStep, CopyWait},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
-    long_ddls::{DdlWait, LONG_DDL},
+    long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
     meeting::Meeting,
     refusal::{Reaction, RefusalKind, StreamFailure},
 };

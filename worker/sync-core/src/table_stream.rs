@@ -112,6 +112,11 @@ impl TableStream {
         self.stream() != Some(StreamId::MAIN)
     }
 
+    /// A stream applies it, or it only waits for one.
+    pub(crate) fn is_on_its_way(&self) -> bool {
+        matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtJointDdl)
+    }
+
     pub fn is_to_copy(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { .. })
     }

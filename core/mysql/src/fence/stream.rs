@@ -34,6 +34,11 @@ pub fn reset(
     (0..n_appliers).map(reset_row).collect()
 }
 
+/// Creates the row of one more applier.
+pub fn add_row(target: &FenceTarget, first: &ProgressRow) -> SqlWrite {
+    SqlWrite::new(row::insert_sql(target, first))
+}
+
 /// Waits for the transactions that the stream's appliers have begun, and makes all their later ones fail.
 pub fn close(target: &FenceTarget, stream: StreamId) -> SqlWrite {
     let (table, condition) = (target.table(tables::PROGRESS), target.condition());

@@ -93,7 +93,7 @@ pub(super) struct Spent {
 pub(super) enum ApplierAnswer {
     Opened,
     Committed(BatchId),
-    DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome },
+    DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome, is_name_in_use: bool },
     Ended(ApplierEnd),
 }
 
@@ -346,6 +346,7 @@ impl ApplierTask {
         let found = found.filter(|it| it.state != dm_fence::IntentState::Done || it.statement == command.sql);
         let mut run = DdlRun::new(found.cloned());
         let mut retry = TransactionRetries::new(None);
+        let mut is_name_in_use = false;
         let outcome = loop {
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
                 outcome if self.applier.ddl_waiting().is_left() => {
@@ -356,6 +357,7 @@ impl ApplierTask {
                     break DdlOutcome::Committed;
                 }
                 ApplierOutcome::Data { number, statement, error } => {
+                    is_name_in_use = dm_mysql::error_number::may_be_name_in_use(number);
                     let report = report_of(&ApplierOutcome::Data { number, statement, error });
                     break DdlOutcome::Refused(match &command.if_unsupported {
                         Some(reason) if reason.explains(number) => reason.to_report().with_cause(report.raw_cause),
@@ -369,7 +371,7 @@ impl ApplierTask {
             }
         };
         self.shared.running_ddls.end(number);
-        Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome })
+        Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
     }
 
     async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
@@ -396,6 +398,7 @@ impl ApplierTask {
                     return Ok(ApplierAnswer::DdlDone {
                         transaction: skip.transaction,
                         piece: skip.piece,
+                        is_name_in_use: false,
                         outcome: DdlOutcome::Committed,
                     });
                 }

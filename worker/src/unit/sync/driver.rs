@@ -345,8 +345,12 @@ impl Driver {
                 crate::fail_point::pass("ack");
                 self.feed(Input::Ack { applier, batch })
             }
-            ApplierAnswer::DdlDone { transaction, piece, outcome } => {
-                self.feed(Input::DdlDone { transaction, piece, outcome })
+            ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
+                let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
+                if let Some((_, kind @ RefusalKind::Ddl)) = self.refused.as_mut().filter(|_| is_name_in_use) {
+                    *kind = RefusalKind::NameInUse;
+                }
+                fed
             }
             ApplierAnswer::Ended(ApplierEnd::Fenced) => Err(EarlyEnd::End(UnitEnd::Fenced)),
             ApplierAnswer::Ended(ApplierEnd::TakeOverAgain(report)) => Err(EarlyEnd::TakeOverAgain(report)),

@@ -26,7 +26,7 @@ pub(super) struct ShownDdl {
     pub(super) statement: String,
     connection: Option<u64>,
     since: UnixMillis,
-    is_adopted: bool,
+    pub(super) is_adopted: bool,
     activity: Activity,
 }
 

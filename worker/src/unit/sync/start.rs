@@ -252,7 +252,7 @@ pub(super) async fn create_control_rows(
     ownership: &Ownership,
     row: &mut ProgressRow,
 ) -> Result<Vec<ProgressRow>, EarlyEnd> {
-    /// One moves tables. The others execute the DDL of that many merged tables at one time.
+    /// One moves tables. The others execute the DDL of merged tables, and more are added if these are busy for long.
     const N_APPLIERS: u16 = 4;
     let target = &ownership.target;
     let (progress, slicing) = (unchanged(row), row.slicing);

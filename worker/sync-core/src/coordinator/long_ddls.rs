@@ -15,6 +15,16 @@ use crate::{engine::LongDdl, family::Families};
 /// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
 pub const LONG_DDL: Duration = Duration::from_secs(5);
 
+/// The DDLs of merged tables that a subtask executes at one time. Each needs a connection to the target.
+pub const MAX_MERGED_DDLS: usize = 64;
+
+/// Whether the DDL of another merged table may begin beside those that have run for these times. Only a few begin
+/// together, to spare the target. Long ones do not count for that, because they may wait for hours.
+pub fn has_room_for_merged_ddl(running: &[Duration]) -> bool {
+    const MAX_NEW: usize = 3;
+    running.len() < MAX_MERGED_DDLS && running.iter().filter(|age| **age < LONG_DDL).count() < MAX_NEW
+}
+
 /// A running DDL, and the tables that wait for its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DdlWait {

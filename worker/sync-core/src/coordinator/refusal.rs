@@ -18,6 +18,8 @@ pub enum RefusalKind {
     /// A row whose key is in the target already.
     DuplicateKey,
     Ddl,
+    /// A DDL whose constraint may have a name that another table has.
+    NameInUse,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub enum Reaction {
     Restart,
     /// These tables leave the stream, and the others go on.
     Suspend { tables: Vec<TableName>, state: TableState },
+    /// These tables leave the stream, and try again when their partners have caught up or are in their stream.
+    Follow { tables: Vec<TableName>, partners: Vec<TableName> },
     /// The subtask stops with the stream's error.
     Fail,
 }
@@ -78,6 +82,11 @@ impl Coordinator {
             // For example, its binlog is purged. The main stream does not need that.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
+        let partners =
+            if kind == RefusalKind::NameInUse { self.behind_in_schemas(stream, &tables) } else { Vec::new() };
+        if !partners.is_empty() {
+            return Reaction::Follow { tables, partners };
+        }
         match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
             (RefusalKind::DuplicateKey, Some(retries)) => {
                 let pause_ms = i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
@@ -89,9 +98,20 @@ impl Coordinator {
                 Reaction::Restart
             }
             (RefusalKind::Row | RefusalKind::DuplicateKey, _) if suspends_at_row => suspend(tables),
-            (RefusalKind::Ddl, _) if suspends_at_ddl => suspend(tables),
-            (RefusalKind::Row | RefusalKind::DuplicateKey | RefusalKind::Ddl, _) => Reaction::Fail,
+            (RefusalKind::Ddl | RefusalKind::NameInUse, _) if suspends_at_ddl => suspend(tables),
+            (RefusalKind::Row | RefusalKind::DuplicateKey | RefusalKind::Ddl | RefusalKind::NameInUse, _) => {
+                Reaction::Fail
+            }
         }
+    }
+
+    /// Tables that are catching up outside the stream, with targets in the same schemas as `tables`. One of their next
+    /// DDLs may free a name.
+    fn behind_in_schemas(&self, stream: StreamId, tables: &[TableName]) -> Vec<TableName> {
+        let schema = |table: &TableName| self.target_of(table).map(|target| target.schema.to_lowercase());
+        let schemas: Vec<String> = tables.iter().filter_map(schema).collect();
+        let behind = self.rows().filter(|row| row.is_away() && row.is_on_its_way() && row.stream() != Some(stream));
+        behind.map(|row| row.table.clone()).filter(|it| schema(it).is_some_and(|it| schemas.contains(&it))).collect()
     }
 
     /// `None` unless a shard-DDL lock guards the table's target.

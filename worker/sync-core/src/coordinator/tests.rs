@@ -89,6 +89,23 @@ fn an_error_of_no_table_stops_the_subtask_only_in_the_main_stream() {
 }
 
 #[test]
+fn a_ddl_whose_name_is_in_use_follows_the_tables_that_are_behind_once() {
+    let ([one, other], report) = (StreamId::CATCH_UP, report());
+    let react =
+        |stream, kind, rows| coordinator(rows).on_failure(StreamFailure { stream, ..failure(&report, "a", kind) }, NOW);
+    let follow = Reaction::Follow { tables: vec![name("a")], partners: vec![name("b")] };
+    let b = |state| vec![row("b", state, &[])];
+    assert_eq!(react(StreamId::MAIN, RefusalKind::NameInUse, b(TableState::Ready)), follow);
+    assert_eq!(react(one, RefusalKind::NameInUse, b(TableState::Applied(other))), follow);
+    assert_eq!(react(StreamId::MAIN, RefusalKind::Ddl, b(TableState::Ready)), Reaction::Fail);
+    for state in [TableState::Applied(one), TableState::Applied(StreamId::MAIN), refused()] {
+        assert_eq!(react(one, RefusalKind::NameInUse, b(state)), Reaction::Fail);
+    }
+    let elsewhere = TableStream { table: TableName::new("d", "b"), ..row("b", TableState::Ready, &[]) };
+    assert_eq!(react(StreamId::MAIN, RefusalKind::NameInUse, vec![elsewhere]), Reaction::Fail);
+}
+
+#[test]
 fn a_row_of_a_shard_is_tried_again() {
     let (mut core, report) = (coordinator(Vec::new()), report());
     assert_eq!(core.on_failure(failure(&report, "m1", RefusalKind::Ddl), NOW), Reaction::Fail);
@@ -204,4 +221,12 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     assert_eq!((next(&core).as_str(), core.awaited_ddl(&name("child"))), ("other", Some("ALTER")));
     core.ddl_ended(SequenceNumber(7));
     assert_eq!(next(&core), "child other parent");
+}
+
+#[test]
+fn long_ddls_of_merged_tables_make_room_for_others() {
+    let has_room =
+        |n_new, n_long| has_room_for_merged_ddl(&[vec![LONG_DDL / 2; n_new], vec![LONG_DDL; n_long]].concat());
+    assert_eq!([has_room(2, 0), has_room(3, 0), has_room(2, 10), has_room(3, 10)], [true, false, true, false]);
+    assert_eq!([has_room(0, MAX_MERGED_DDLS - 1), has_room(0, MAX_MERGED_DDLS)], [true, false]);
 }

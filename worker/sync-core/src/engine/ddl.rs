@@ -106,7 +106,7 @@ impl Reader {
         if has_streams && !(runs_nothing && structures.is_empty()) {
             // A table is only suspended after all DDLs that name it.
             let tables = named.tables.iter().chain(structures.iter().map(|entry| &entry.table));
-            tables.for_each(|table| self.hold_table(table));
+            tables.chain(&named.loose_parents).for_each(|table| self.hold_table(table));
         }
         if self.numbering.was_committed(transaction) || (runs_nothing && (has_streams || structures.is_empty())) {
             let suspended = self.suspend_shards(leaving, decision.shards, event, src_ts);

@@ -4,7 +4,7 @@
 //! merged table has an applier of its own, so no stream waits for it.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use dm_fence::{Intent, IntentState, ProgressRow};
+use dm_fence::{Intent, IntentState, ProgressRow, StreamId};
 use dm_model::{
     BinlogPosition, TableName,
     error::{Chain, Report, Retry},
@@ -20,7 +20,7 @@ use dm_model::{
 use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_sync_core::{
-    coordinator::execution_number,
+    coordinator::{MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
     engine::{Input, merged_steps},
     table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
@@ -51,8 +51,11 @@ pub(super) struct LockWork {
     report: (u64, Arc<dm_shard::ShardReport>),
     /// The rows of the appliers that execute nothing.
     free: Vec<ProgressRow>,
-    executing: BTreeSet<TableName>,
-    pub(super) running_ddls: Arc<DdlStatuses>,
+    /// Since when.
+    executing: BTreeMap<TableName, Instant>,
+    /// The targets whose DDL has not begun for lack of room.
+    postponed: Vec<TableName>,
+    running_ddls: Arc<DdlStatuses>,
 }
 
 #[derive(Debug)]
@@ -69,9 +72,19 @@ impl LockWork {
             answered_at: Some(Instant::now()),
             report: (0, Arc::default()),
             free,
-            executing: BTreeSet::new(),
+            executing: BTreeMap::new(),
+            postponed: Vec::new(),
             running_ddls: Arc::default(),
         }
+    }
+
+    /// What users see of the DDLs that run, and of those that wait for them.
+    pub(super) fn texts(&self) -> Vec<String> {
+        let mut texts = self.running_ddls.texts();
+        if let Some(target) = self.postponed.first().filter(|_| self.executing.len() >= MAX_MERGED_DDLS) {
+            texts.push(format!("the DDL of {target} waits until one of {MAX_MERGED_DDLS} DDLs of merged tables ends"));
+        }
+        texts
     }
 
     /// Cancel safe.
@@ -145,7 +158,7 @@ impl Streams {
         let mut changes = self.core.on_answer(answer);
         changes.changed.into_iter().for_each(|target| self.feed_all(&Input::MergedTarget(target)));
         // What runs is finished first. The leader repeats what it still wants then.
-        changes.merged.retain(|merged| !self.lock.executing.contains(&merged.target));
+        changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
         if !changes.set_aside.is_empty() {
             let tables: Vec<TableName> = changes.set_aside.keys().cloned().collect();
@@ -156,12 +169,36 @@ impl Streams {
             };
             self.suspend(&tables, Vec::new(), set_aside).await?;
         }
+        self.lock.postponed.clear();
         for execution in changes.to_execute {
-            if !self.lock.executing.contains(&execution.target) && !self.lock.free.is_empty() {
+            if self.lock.executing.contains_key(&execution.target) {
+                continue;
+            }
+            if has_room_for_merged_ddl(&self.lock.executing.values().map(Instant::elapsed).collect::<Vec<_>>()) {
                 self.execute(execution).await?;
+            } else {
+                self.lock.postponed.push(execution.target);
             }
         }
         Ok(())
+    }
+
+    /// The row of an applier that executes nothing.
+    async fn free_row(&mut self) -> Result<ProgressRow, EarlyEnd> {
+        if let Some(row) = self.lock.free.pop() {
+            return Ok(row);
+        }
+        // Applier 0 moves tables, and all others are executing.
+        let (target, applier) = (&self.ownership.target, self.lock.executing.len() as u16 + 1);
+        let row = ProgressRow::first(
+            StreamId::CONTROL,
+            applier,
+            target.cluster_id.clone(),
+            target.epoch,
+            self.config.slicing,
+        );
+        self.control.write(&[stream::add_row(target, &row)]).await?;
+        Ok(row)
     }
 
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
@@ -190,9 +227,9 @@ impl Streams {
         let mut conn = self.control.connect().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
-        let Some(row) = self.lock.free.pop() else { return Ok(()) };
+        let row = self.free_row().await?;
         let (mut writer, shown) = (self.ownership.writer(row), Arc::clone(&self.lock.running_ddls));
-        self.lock.executing.insert(execution.target.clone());
+        self.lock.executing.insert(execution.target.clone(), Instant::now());
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;
             LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }

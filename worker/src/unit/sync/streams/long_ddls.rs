@@ -71,8 +71,16 @@ impl LongDdls {
         self.give_up(|_| true).await;
     }
 
+    /// Each new start of a stream adopts its DDL again. One applier is enough to wait for it.
     fn receive(&mut self) {
-        self.left.extend(std::iter::from_fn(|| self.left_rx.try_recv().ok()));
+        self.left.retain_mut(|ddl| !ddl.is_over());
+        while let Ok(ddl) = self.left_rx.try_recv() {
+            let is_same =
+                |it: &LeftDdl| (it.shown.number, &it.shown.statement) == (ddl.shown.number, &ddl.shown.statement);
+            if !(ddl.shown.is_adopted && self.left.iter().any(is_same)) {
+                self.left.push(ddl);
+            }
+        }
     }
 }
 
@@ -86,7 +94,6 @@ impl Streams {
         }
         self.long_ddls.receive();
         let LongDdls { left, awaited, .. } = &mut self.long_ddls;
-        left.retain_mut(|ddl| !ddl.is_over());
         end_waits(&mut self.core, awaited, left.iter().map(|ddl| ddl.shown.number).collect());
         self.follow_merged_tables().await
     }

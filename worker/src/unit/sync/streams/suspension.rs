@@ -17,7 +17,7 @@ use dm_sync_core::{
     batch::Metadata,
     coordinator::{Reaction, StreamFailure},
     name_case::Spelling,
-    table_stream::TableStream,
+    table_stream::{TableState, TableStream},
 };
 use tracing::{info, warn};
 
@@ -46,19 +46,24 @@ impl Streams {
             suspends_at_row: config.on_refused_row == OnRefused::Suspend,
             suspends_at_ddl: config.on_refused_ddl == OnRefused::Suspend,
         };
-        let (tables, state) = match self.core.on_failure(failed, clock::wall()) {
+        let (tables, state, partners) = match self.core.on_failure(failed, clock::wall()) {
             Reaction::Restart => {
                 info!(%stream, error = %failure.report, "the merged target may have changed: the stream begins again");
                 return self.close_stream(stream).await.map(drop);
             }
-            Reaction::Suspend { tables, state } => (tables, state),
+            Reaction::Suspend { tables, state } => (tables, state, Vec::new()),
+            Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
             Reaction::Fail => return Err(failure.into()),
         };
         warn!(?tables, error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;
         // A table that has reached a DDL in between keeps its reason.
         let tables: Vec<TableName> = tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
-        self.suspend(&tables, Vec::new(), |row| row.reason.state = state.clone()).await
+        let change = |row: &mut TableStream| {
+            row.reason.state = state.clone();
+            row.reason.partners.extend_from_slice(&partners);
+        };
+        self.suspend(&tables, Vec::new(), change).await
     }
 
     /// Executes each new command for a table once.

@@ -71,7 +71,7 @@ impl Streams {
         used.extend(
             desired.table_commands.iter().map(|command| command.id).filter(|id| Some(*id) <= self.last_command),
         );
-        let mut running_ddls = self.lock.running_ddls.texts();
+        let mut running_ddls = self.lock.texts();
         running_ddls.extend(self.running.values().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
         let awaited_ddl = self.explain_standstill(&status, &main.waits);

@@ -145,6 +145,6 @@ fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
         (Some(plan), Some(RefusalKind::Row)) => {
             failed(Error::Rows { table: plan.due.row.table.clone(), why, retry: Retry::Backoff })
         }
-        (Some(plan), Some(RefusalKind::Ddl) | None) => failed(plan.due.refusal(why)),
+        (Some(plan), Some(RefusalKind::Ddl | RefusalKind::NameInUse) | None) => failed(plan.due.refusal(why)),
     }
 }

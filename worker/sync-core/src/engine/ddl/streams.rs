@@ -38,6 +38,9 @@ pub(super) struct DdlObjects {
     pub(super) tables: Vec<TableName>,
     /// These parents.
     parents: Vec<TableName>,
+    /// The parents of new foreign keys that do not order rows. The target finds a parent by its name, so the DDL still
+    /// has to come between the right DDLs of it. None with shards, where waiting for a parent could stop a lock for ever.
+    pub(super) loose_parents: Vec<TableName>,
     pub(super) schema: Option<(StatementKind, String)>,
 }
 
@@ -59,14 +62,23 @@ impl Reader {
             let mut created = Tracker::new(true);
             created.apply(&piece);
             let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
-            let keys = of_create.chain(piece.added_foreign_keys()).filter(|key| connects(&self.config, key));
-            named.parents.extend(keys.map(|key| Spelling::new(&self.config).of_table(&key.parent(&child))));
+            for key in of_create.chain(piece.added_foreign_keys()) {
+                let parent = Spelling::new(&self.config).of_table(&key.parent(&child));
+                if connects(&self.config, key) {
+                    named.parents.push(parent);
+                } else if !self.config.merges.is_sharded && is_replicated(&self.config, &child) {
+                    named.loose_parents.push(parent);
+                }
+            }
         }
         named.parents.retain(|parent| is_replicated(&self.config, parent) && !named.tables.contains(parent));
         named.tables.retain(|table| self.is_followed(table));
         named.tables.extend(named.parents.iter().cloned());
         named.tables.sort();
         named.tables.dedup();
+        named.loose_parents.retain(|parent| is_replicated(&self.config, parent) && !named.tables.contains(parent));
+        named.loose_parents.sort();
+        named.loose_parents.dedup();
         named
     }
 
@@ -98,7 +110,10 @@ impl Reader {
             return Ok(None);
         }
         let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
-        for table in &named.tables {
+        let is_needed = |parent: &&TableName| !is_committed && self.away.owner(parent, number) != Owner::Nobody;
+        let tables: Vec<TableName> =
+            named.tables.iter().chain(named.loose_parents.iter().filter(is_needed)).cloned().collect();
+        for table in &tables {
             self.check_table_order(table)?;
             self.away.pass(table);
             match self.away.owner(table, number) {
@@ -109,12 +124,13 @@ impl Reader {
         }
         let former = if is_committed { Vec::new() } else { self.former_tables_of_targets(&own) };
         let mut suspended = Vec::new();
-        if own.is_empty() || (is_committed && own.len() < named.tables.len()) {
+        if own.is_empty() || (is_committed && own.len() < tables.len()) {
             // Nothing of it is left for this stream.
         } else if let Some(table) = copied {
             self.check_passed(&table)?;
             // The tables of a tool and mere parents lose nothing if the statement is left out.
-            if own.iter().any(|it| is_replicated(&self.config, it) && !named.parents.contains(it)) {
+            let is_parent = |table| named.parents.contains(table) || named.loose_parents.contains(table);
+            if own.iter().any(|it| is_replicated(&self.config, it) && !is_parent(it)) {
                 return Err(self.error(&Error::CopiedLater { table }).about(own));
             }
         } else if is_split || !former.is_empty() {
@@ -123,7 +139,7 @@ impl Reader {
                 Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
             };
             // The first row names all partners, each further one the table before it.
-            let mut partners = [named.tables.clone(), if is_split { Vec::new() } else { former }].concat();
+            let mut partners = [tables, if is_split { Vec::new() } else { former }].concat();
             let state = if is_split { TableState::AtJointDdl } else { TableState::Ready };
             for table in family {
                 if self.has_table(&table) {

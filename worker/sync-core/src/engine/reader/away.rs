@@ -73,10 +73,7 @@ impl AwayTables {
 
     /// The tables that a stream applies, or that only wait for one.
     pub(in crate::engine) fn catching_up(&self) -> impl Iterator<Item = &TableName> {
-        let is_on_its_way = |row: &&TableStream| {
-            matches!(row.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtJointDdl)
-        };
-        self.rows.values().filter(is_on_its_way).map(|row| &row.table)
+        self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
     }
 
     /// A change of the table is left out.

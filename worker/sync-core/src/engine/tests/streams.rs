@@ -90,6 +90,26 @@ fn a_new_table_waits_for_a_former_table_of_its_target_that_is_behind() {
     assert!(!script.log.contains("CREATE"), "{}", script.log);
 }
 
+/// Otherwise the key would refer to another table, or to none, after a RENAME of the parent.
+#[test]
+fn a_new_foreign_key_keeps_its_place_among_the_ddls_of_its_parent() {
+    let mut binlog = Binlog::new(SHAPE);
+    binlog.statement("s", "CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES t (id))");
+    let child = TableName::new("s", "child");
+    let with_away = |table: &TableName, since| {
+        let mut start = start(SHAPE, &config(SHAPE));
+        let progress = TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
+        start.role.tables = vec![TableStream::new(table.clone(), progress, TableState::Ready, UnixMillis(0))];
+        let mut script = read(config(SHAPE), start, &binlog);
+        (suspended(&mut script), script.log.contains("CREATE"))
+    };
+    assert_eq!(with_away(&t(), 1), (vec![(child.clone(), 1)], false));
+    assert_eq!(with_away(&child, 1), (vec![(t(), 1)], false));
+    // One of them was copied after the DDL.
+    assert_eq!(with_away(&t(), 5), (vec![], true));
+    assert_eq!(with_away(&child, 5), (vec![], false));
+}
+
 #[test]
 fn a_postponed_row_that_does_not_fit_ends_the_run_after_all_earlier_transactions() {
     let (mut binlog, other) = (Binlog::new(SHAPE), TableName::new("s", "u"));
