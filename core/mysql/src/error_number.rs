@@ -1,4 +1,5 @@
-//! What a server's error number means. All decisions about errors use this module; texts are never interpreted.
+//! What a server's error number means. All decisions about errors use this module. Only the text of error 1105
+//! is interpreted, because that number says nothing.
 
 use dm_model::error::Retry;
 
@@ -18,12 +19,23 @@ pub enum FailureKind {
 /// The server's error number; `None` when no server answered.
 pub fn number(error: &mysql_async::Error) -> Option<u16> {
     match error {
-        mysql_async::Error::Server(server) => Some(server.code),
+        mysql_async::Error::Server(server) => Some(real_number(server)),
         mysql_async::Error::Driver(_)
         | mysql_async::Error::Io(_)
         | mysql_async::Error::Other(_)
         | mysql_async::Error::Url(_) => None,
     }
+}
+
+/// TiDB answers 1105 if it has lost an error's number on the way.
+pub(crate) fn real_number(error: &mysql_async::ServerError) -> u16 {
+    const TEXTS: [(&str, u16); 3] = [
+        ("Information schema is out of date", 8027),
+        ("Information schema is changed", 8028),
+        ("[try again later]", 9007),
+    ];
+    let by_text = TEXTS.iter().find(|(text, _)| error.code == 1105 && error.message.contains(text));
+    by_text.map_or(error.code, |(_, number)| *number)
 }
 
 pub fn kind(number: u16) -> FailureKind {
@@ -53,7 +65,7 @@ pub fn kind(number: u16) -> FailureKind {
 /// Whether the same operation may succeed later without a person.
 pub fn retry(error: &mysql_async::Error) -> Retry {
     match error {
-        mysql_async::Error::Server(server) => match kind(server.code) {
+        mysql_async::Error::Server(server) => match kind(real_number(server)) {
             FailureKind::Conflict | FailureKind::Unavailable | FailureKind::Full => Retry::Backoff,
             FailureKind::Statement => Retry::Never,
         },

@@ -54,8 +54,10 @@ const WITHHELD: &str = "(the server's words may hold values of rows and are not 
 /// The error without values.
 pub fn server_error(error: Error, sent: Sent) -> Error {
     match error {
-        Error::Server(ServerError { code, message, state }) => {
-            Error::Server(ServerError { code, message: message_without_values(code, &message, sent), state })
+        Error::Server(error) => {
+            let message = message_without_values(error.code, &error.message, sent);
+            // The text that tells the number is gone afterwards.
+            Error::Server(ServerError { code: crate::error_number::real_number(&error), message, state: error.state })
         }
         // These errors are about connections and packets; they do not print the bytes that they contain.
         Error::Driver(_) | Error::Io(_) | Error::Other(_) | Error::Url(_) => error,

@@ -124,6 +124,13 @@ async fn each_error_has_its_verdict() -> Result<()> {
         write(&pair, n).await?;
         arrives(&pair, n).await.context(name)?;
     }
+    for (n, text) in
+        [(3, "Information schema is out of date"), (4, "Information schema is changed"), (5, "[try again later]")]
+    {
+        tidb.answer(INSERT, &Answer::Error(1105, text.to_owned()), 3);
+        write(&pair, n).await?;
+        arrives(&pair, n).await.context(text)?;
+    }
     // Smaller: the statement with both rows is always refused.
     for number in [8175, 1153] {
         let both = format!("{INSERT} (`id`,`v`) VALUES ({number},1),");
