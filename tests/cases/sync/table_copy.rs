@@ -124,6 +124,33 @@ on_pairs!(a_table_with_its_own_target_is_copied_again:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
+async fn a_copy_brings_the_partitions_that_the_source_has_now(bench: Bench) -> Result<()> {
+    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    let parts = |end: u32| format!("PARTITION a VALUES LESS THAN ({end}), PARTITION b VALUES LESS THAN MAXVALUE");
+    source.execute(&["CREATE DATABASE app"]).await?;
+    script(source, &format!("CREATE TABLE t (id INT PRIMARY KEY, v INT) PARTITION BY RANGE (id) ({})", parts(2)))
+        .await?;
+    bench.settle(&run).await?;
+    script(target, "ALTER TABLE t ADD KEY mine (v)").await?;
+    for change in
+        [format!("REORGANIZE PARTITION a, b INTO ({})", parts(4)), format!("PARTITION BY RANGE (id) ({})", parts(3))]
+    {
+        command(&run, "t", Suspend).await?;
+        script(source, &format!("ALTER TABLE t {change}; REPLACE INTO t (id) VALUES (1), (2), (3), (4)")).await?;
+        command(&run, "t", Copy).await?;
+        until_back(&run).await?;
+        script(source, "ALTER TABLE t TRUNCATE PARTITION a").await?;
+        bench.settle_same(&run, &["app"]).await?;
+    }
+    script(target, "ALTER TABLE t DROP KEY mine").await?;
+    run.drain().await
+}
+
+on_pairs!(a_copy_brings_the_partitions_that_the_source_has_now:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
 async fn an_added_child_is_copied_with_its_family(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app"]).await?;
     let child =

@@ -78,6 +78,16 @@ impl Fit {
         [there.clauses_to(&kept), kept.clauses_to(&wanted)].into_iter().flatten().flatten().collect()
     }
 
+    /// The clause that gives the target the source's partitions. A later DROP PARTITION must remove the same rows in both.
+    pub fn partition_clause(&self, there: &Table) -> Option<String> {
+        let (before, now, there) = (self.before.partitioning(), self.now.partitioning(), there.partitioning());
+        // A user may have removed them.
+        if before == now || there == now || (there.is_empty() && !before.is_empty()) {
+            return None;
+        }
+        Some(if now.is_empty() { "REMOVE PARTITIONING".to_owned() } else { now })
+    }
+
     /// Whether the target's columns and indexes are only those of the source. Then it may be created anew.
     pub fn is_plain(&self, there: &Table) -> bool {
         is_same(&self.before, there)

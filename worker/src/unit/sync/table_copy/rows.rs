@@ -155,8 +155,9 @@ impl CopyJob {
         let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
         // TiDB refuses many combinations of clauses.
         let n_together = if self.config.dialect == Dialect::TiDb { 1 } else { usize::MAX };
-        for clauses in fit.clauses(there).chunks(n_together) {
-            match self.ddl(target, format!("ALTER TABLE {target} {}", clauses.join(", "))).await {
+        let changes: Vec<String> = fit.clauses(there).chunks(n_together).map(|clauses| clauses.join(", ")).collect();
+        for change in changes.into_iter().chain(fit.partition_clause(there)) {
+            match self.ddl(target, format!("ALTER TABLE {target} {change}")).await {
                 Ok(()) => {}
                 Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
                 Err(WriteRefusal::Data { .. }) if fit.is_plain(there) => return self.drop_target(plan).await,
