@@ -147,6 +147,28 @@ on_pairs!(ddls_of_other_tables_pass_a_blocked_one:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
+async fn a_routed_table_is_created_beside_a_blocked_ddl(mut bench: Bench) -> Result<()> {
+    bench.sections =
+        "routes: {r: {schema-pattern: app, table-pattern: new, target-schema: more, target-table: new}}".to_owned();
+    bench.instance = "route-rules: [r]".to_owned();
+    let run = bench.begin().await?;
+    script(&bench, "CREATE DATABASE more; CREATE TABLE more.a (v INT)").await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "more.a").await?;
+    script(&bench, "ALTER TABLE more.a ADD w INT").await?;
+    run.until("the ALTER runs", |view| !view.running_ddls.is_empty()).await?;
+    script(&bench, "CREATE TABLE new (v INT); INSERT INTO new VALUES (1)").await?;
+    until_rows(&bench.target, "more.new", 1).await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle(&run).await?;
+    run.drain().await
+}
+
+on_pairs!(a_routed_table_is_created_beside_a_blocked_ddl:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
 /// With one applier, `a` leaves as soon as its DDL is long.
 async fn ddls_that_need_a_waiting_table_wait_with_it(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 1".to_owned();

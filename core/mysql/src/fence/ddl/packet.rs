@@ -75,7 +75,9 @@ impl Applier {
         tell: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Executed {
         // The server would only say so after all DDLs that run in the schema, and let later ones wait meanwhile.
-        if piece.ignorable == [SCHEMA_EXISTS] && announced.before.hash.is_some() {
+        if piece.ignorable == [SCHEMA_EXISTS]
+            && (announced.before.hash.is_some() || self.has_schema(&piece.target.schema).await)
+        {
             return Executed::Yes;
         }
         if let Err(outcome) = self.prepare(piece, announced).await {
@@ -151,6 +153,16 @@ impl Applier {
             self.target.known();
         }
         executed
+    }
+
+    /// False also when the target does not say it. The statement that follows meets the same error.
+    async fn has_schema(&mut self, schema: &str) -> bool {
+        let Some(ApplierConnection { conn, .. }) = &mut self.connected else { return false };
+        let answer = tokio::time::timeout(self.answer_timeout, crate::schema::create_schema(conn, schema)).await;
+        if answer.is_err() {
+            self.abandon();
+        }
+        matches!(answer, Ok(Ok(Some(_))))
     }
 
     /// The session's settings and the user lock.

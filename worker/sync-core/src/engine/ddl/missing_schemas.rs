@@ -25,7 +25,8 @@ impl Judge<'_> {
                     target_schemas: Vec::new(),
                     effect: DdlEffect::Repeatable,
                     zone_use: ZoneUse::Nothing,
-                    ignorable: &[],
+                    // The applier does not send it if the schema exists.
+                    ignorable: &[1007],
                     if_unsupported: None,
                 });
             }
