@@ -38,8 +38,8 @@ pub struct Table {
     pub comment: Option<String>,
     /// The text after the column list that is not modelled (partitions, row format, …), byte-exact.
     pub tail: String,
-    /// It is stored with the text of the structure. The shard-DDL lock, which takes no ALTER IGNORE, does not get it.
-    #[serde(skip)]
+    /// It is stored with the text of the structure, and in the masters' state. A table without checks has no bytes for it.
+    #[serde(default, skip_serializing_if = "Checks::is_none")]
     pub checks: Checks,
 }
 

@@ -8,7 +8,7 @@ use crate::create_table::Element;
 use crate::index::Constraint;
 
 /// See the module. Each value includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]
 pub enum Checks {
     #[default]
     None,
@@ -18,6 +18,10 @@ pub enum Checks {
 }
 
 impl Checks {
+    pub(super) fn is_none(&self) -> bool {
+        *self == Self::None
+    }
+
     pub(super) fn of_element(element: &Element) -> Self {
         match element {
             Element::Column(def) => def.checks,
