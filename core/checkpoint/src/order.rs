@@ -23,7 +23,7 @@ pub struct GtidsBefore(pub BTreeMap<BinlogPosition, GtidSet>);
 impl GtidsBefore {
     /// Whether the position is one of the source's binlog. That is assumed where no MariaDB GTIDs could tell.
     pub fn binlog_of(&self, location: &Location) -> Binlog {
-        let Some(set) = of_mariadb(location) else { return Binlog::Same };
+        let Some(set) = location.mariadb_gtids() else { return Binlog::Same };
         match self.0.get(&location.position) {
             // A domain may have been deleted from the binlog.
             Some(GtidSet::MariaDb(before)) if !before.is_empty() && before.iter().all(|last| has(set, last)) => {
@@ -63,19 +63,12 @@ pub fn has_reached(location: &Location, other: &Location, binlog: Binlog) -> boo
 /// Whether only the source can tell if a greater position is later, or is left from a former server. For that it reads a binlog
 /// file, so it is not asked where the same servers have gone on counting.
 pub fn must_ask(point: &Location, global: &Location) -> bool {
-    let Some((later, earlier)) = of_mariadb(point).zip(of_mariadb(global)) else { return false };
+    let Some((later, earlier)) = point.mariadb_gtids().zip(global.mariadb_gtids()) else { return false };
     let goes_on = |(a, b): (&mariadb::Gtid, &mariadb::Gtid)| {
         (a.domain, a.server) == (b.domain, b.server) && a.sequence >= b.sequence
     };
     let counts_on = later.iter().count() == earlier.iter().count() && later.iter().zip(earlier.iter()).all(goes_on);
     point.position > global.position && !counts_on
-}
-
-pub(crate) fn of_mariadb(location: &Location) -> Option<&mariadb::Set> {
-    match &location.gtid {
-        Some(GtidSet::MariaDb(set)) => Some(set),
-        Some(GtidSet::MySql(_)) | None => None,
-    }
 }
 
 fn has(set: &mariadb::Set, gtid: &mariadb::Gtid) -> bool {

@@ -14,7 +14,7 @@ use dm_model::{
 };
 
 use crate::{
-    order::{Binlog, GtidsBefore, has_reached, of_mariadb},
+    order::{Binlog, GtidsBefore, has_reached},
     replay::Replay,
     stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint},
     table_info,
@@ -300,7 +300,7 @@ fn check(
     if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own, of_own)) {
         return Err(ImportRefusal::Behind { dm: location.to_string(), own: own.to_string() });
     }
-    let is_in_source = match of_mariadb(location) {
+    let is_in_source = match location.mariadb_gtids() {
         Some(_) => !situation.lacks_gtids,
         None => !location.is_empty() && has_reached(&situation.source_end, location, binlog),
     };
@@ -322,7 +322,7 @@ fn later_points<'a>(
         Binlog::Same => gtids.is_later(point, at),
         Binlog::Other => !has_reached(at, point, binlog) && exit.is_none_or(|exit| has_reached(exit, point, binlog)),
     };
-    let exit = exit.filter(|exit| of_mariadb(exit).is_none() || exit.gtid == at.gtid || is_later(exit));
+    let exit = exit.filter(|exit| exit.mariadb_gtids().is_none() || exit.gtid == at.gtid || is_later(exit));
     let ahead = stored.tables.iter().filter(|point| is_later(&point.location));
     (exit, ahead.map(|point| (point.table.clone(), point.location.clone())).collect())
 }

@@ -6,7 +6,7 @@
 use dm_model::{BinlogPosition, Location, TableName, gtid::Gtid};
 use serde::{Deserialize, Serialize};
 
-use crate::order::{Binlog, has_reached, of_mariadb};
+use crate::order::{Binlog, has_reached};
 
 /// Stored with the subtask's progress until replication has passed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl Replay {
     /// The same, for judging the events of one server. `None` if only MariaDB's sequence numbers could tell the order there, and
     /// the user has not accepted that.
     pub fn on(mut self, server: &str) -> Option<Self> {
-        if of_mariadb(&self.until).is_none() {
+        if self.until.mariadb_gtids().is_none() {
             return Some(self);
         }
         match self.binlog_of(server) {

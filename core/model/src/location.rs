@@ -36,6 +36,14 @@ impl Location {
             (None, _) | (_, None) => is_past,
         }
     }
+
+    /// `None` without GTIDs, and for those of MySQL.
+    pub fn mariadb_gtids(&self) -> Option<&crate::gtid::mariadb::Set> {
+        match &self.gtid {
+            Some(GtidSet::MariaDb(set)) => Some(set),
+            Some(GtidSet::MySql(_)) | None => None,
+        }
+    }
 }
 
 /// DM's text: `position: (file, offset), gtid-set: …`.

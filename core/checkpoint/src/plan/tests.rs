@@ -124,7 +124,7 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
             let Some(replay) = import.replay else { continue };
             let on_source = replay.clone().on("a").unwrap();
             for (change, end) in binlog.iter().enumerate().skip(global + 1) {
-                let gtid = Gtid::MariaDb(*of_mariadb(end).unwrap().iter().next().unwrap());
+                let gtid = Gtid::MariaDb(*end.mariadb_gtids().unwrap().iter().next().unwrap());
                 let wanted = match change {
                     _ if change < of_table => Written::Yes,
                     _ if change <= until => Written::Maybe,

@@ -52,13 +52,8 @@ pub struct Timeline {
     is_read: BTreeMap<mariadb::Gtid, bool>,
 }
 
-fn of_mariadb(location: &Location) -> impl Iterator<Item = &mariadb::Gtid> {
-    let set = if let Some(GtidSet::MariaDb(set)) = &location.gtid { Some(set) } else { None };
-    set.into_iter().flat_map(mariadb::Set::iter)
-}
-
 fn last_in(location: &Location, domain: u32) -> Option<&mariadb::Gtid> {
-    of_mariadb(location).find(|last| last.domain == domain)
+    location.mariadb_gtids()?.iter().find(|last| last.domain == domain)
 }
 
 fn is_same(server: &str, other: &str) -> bool {
@@ -165,7 +160,7 @@ impl Timeline {
     pub fn follow(&mut self, next: &ChangePosition<'_>) {
         let mut older: Vec<&mariadb::Gtid> = Vec::new();
         for snapshot_position in &self.snapshot_positions {
-            for gtid in of_mariadb(&snapshot_position.location) {
+            for gtid in snapshot_position.location.mariadb_gtids().into_iter().flat_map(mariadb::Set::iter) {
                 let is_read = match last_in(next.read, gtid.domain) {
                     None => Some(false),
                     Some(last) if last.server == gtid.server => Some(last.sequence >= gtid.sequence),
