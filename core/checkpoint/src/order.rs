@@ -12,11 +12,11 @@ use dm_model::{BinlogPosition, GtidSet, Location, gtid::mariadb};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Binlog {
     Same,
-    /// Or it is not known. MariaDB's sequence numbers are all that is left.
+    /// Or it is not known.
     Other,
 }
 
-/// GTIDs that the source has before some positions. For MariaDB they are complete, and empty where no event begins.
+/// GTIDs that the source has before some positions. For MariaDB they are the position, and empty where no event begins.
 #[derive(Debug, Clone, Default)]
 pub struct GtidsBefore(pub BTreeMap<BinlogPosition, GtidSet>);
 
@@ -49,15 +49,38 @@ impl GtidsBefore {
     }
 }
 
-/// Whether every change before `other` is also before `location`.
+/// Whether every change before `other` is certainly also before `location`.
 pub fn has_reached(location: &Location, other: &Location, binlog: Binlog) -> bool {
     match (&location.gtid, &other.gtid) {
         (Some(set @ GtidSet::MariaDb(_)), Some(theirs)) if binlog == Binlog::Same => {
             set == theirs || location.position >= other.position
         }
-        (Some(set), Some(theirs)) => set.contains_set(theirs),
+        (Some(set), Some(theirs)) => set.contains_set(&theirs.to_position()),
         (None, _) | (_, None) => location.position >= other.position,
     }
+}
+
+/// As [`has_reached`] for two binlogs, but a guess where MariaDB's GTIDs do not tell. Only `--accept-replay` allows it.
+pub fn seems_reached(location: &Location, other: &Location) -> bool {
+    match location.mariadb_gtids().zip(other.mariadb_gtids()) {
+        Some((set, theirs)) => theirs.iter().all(|gtid| seems_contained(set, gtid)),
+        None => has_reached(location, other, Binlog::Other),
+    }
+}
+
+/// The one place that orders transactions of different server ids by their numbers, as DM does.
+pub fn seems_contained(set: &mariadb::Set, gtid: &mariadb::Gtid) -> bool {
+    set.has(gtid).unwrap_or_else(|| set.last_in(gtid.domain).is_some_and(|last| last.sequence >= gtid.sequence))
+}
+
+/// Whether DM's position has reached ours, where the two belong to different binlogs. `None` if their GTIDs do not tell.
+pub fn has_reached_own(dm: &mariadb::Set, own: &mariadb::Set) -> Option<bool> {
+    let of_domain = |ours: &mariadb::Gtid| match dm.last_in(ours.domain) {
+        Some(last) => dm.has(ours).or_else(|| own.has(last).map(|is_read| !is_read)),
+        None => Some(false),
+    };
+    let answers: Vec<Option<bool>> = own.iter().map(of_domain).collect();
+    if answers.contains(&Some(false)) { Some(false) } else { answers.iter().all(Option::is_some).then_some(true) }
 }
 
 /// Whether only the source can tell if a greater position is later, or is left from a former server. For that it reads a binlog

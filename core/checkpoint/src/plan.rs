@@ -11,10 +11,11 @@ use dm_ddl::table::{ForeignKey, IndexOn, Table};
 use dm_model::{
     Location, TableName,
     error::{Class, Code, Coded, Level, Scope},
+    gtid::mariadb,
 };
 
 use crate::{
-    order::{Binlog, GtidsBefore, has_reached},
+    order::{Binlog, GtidsBefore, has_reached, has_reached_own, seems_reached},
     replay::Replay,
     stored::{GlobalPoint, LastWriter, LoadProgress, StoredCheckpoint},
     table_info,
@@ -40,6 +41,8 @@ pub struct Situation {
     pub server: String,
     /// For [`StoredCheckpoint::positions_to_ask`].
     pub gtids_before: GtidsBefore,
+    /// The last transactions of each server id before DM's checkpoint, if [`needs_earlier_gtids`] says so.
+    pub earlier_gtids: Vec<mariadb::Gtid>,
     /// The source has not executed the GTIDs of DM's checkpoint.
     pub lacks_gtids: bool,
     /// The replicated tables as the source has them now.
@@ -113,6 +116,10 @@ pub enum ImportRefusal {
     IncompleteGtids { dm: String, missing: String },
     #[error("DM's checkpoint [{dm}] is before the progress that this task has made here [{own}]")]
     Behind { dm: String, own: String },
+    #[error(
+        "the source has failed over, and nothing tells whether DM's checkpoint [{dm}] is before this task's progress [{own}]"
+    )]
+    Unordered { dm: String, own: String },
     #[error("DM's checkpoint [{dm}] is not in the source's binlog, which ends at [{end}]")]
     NotInSource { dm: String, end: String },
     #[error("DM may have written changes after its checkpoint, and has read them from another server of MariaDB")]
@@ -164,6 +171,11 @@ impl Coded for ImportRefusal {
                 "Let DM catch up, then `stop-task` there. If DM has not run since this task began here, delete the source's rows \
                  from `<task>_syncer_checkpoint` in the meta schema.",
             ),
+            Self::Unordered { .. } => (
+                60565,
+                "If DM has gone on from this task's progress, start with `--accept-replay`: that orders the two by their sequence \
+                 numbers, which is right unless somebody has written to a replica. Or make source and target equal, and use `--start-time`.",
+            ),
             Self::NotInSource { .. } => {
                 (60566, "Use the same server and the same `enable-gtid` in the source file as DM did.")
             }
@@ -194,6 +206,14 @@ pub fn is_needed(stored: &StoredCheckpoint, situation: &Situation) -> bool {
         None => stored.load.is_some() && situation.own.is_none(),
     };
     is_of_dm || situation.has_handover || (situation.accepts_replay && situation.replay.is_some())
+}
+
+/// Whether only the source's binlog can tell if DM has come as far as this task. For that a binlog file is read.
+pub fn needs_earlier_gtids(dm: &Location, situation: &Situation) -> bool {
+    let gtids = dm.mariadb_gtids().zip(situation.own.as_ref().and_then(Location::mariadb_gtids));
+    situation.own_server != situation.server
+        && situation.gtids_before.binlog_of(dm) == Binlog::Same
+        && gtids.is_some_and(|(dm, own)| has_reached_own(dm, own).is_none())
 }
 
 /// `None`: the subtask starts like any other.
@@ -236,6 +256,7 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
         return Ok(import);
     }
     check(stored, &global.location, binlog, situation)?;
+    situation.own.iter().for_each(|own| import.global.location.add_earlier(own));
     for point in &stored.tables {
         let structure = structure(&point.table_info, situation.tables.get(&point.table));
         import.structures.extend(structure.map(|structure| (point.table.clone(), structure)));
@@ -296,9 +317,22 @@ fn check(
     if let Some(missing) = situation.gtids_before.missing(location) {
         return Err(ImportRefusal::IncompleteGtids { dm: location.to_string(), missing: missing.to_string() });
     }
-    let of_own = if situation.own_server == situation.server { binlog } else { Binlog::Other };
-    if let Some(own) = situation.own.as_ref().filter(|own| !has_reached(location, own, of_own)) {
-        return Err(ImportRefusal::Behind { dm: location.to_string(), own: own.to_string() });
+    if let Some(own) = &situation.own {
+        let of_own = if situation.own_server == situation.server { binlog } else { Binlog::Other };
+        let is_reached = match location.mariadb_gtids().zip(own.mariadb_gtids()).filter(|_| of_own == Binlog::Other) {
+            Some((dm, ours)) => {
+                let mut dm = dm.clone();
+                situation.earlier_gtids.iter().for_each(|gtid| dm.add_earlier(gtid));
+                has_reached_own(&dm, ours).or_else(|| situation.accepts_replay.then(|| seems_reached(location, own)))
+            }
+            None => Some(has_reached(location, own, of_own)),
+        };
+        let (dm, own) = (location.to_string(), own.to_string());
+        match is_reached {
+            Some(true) => {}
+            Some(false) => return Err(ImportRefusal::Behind { dm, own }),
+            None => return Err(ImportRefusal::Unordered { dm, own }),
+        }
     }
     let is_in_source = match location.mariadb_gtids() {
         Some(_) => !situation.lacks_gtids,
@@ -320,7 +354,8 @@ fn later_points<'a>(
     let (at, exit) = (&global.location, global.exit.as_ref());
     let is_later = |point: &Location| match binlog {
         Binlog::Same => gtids.is_later(point, at),
-        Binlog::Other => !has_reached(at, point, binlog) && exit.is_none_or(|exit| has_reached(exit, point, binlog)),
+        // Such a replay is refused unless the user accepts it.
+        Binlog::Other => !seems_reached(at, point) && exit.is_none_or(|exit| seems_reached(exit, point)),
     };
     let exit = exit.filter(|exit| exit.mariadb_gtids().is_none() || exit.gtid == at.gtid || is_later(exit));
     let ahead = stored.tables.iter().filter(|point| is_later(&point.location));

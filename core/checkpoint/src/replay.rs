@@ -3,10 +3,10 @@
 //! DM commits rows and its checkpoint separately. So the first changes after the checkpoint are written in safe mode, and those
 //! before a table's own checkpoint are left out.
 
-use dm_model::{BinlogPosition, Location, TableName, gtid::Gtid};
+use dm_model::{BinlogPosition, GtidSet, Location, TableName, gtid::Gtid};
 use serde::{Deserialize, Serialize};
 
-use crate::order::{Binlog, has_reached};
+use crate::order::{Binlog, has_reached, seems_contained, seems_reached};
 
 /// Stored with the subtask's progress until replication has passed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +47,11 @@ impl Replay {
         }
     }
 
+    /// Whether the result of [`on`](Self::on) can judge the events of this server, too.
+    pub fn fits(&self, server: &str) -> bool {
+        self.until.gtid.is_some() || self.binlog_of(server) == Binlog::Same
+    }
+
     /// For a row event that ends at `end`.
     pub fn of_rows(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> Written {
         // A table's checkpoint may be inside a transaction, which its GTID set does not show. And all events of a compressed
@@ -72,7 +77,10 @@ impl Replay {
 
     /// `location` is one of `server`.
     pub fn is_passed(&self, server: &str, location: &Location) -> bool {
-        let is_reached = |point| has_reached(location, point, self.binlog_of(server));
+        let is_reached = |point| match self.binlog_of(server) {
+            Binlog::Other if self.is_accepted => seems_reached(location, point),
+            binlog @ (Binlog::Same | Binlog::Other) => has_reached(location, point, binlog),
+        };
         is_reached(&self.until) && self.ahead.iter().all(|(_, point)| is_reached(point))
     }
 
@@ -87,6 +95,8 @@ impl Replay {
 
 fn includes(location: &Location, end: &BinlogPosition, gtid: Option<&Gtid>) -> bool {
     match (&location.gtid, gtid) {
+        // `on` leaves MariaDB's GTIDs only in an accepted replay.
+        (Some(GtidSet::MariaDb(set)), Some(Gtid::MariaDb(gtid))) => seems_contained(set, gtid),
         (Some(set), Some(gtid)) => set.contains(gtid),
         (None, _) | (_, None) => *end <= location.position,
     }

@@ -292,9 +292,8 @@ pub fn resume(rows: &[ProgressRow], stream: StreamId) -> Option<Resume> {
     for row in &rows {
         let mut above = row.committed_above.clone();
         above.drop_up_to(best.low_watermark);
-        if let Some(set) =
-            row.committed_above_gtid.as_ref().filter(|set| !above.is_empty() && !committed_above_gtid.contains(set))
-        {
+        let is_new = |set: &GtidSet| committed_above_gtid.iter().all(|known| known.to_stored() != set.to_stored());
+        if let Some(set) = row.committed_above_gtid.as_ref().filter(|set| !above.is_empty() && is_new(set)) {
             committed_above_gtid.push(set.clone());
         }
         committed_above.union(&above);

@@ -9,7 +9,7 @@ use crate::{chunk::ChunkRow, progress_row::Resume};
 pub struct SourcePosition {
     /// The server that was read. Empty when it is not known.
     server: String,
-    /// Empty when only file and offset are known.
+    /// The set of the place comes first. Empty when only file and offset are known.
     gtids: Vec<GtidSet>,
 }
 
@@ -32,7 +32,7 @@ pub struct OtherProgress {
 impl SourcePosition {
     pub fn of_stream(resume: Resume) -> Self {
         let Resume { source_uuid, location, committed_above_gtid, .. } = resume;
-        let gtids = location.gtid.map(|set| [vec![set], committed_above_gtid].concat());
+        let gtids = location.gtid.map(|set| [vec![set.to_position()], committed_above_gtid].concat());
         Self { server: source_uuid, gtids: gtids.unwrap_or_default() }
     }
 
@@ -41,7 +41,8 @@ impl SourcePosition {
         let mut positions = Vec::new();
         for chunk in chunks {
             let Some(snapshot) = chunk.snapshot else { continue };
-            let position = Self { server: chunk.server, gtids: snapshot.gtid.into_iter().collect() };
+            let position =
+                Self { server: chunk.server, gtids: snapshot.gtid.iter().map(GtidSet::to_position).collect() };
             if !positions.contains(&position) {
                 positions.push(position);
             }

@@ -62,6 +62,22 @@ impl GtidSet {
         }
     }
 
+    /// The text for the meta tables. `Display` is for servers and people, and lacks MariaDB's earlier transactions.
+    pub fn to_stored(&self) -> String {
+        match self {
+            Self::MySql(set) => set.to_string(),
+            Self::MariaDb(set) => set.to_stored(),
+        }
+    }
+
+    /// The same without MariaDB's earlier transactions. A server or a reader may be past this place and not know them.
+    pub fn to_position(&self) -> Self {
+        match self {
+            Self::MySql(_) => self.clone(),
+            Self::MariaDb(set) => Self::MariaDb(set.to_position()),
+        }
+    }
+
     pub fn flavor(&self) -> Flavor {
         match self {
             Self::MySql(_) => Flavor::MySql,
@@ -84,8 +100,8 @@ impl GtidSet {
         }
     }
 
-    /// True when every transaction of `other` is in `self`. False for sets of different flavors, except that an empty
-    /// set is in every set.
+    /// True when every transaction of `other` is known to be in `self`. False for sets of different flavors, except that
+    /// an empty set is in every set.
     pub fn contains_set(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.contains_set(b),
@@ -120,7 +136,7 @@ impl GtidSet {
     pub fn follow_all(&mut self, later: &Self) {
         match (self, later) {
             (Self::MySql(set), Self::MySql(later)) => set.union(later),
-            (Self::MariaDb(set), Self::MariaDb(later)) => later.iter().for_each(|gtid| set.follow(gtid)),
+            (Self::MariaDb(set), Self::MariaDb(later)) => later.known().for_each(|gtid| set.follow(&gtid)),
             (Self::MySql(_), Self::MariaDb(_)) | (Self::MariaDb(_), Self::MySql(_)) => {}
         }
     }

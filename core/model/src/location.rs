@@ -25,12 +25,12 @@ impl Location {
 
     /// Whether a reader that is here has certainly read everything before `other`. GTIDs decide where both have some.
     ///
-    /// MariaDB's sequence numbers can go back. So unless the last transactions are the same, the positions must agree.
+    /// MariaDB assigns its numbers again after a reset. So unless the last transactions are the same, the positions must agree.
     pub fn has_reached(&self, other: &Self) -> bool {
         let is_past = self.position >= other.position;
         match (&self.gtid, other.gtid.as_ref().filter(|set| !set.is_empty())) {
             (Some(GtidSet::MariaDb(ours)), Some(GtidSet::MariaDb(theirs))) => {
-                theirs.iter().all(|last| ours.iter().any(|own| own == last)) || (ours.contains_set(theirs) && is_past)
+                theirs.iter().all(|last| ours.last_in(last.domain) == Some(last) || (is_past && ours.contains(last)))
             }
             (Some(ours), Some(theirs)) => ours.contains_set(theirs),
             (None, _) | (_, None) => is_past,
@@ -42,6 +42,13 @@ impl Location {
         match &self.gtid {
             Some(GtidSet::MariaDb(set)) => Some(set),
             Some(GtidSet::MySql(_)) | None => None,
+        }
+    }
+
+    /// Notes that `earlier` is not after this location. MariaDB's GTIDs alone do not show that.
+    pub fn add_earlier(&mut self, earlier: &Self) {
+        if let (Some(GtidSet::MariaDb(set)), Some(earlier)) = (&mut self.gtid, earlier.mariadb_gtids()) {
+            earlier.known().for_each(|gtid| set.add_earlier(&gtid));
         }
     }
 }
@@ -71,6 +78,7 @@ mod tests {
         assert!(!at(400, "0-77-900000").has_reached(&end));
         assert!(!at(900, "0-78-501").has_reached(&end), "this may be a position of another server");
         assert!(at(4, "0-78-502,1-1-1").has_reached(&end), "a stream by GTID begins at the start of its file");
-        assert!(at(600, "0-77-900001").has_reached(&end));
+        assert!(!at(600, "0-77-900001").has_reached(&end), "and so may this");
+        assert!(at(600, "0-77-3;0-78-502").has_reached(&end));
     }
 }

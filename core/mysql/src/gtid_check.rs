@@ -1,18 +1,18 @@
 //! The GTID check: whether a source has at least all transactions that are in the target.
 //!
 //! If it lacks some, it must not be read: its next transactions were made without them. Tasks that read by positions
-//! compare the server and its binlog file instead. This module decides; it does not read the binlog.
+//! compare the server and its binlog file instead.
 
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, time::Duration};
 
 use dm_model::{
-    Flavor, GtidSet,
+    BinlogPosition, Flavor, GtidSet,
     error::{Class, Code, Level, Report, Retry, Scope},
     gtid::{mariadb, mysql},
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, ServerFacts, error::QUERY_FAILED};
+use crate::{Connector, Error, Purpose, ServerFacts, error::QUERY_FAILED, replica::DumpStart};
 
 pub const MISSING: Code = Code::new(
     60032,
@@ -33,7 +33,7 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
         match set {
             GtidSet::MySql(set) => of_mysql.union(set),
             // The highest sequence number does not stand for the others: numbers can go back.
-            GtidSet::MariaDb(set) => of_mariadb.extend(set.iter().copied()),
+            GtidSet::MariaDb(set) => of_mariadb.extend(set.known()),
         }
     }
     let verdict = match found.flavor {
@@ -53,6 +53,28 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
         GtidComparison::Has => Ok(()),
         GtidComparison::Behind(missing) => Err(refusal(Retry::Backoff, &missing, &found.server_uuid)),
         GtidComparison::Other(missing) => Err(refusal(Retry::Never, &missing, &found.server_uuid)),
+    }
+}
+
+/// Why MariaDB cannot send its binlog from this position, in its own words. Its variables do not show a transaction that
+/// is missing or purged. `None` also if it does not find the position in a few seconds.
+pub async fn stream_refusal(source: &Connector, position: &mariadb::Set) -> crate::Result<Option<String>> {
+    const LIMIT: Duration = Duration::from_secs(3);
+    const CANNOT_SEND: u16 = 1236;
+    const GTID_EVENT: u8 = 162;
+    let mut replica = source.for_purpose(Purpose::Replication).replica(2 * LIMIT).await?;
+    let read = async {
+        replica.prepare_mariadb(Some(position)).await?;
+        // The id 0 ends no other stream, and the server does not wait for new events.
+        let start = DumpStart::Position { file: String::new(), offset: BinlogPosition::FIRST_OFFSET };
+        let mut events = replica.dump(0, &start).await?;
+        while events.next().await?.is_some_and(|event| event.get(4) != Some(&GTID_EVENT)) {}
+        Ok(())
+    };
+    match tokio::time::timeout(LIMIT, read).await {
+        Ok(Err(mysql_async::Error::Server(error))) if error.code == CANNOT_SEND => Ok(Some(error.message)),
+        Ok(Err(source)) => Err(Error::Query { doing: "read the binlog", source }),
+        Ok(Ok(())) | Err(_) => Ok(None),
     }
 }
 

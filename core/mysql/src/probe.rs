@@ -1,6 +1,6 @@
 //! Questions of the precheck that only a server can answer. None of them changes anything.
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, TableName};
+use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{Error, Result, ServerFacts, error_number, text::literal};
@@ -64,6 +64,28 @@ pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosi
         all.union(&set);
     }
     Ok(all)
+}
+
+/// The last transaction of each server id in each domain of MariaDB, before a position. It reads the file up to there.
+pub async fn earlier_gtids(conn: &mut Conn, position: &BinlogPosition) -> Result<Vec<mariadb::Gtid>> {
+    const PAGE: usize = 10_000;
+    let (file, mut from, mut set) = (literal(&position.file), BinlogPosition::FIRST_OFFSET, mariadb::Set::default());
+    loop {
+        let sql = format!("SHOW BINLOG EVENTS IN {file} FROM {from} LIMIT {PAGE}");
+        let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the GTIDs before a position"))?;
+        for event in &events {
+            from = event.get_opt("Pos").and_then(|offset| offset.ok()).unwrap_or(u64::MAX);
+            let text = |column| event.get_opt::<String, _>(column).and_then(|text| text.ok()).unwrap_or_default();
+            // `[0-1-5,0-2-9]`, or `BEGIN GTID 0-1-6 cid=7`
+            if from < position.offset && matches!(text("Event_type").as_str(), "Gtid_list" | "Gtid") {
+                let info = text("Info");
+                info.split(['[', ']', ',', ' ']).filter_map(mariadb::parse_gtid).for_each(|gtid| set.insert(&gtid));
+            }
+        }
+        if events.len() < PAGE || from >= position.offset {
+            return Ok(set.known().collect());
+        }
+    }
 }
 
 /// What a row of `SHOW BINLOG EVENTS` tells of the GTIDs before an offset.

@@ -8,6 +8,7 @@ mod skip;
 
 use std::time::Duration;
 
+use dm_model::gtid::mariadb;
 use mysql_async::DriverError;
 use mysql_common::{
     packets::{ComRegisterSlave, Sid, binlog_request::BinlogRequest},
@@ -91,6 +92,18 @@ impl Replica {
                 Some(_) | None => None,
             };
         }
+    }
+
+    /// Prepares a stream of MariaDB, which begins after `position` if that is given.
+    pub async fn prepare_mariadb(&mut self, position: Option<&mariadb::Set>) -> mysql_async::Result<()> {
+        // without it the server rewrites GTID events, and stops at XA transactions
+        self.execute("SET @mariadb_slave_capability = 4").await?;
+        if let Some(position) = position {
+            self.execute(&format!("SET @slave_connect_state = '{position}'")).await?;
+            // Otherwise a server that lacks this very GTID silently begins at the next higher number.
+            self.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0").await?;
+        }
+        Ok(())
     }
 
     /// Registers as a replica and asks for events.

@@ -228,8 +228,10 @@ pub async fn gtid_executed(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
 /// server that has written in a domain counts, too.
 pub async fn has_executed(conn: &mut Conn, set: &GtidSet) -> Result<bool> {
     let GtidSet::MariaDb(wanted) = set else { return Ok(gtid_executed(conn, set.flavor()).await?.contains_set(set)) };
-    let state: Option<String> =
-        conn.query_first("SELECT @@GLOBAL.gtid_binlog_state").await.map_err(Error::query("read the executed GTIDs"))?;
+    let state: Option<String> = conn
+        .query_first("SELECT CONCAT(@@GLOBAL.gtid_binlog_state, ',', @@GLOBAL.gtid_slave_pos)")
+        .await
+        .map_err(Error::query("read the executed GTIDs"))?;
     let state: Vec<mariadb::Set> =
         state.unwrap_or_default().split(',').filter_map(|last| mariadb::Set::parse(last).ok()).collect();
     Ok(wanted.iter().all(|gtid| state.iter().any(|last| last.contains(gtid))))

@@ -3,7 +3,7 @@
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_fence::source_position::Requirement;
 use dm_model::{
-    SourceId,
+    GtidSet, SourceId,
     error::{Report, Scope},
 };
 use dm_mysql::{Connector, Purpose, facts, gtid_check, source_position};
@@ -43,13 +43,20 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
     };
     let (positions, task) = (in_target(old, Box::pin(read)).await?, &new.id.task);
     let compare = async {
-        let mut conn = Connector::new(&new.from, Purpose::Check).connect().await?;
+        let source = Connector::new(&new.from, Purpose::Check);
+        let mut conn = source.connect().await?;
         let found = facts(&mut conn).await?;
         for position in positions {
             match position.requirement(new.enable_gtid.then_some(found.flavor)) {
                 Requirement::HasGtids(gtids) => {
                     let behind = |report: Report| Error::ServerBehind { task: task.clone(), why: report.message };
                     gtid_check::check(&mut conn, &found, gtids).await.map_err(behind)?;
+                    if let Some(GtidSet::MariaDb(place)) = gtids.first().filter(|_| new.mode.has_sync())
+                        && let Some(why) = gtid_check::stream_refusal(&source, place).await?
+                    {
+                        let why = format!("it cannot send its binlog from {place}: {why}");
+                        return Err(Error::ServerBehind { task: task.clone(), why });
+                    }
                 }
                 Requirement::IsServer(expected) if expected != found.server_uuid => {
                     let (expected, found) = (expected.to_owned(), found.server_uuid);

@@ -162,6 +162,9 @@ async fn complete(
             let before = probe::gtids_before(&mut conn, facts.flavor, position).await?;
             situation.gtids_before.0.insert(position.clone(), before);
         }
+        if plan::needs_earlier_gtids(&global.location, situation) {
+            situation.earlier_gtids = probe::earlier_gtids(&mut conn, &global.location.position).await?;
+        }
     } else {
         for table in target.tables.keys() {
             if import::has_rows(&mut conn, table).await? {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, wait};
+use dm_worker::{assignment::TableAction, status::AwayState};
 use mysql_async::{Row, prelude::Queryable};
 
-use crate::{fixture::Bench, on_pairs, source_proxy::Middleman};
+use crate::{fixture::Bench, on_pairs, source_proxy::Middleman, suspended::command};
 
 const TABLES: [&str; 3] =
     ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.bag (a INT, b INT)"];
@@ -37,7 +38,7 @@ pub(crate) async fn replica_of(bench: &Bench) -> Result<Server> {
 
 async fn gtids(server: &Server) -> Result<String> {
     let variable = match server.kind() {
-        ServerKind::MariaDb => "gtid_current_pos",
+        ServerKind::MariaDb => "gtid_binlog_pos",
         ServerKind::MySql => "gtid_executed",
     };
     let mut conn = server.session().await?;
@@ -208,6 +209,53 @@ async fn several_domains_with_holes_are_not_taken_from_another_server() -> Resul
     ensure!(bench.number_on_target(n_rows).await? == before, "nothing of it was written");
     std::mem::swap(&mut bench.source, &mut replica);
     let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+/// A replica of MariaDB. Both servers accept sequence numbers that go back.
+pub(crate) async fn lenient_replica_of(bench: &Bench) -> Result<Server> {
+    let replica = replica_of(bench).await?;
+    for server in [&bench.source, &replica] {
+        server.execute(&["SET GLOBAL gtid_strict_mode = OFF"]).await?;
+    }
+    Ok(replica)
+}
+
+/// Executes a statement under a GTID of MariaDB: domain, server id and sequence number.
+pub(crate) async fn write_as(server: &Server, [domain, id, number]: [u32; 3], sql: &str) -> Result<()> {
+    let gtid = format!("SET SESSION gtid_domain_id = {domain}, server_id = {id}, gtid_seq_no = {number}");
+    server.execute(&[&gtid, sql]).await
+}
+
+/// The table leaves at high sequence numbers, and its changes on both servers have low ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspended_table_returns_after_a_failover_with_numbers_that_go_back() -> Result<()> {
+    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    let mut replica = lenient_replica_of(&bench).await?;
+    let in_both_domains = async |server: &Server, id, number| {
+        write_as(server, [1, id, number], &format!("INSERT INTO app.bag VALUES ({id}, {number})")).await?;
+        write_as(server, [2, id, number], &format!("INSERT INTO app.t VALUES ({id} + {number}, 1)")).await
+    };
+    let run = bench.begin().await?;
+    bench.on_source(&TABLES).await?;
+    in_both_domains(&bench.source, 77, 900_000).await?;
+    bench.settle(&run).await?;
+    command(&run, "bag", TableAction::Suspend).await?;
+    run.until("bag is suspended", |view| view.away.iter().any(|it| it.state == AwayState::Suspended)).await?;
+    in_both_domains(&bench.source, 78, 500).await?;
+    wait::until("the other table goes on", Duration::from_secs(30), || async {
+        Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 2).then_some(()))
+    })
+    .await?;
+    run.drain().await?;
+    caught_up(&bench.source, &replica).await?;
+    promote(&replica).await?;
+    std::mem::swap(&mut bench.source, &mut replica);
+    in_both_domains(&bench.source, 3, 7).await?;
+    let run = bench.begin().await?;
+    command(&run, "bag", TableAction::Resume).await?;
+    run.until("bag is back", |view| view.away.is_empty()).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }

@@ -7,7 +7,7 @@ use dm_tests::{ServerKind, ServerOptions, wait};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    failover::{caught_up, promote, replica_of},
+    failover::{caught_up, lenient_replica_of, promote, replica_of, write_as},
     fixture::Bench,
     on_pairs,
     source_proxy::Middleman,
@@ -77,10 +77,8 @@ on_pairs!(a_replica_takes_over_from_the_server_that_was_copied:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The first server fails when some tables are copied, and one is copied in part. The other rows, and all later
-/// changes, come from its replica.
-async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Result<()> {
-    make(&mut bench).await?;
+/// Makes the table `big`, and stops the copy when it has half of it, and all other tables.
+async fn copy_half(bench: &Bench) -> Result<()> {
     bench
         .on_source(&[
             "CREATE TABLE app.big (id INT PRIMARY KEY, v INT)",
@@ -88,8 +86,6 @@ async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Resul
              SELECT a.i * 200 + b.i + 1, 0 FROM d a, d b",
         ])
         .await?;
-    let mut replica = replica_of(&bench).await?;
-    bench.on_source(&ROTATE).await?;
     // another client has inserted a row that blocks the last ten thousand
     bench.on_target(&["CREATE DATABASE app", "CREATE TABLE app.big (id INT PRIMARY KEY, v INT)"]).await?;
     let mut stranger = bench.target.root().await?;
@@ -106,7 +102,16 @@ async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Resul
     .await?;
     run.kill().await?;
     stranger.query_drop("ROLLBACK").await?;
-    stranger.disconnect().await?;
+    Ok(stranger.disconnect().await?)
+}
+
+/// The first server fails when some tables are copied, and one is copied in part. The other rows, and all later
+/// changes, come from its replica.
+async fn a_replica_takes_over_in_the_middle_of_a_copy(mut bench: Bench) -> Result<()> {
+    make(&mut bench).await?;
+    let mut replica = replica_of(&bench).await?;
+    bench.on_source(&ROTATE).await?;
+    copy_half(&bench).await?;
     caught_up(&bench.source, &replica).await?;
     promote(&replica).await?;
     std::mem::swap(&mut bench.source, &mut replica);
@@ -127,6 +132,37 @@ on_pairs!(a_replica_takes_over_in_the_middle_of_a_copy:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
+
+/// The copy ends on a replica, at a lower sequence number than it began with. Replication stops between the two snapshots, at
+/// a high number of another server id, and goes on from the first server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Result<()> {
+    let mut bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    let replica = lenient_replica_of(&bench).await?;
+    make(&mut bench).await?;
+    copy_half(&bench).await?;
+    write_as(&bench.source, [0, 77, 900_000], "INSERT INTO app.cold VALUES (4, 4)").await?;
+    write_as(&bench.source, [0, 78, 1], "ALTER TABLE app.cold ADD UNIQUE (v)").await?;
+    caught_up(&bench.source, &replica).await?;
+    // The second snapshot has this row, so it must not be replicated.
+    let last_of_copy = "INSERT INTO app.big VALUES (50000, 1)";
+    write_as(&replica, [0, 78, 2], last_of_copy).await?;
+    // The target refuses the ALTER for now.
+    bench.on_target(&["INSERT INTO app.cold VALUES (3, 1)"]).await?;
+    bench.source_port = Some(replica.port());
+    let report = bench.spawn().await?.failure().await?.report;
+    let n_there = "SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE low_watermark_gtid LIKE '0-77-900000%'";
+    ensure!(bench.number_on_target(n_there).await? > 0, "replication stands between the snapshots: {report:?}");
+    bench.on_target(&["DELETE FROM app.cold WHERE id = 3"]).await?;
+    bench.source_port = None;
+    let report = bench.spawn().await?.failure().await?.report;
+    ensure!(report.code == 60032 && report.message.contains("0-78-2"), "{report:?}");
+    write_as(&bench.source, [0, 78, 2], last_of_copy).await?;
+    write_as(&bench.source, [0, 79, 1], "INSERT INTO app.big VALUES (50001, 1)").await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
 
 /// The source's binlogs are reset, and replication starts again at a given time. The new positions are lower than those
 /// of the copy.

@@ -215,7 +215,8 @@ impl<'a> SnapshotRun<'a> {
             false => locked(&self.ledger).timeline().map_err(Error::from)?,
         };
         let begin = timeline.oldest().cloned().unwrap_or_else(|| locked(&self.estimated).view.clone());
-        let location = if begin.location.is_empty() { resume.location.clone() } else { begin.location };
+        let mut location = if begin.location.is_empty() { resume.location.clone() } else { begin.location };
+        timeline.prepare_start(&mut location);
         if self.ownership.config.mode.has_sync() && location.is_empty() {
             return Err(Error::NoBinlog.into());
         }

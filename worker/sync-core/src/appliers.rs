@@ -196,19 +196,9 @@ impl Appliers {
         let numbers = transactions.iter().map(|(transaction, _)| *transaction).collect();
         let inherited = self.inherited.as_ref().filter(|inherited| inherited.last > low_watermark);
         let committed_above_gtid = watermark.gtids_above().map(|mut above| {
-            let mut last = watermark.last_committed();
-            if let Some(inherited) = inherited {
-                if inherited.last > last {
-                    above.follow_all(&inherited.gtids)
-                } else {
-                    above.union(&inherited.gtids)
-                }
-                last = last.max(inherited.last);
-            }
-            for (transaction, gtid) in transactions.iter().filter_map(|(number, gtid)| Some((number, gtid.as_ref()?))) {
-                // In MariaDB the last transaction counts, not the highest sequence number.
-                let _is_same_flavor = if *transaction > last { above.follow(gtid) } else { above.insert(gtid) };
-                last = last.max(*transaction);
+            inherited.iter().for_each(|inherited| above.union(&inherited.gtids));
+            for gtid in transactions.iter().filter_map(|(_, gtid)| gtid.as_ref()) {
+                let _is_same_flavor = above.insert(gtid);
             }
             above
         });

@@ -8,7 +8,7 @@ use std::{
 use dm_checkpoint::replay::Replay;
 use dm_ddl::{Timestamps, table::SchemaDefaults, translate::Translator};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
-use dm_model::{Flavor, Location, SourceId, TableName};
+use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
 use dm_rules::{
     OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
 };
@@ -148,6 +148,17 @@ pub struct Start {
     pub role: StreamRole,
 }
 
+impl Start {
+    /// GTIDs that may be after the location, and that the source must have: those of committed transactions, and those of
+    /// the snapshots that the stream has to find.
+    pub fn gtids_ahead(&self) -> Vec<GtidSet> {
+        let copy = self.copied.timeline.newest().filter(|_| !self.copied.filters.is_empty());
+        let snapshots = copy.into_iter().chain(self.role.before_copy.as_ref().map(|it| &it.snapshot));
+        let positions = snapshots.filter_map(|it| it.location.gtid.as_ref().map(GtidSet::to_position));
+        self.resume.committed_above_gtid.iter().cloned().chain(positions).collect()
+    }
+}
+
 /// Which tables an engine applies. By default it is the main stream, and has all.
 #[derive(Debug, Clone, Default)]
 pub struct StreamRole {
@@ -182,7 +193,7 @@ impl BeforeCopy {
             read.gtid
                 .as_ref()
                 .zip(location.gtid.as_ref())
-                .is_some_and(|(read, all)| !all.is_empty() && read.contains_set(all))
+                .is_some_and(|(read, all)| !all.is_empty() && read.contains_set(&all.to_position()))
         };
         self.is_at(server, read) || if own == server { read.position > location.position } else { has_all() }
     }

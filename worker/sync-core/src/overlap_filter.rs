@@ -114,13 +114,6 @@ impl OverlapFilter {
         self.merged.contains(target)
     }
 
-    /// A transaction begins, whatever it changes.
-    pub fn follow(&mut self, next: &ChangePosition<'_>) {
-        if !self.is_empty() {
-            self.timeline.follow(next);
-        }
-    }
-
     /// Sets the position of the next change and returns its rank. Drops the filters when they skip nothing from here
     /// on.
     pub fn enter(&mut self, change: &ChangePosition<'_>) -> Result<Rank, Unordered> {

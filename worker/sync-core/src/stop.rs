@@ -124,6 +124,8 @@ pub enum Error {
     FamilySplit { table: TableName, other: TableName },
     #[error("the source is another server ({found}, was {expected}) and has no GTIDs to go on by")]
     OtherServer { expected: String, found: String },
+    #[error("the source is another server, and the positions that DM has left are those of the former one")]
+    ReplayElsewhere,
     #[error("the source sends no positions and has no GTIDs to go on by")]
     NoPosition,
     #[error("transaction {transaction} is not the transaction that was committed under this number")]
@@ -334,6 +336,9 @@ impl Coded for Error {
                 Level::High,
                 "point the source back to the old server, and switch `enable-gtid` on there before you change servers; or start anew with `--start-time`",
             ),
+            Self::ReplayElsewhere => {
+                Code::new(60566, SyncUnit, Upstream, Level::Low, "the task starts again by itself")
+            }
             Self::NoPosition => Code::new(
                 60031,
                 SyncUnit,

@@ -9,7 +9,10 @@
 use std::collections::BTreeMap;
 
 use dm_fence::{CommittedAbove, SequenceNumber};
-use dm_model::{BinlogPosition, GtidSet, Location, UnixMillis, gtid::Gtid};
+use dm_model::{
+    BinlogPosition, GtidSet, Location, UnixMillis,
+    gtid::{Gtid, mariadb},
+};
 
 /// The contents of an acknowledged progress row: the only progress that is ever reported (exactly-once.md rule 9).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -96,13 +99,23 @@ pub struct Watermark {
     pending: BTreeMap<SequenceNumber, Pending>,
     /// By their first number. Two runs never touch.
     committed: BTreeMap<SequenceNumber, CommittedRun>,
+    /// MariaDB's domains that began above the watermark. A successor must know that the gaps may be of these.
+    new_domains: mariadb::Set,
 }
 
 impl Watermark {
     /// Everything up to `low_watermark` is committed and the source's log goes on at `location`.
     pub fn new(low_watermark: SequenceNumber, location: Location, src_ts: Option<UnixMillis>) -> Self {
         let (pending, committed) = (BTreeMap::new(), BTreeMap::new());
-        Self { low_watermark, location, src_ts, last: low_watermark, pending, committed }
+        Self {
+            low_watermark,
+            location,
+            src_ts,
+            last: low_watermark,
+            pending,
+            committed,
+            new_domains: mariadb::Set::default(),
+        }
     }
 
     pub fn low_watermark(&self) -> SequenceNumber {
@@ -152,17 +165,15 @@ impl Watermark {
         committed
     }
 
-    /// The newest transaction that is committed.
-    pub fn last_committed(&self) -> SequenceNumber {
-        self.committed.last_key_value().map_or(self.low_watermark, |(_, run)| run.last)
-    }
-
     /// GTIDs of what [`committed_above`](Self::committed_above) gives; `None` without GTIDs.
     pub fn gtids_above(&self) -> Option<GtidSet> {
         let low = self.location.gtid.as_ref()?;
         let mut above = GtidSet::empty(low.flavor());
         for gtids in self.committed.values().filter_map(|run| run.end.as_ref()?.gtids.as_ref()) {
             above.follow_all(gtids);
+        }
+        if let GtidSet::MariaDb(above) = &mut above {
+            above.union(&self.new_domains);
         }
         Some(above.minus(low))
     }
@@ -176,6 +187,11 @@ impl Watermark {
         src_ts: Option<UnixMillis>,
     ) -> SequenceNumber {
         self.last = self.last.next();
+        if let Some(Gtid::MariaDb(gtid)) = boundary.as_ref().and_then(|boundary| boundary.gtid.as_ref())
+            && self.location.mariadb_gtids().is_some_and(|low| low.last_in(gtid.domain).is_none())
+        {
+            self.new_domains.add_later(gtid);
+        }
         self.pending.insert(self.last, Pending { boundary, src_ts });
         if outcome == TransactionOutcome::Committed {
             self.commit(self.last);
@@ -349,5 +365,10 @@ mod tests {
         mark.register(TransactionOutcome::Pending, boundary(5, 400), None);
         mark.register(TransactionOutcome::Committed, boundary(6, 500), None);
         assert_eq!(mark.gtids_above().unwrap().to_string(), "0-1-6");
+
+        // A gap of a new domain shows in the GTIDs.
+        let gtid = mariadb::parse_gtid("7-2-1").map(Gtid::MariaDb);
+        mark.register(TransactionOutcome::Pending, Some(Boundary { position: BinlogPosition::default(), gtid }), None);
+        assert!(mark.gtids_above().unwrap().to_stored().ends_with("7-2-0"));
     }
 }

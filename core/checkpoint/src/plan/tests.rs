@@ -139,6 +139,46 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
     }
 }
 
+/// This task has read from the server `b`, from every place to every place. DM has read from `a`, or from a third one.
+#[test]
+fn after_a_failover_dm_is_behind_us_by_the_order_of_the_binlog() {
+    let gtids = ["0-1-7", "0-77-900", "0-78-5", "0-78-6", "0-77-901", "0-1-8"];
+    let binlog: Vec<Location> = (1..).zip(gtids).map(|(n, gtid)| with_gtids(100 * n, gtid)).collect();
+    let n = binlog.len();
+    for (first, last) in (0..n).flat_map(|first| (first..n).map(move |last| (first, last))) {
+        let mut own = binlog[last].clone();
+        binlog[first..last].iter().for_each(|earlier| own.add_earlier(earlier));
+        for (dm, is_of_source) in (0..n).flat_map(|dm| [(dm, true), (dm, false)]) {
+            let location = if is_of_source { binlog[dm].clone() } else { with_gtids(1, gtids[dm]) };
+            let stored = checkpoint(&location, Some(&location), &location);
+            let mut situation =
+                Situation { own: Some(own.clone()), own_server: "b".into(), ..source(&binlog, &stored) };
+            if needs_earlier_gtids(&location, &situation) {
+                situation.earlier_gtids = gtids[..=dm].iter().filter_map(|gtid| mariadb::parse_gtid(gtid)).collect();
+            }
+            let case = format!("read {first} to {last}, DM at {dm}, {is_of_source}");
+            match decide(&stored, &situation) {
+                Ok(_) => assert!(dm >= last, "{case}"),
+                Err(ImportRefusal::Unordered { .. }) => assert!(dm < first || (dm > last && !is_of_source), "{case}"),
+                Err(refusal) => assert!(dm < last && matches!(refusal, ImportRefusal::Behind { .. }), "{case}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_higher_number_of_another_server_does_not_end_a_replay() {
+    let (at, binlog) = (with_gtids(123, "0-1-900"), [with_gtids(900, "0-2-9")]);
+    let stored = checkpoint(&at, None, &at);
+    assert_eq!(outcome(&stored, |it| *it = source(&binlog, &stored)), "60566");
+    for is_accepted in [false, true] {
+        let replay = Replay { server: "a".into(), until: at.clone(), ahead: Vec::new(), is_accepted };
+        let is_passed = |gtids| replay.is_passed("b", &with_gtids(4, gtids));
+        assert_eq!(["0-2-9;0-1-900", "0-2-950;0-1-899", "0-2-950"].map(is_passed), [true, false, is_accepted]);
+        assert!(!replay.on("a").unwrap().fits("b"));
+    }
+}
+
 #[test]
 fn a_row_from_before_a_failover_is_not_ahead() {
     let binlog = [with_gtids(100, "0-2-9"), with_gtids(500, "0-2-10"), with_gtids(900, "0-2-11")];

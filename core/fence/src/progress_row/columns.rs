@@ -4,7 +4,7 @@
 //! changed without writing the others: `row_version`, `batch_crc`, and those that a takeover sets in all rows at once
 //! (`cluster_id`, `epoch`). The fence itself notices when those were edited.
 
-use dm_model::UnixMillis;
+use dm_model::{GtidSet, UnixMillis};
 
 use super::FenceUpdate;
 use crate::{committed_above::SequenceNumber, stream::StreamId};
@@ -86,9 +86,9 @@ impl From<&FenceUpdate> for ProgressColumns {
             low_watermark: update.low_watermark,
             low_watermark_file: location.position.file.clone(),
             low_watermark_offset: location.position.offset,
-            low_watermark_gtid: location.gtid.as_ref().map(ToString::to_string),
+            low_watermark_gtid: location.gtid.as_ref().map(GtidSet::to_stored),
             committed_above: update.committed_above.encode(update.low_watermark),
-            committed_above_gtid: update.committed_above_gtid.as_ref().map(ToString::to_string),
+            committed_above_gtid: update.committed_above_gtid.as_ref().map(GtidSet::to_stored),
             source_uuid: update.source_uuid.chars().take(Self::SOURCE_UUID_CHARS).collect(),
             src_ts: update.src_ts,
             consistency: update.slicing.consistency.as_str().to_owned(),

@@ -4,7 +4,7 @@
 //! are. Keys are opaque bytes of the snapshot planner.
 
 use dm_fence::{ChunkRow, ChunkState};
-use dm_model::{BinlogPosition, Location, TableName};
+use dm_model::{BinlogPosition, GtidSet, Location, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{
@@ -21,7 +21,7 @@ use crate::{
 pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
     let position = chunk.snapshot.as_ref().map(|location| &location.position);
-    let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(ToString::to_string);
+    let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
          row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server) \

@@ -220,5 +220,42 @@ pub(super) async fn numbers_go_back(bench: &Bench) -> Result<()> {
     says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["sequence numbers tell the order"])?;
     until_copied(bench, "low").await?;
     contents::same((&bench.source, "low"), (&bench.target, "low")).await?;
+
+    // This task has read another server. DM has gone on here, to a lower number of a new server id.
+    dmctl.ok(&["stop-task", "low"]).await?;
+    let progress = async |set: &str| {
+        bench
+            .at_target(&[&format!("UPDATE dm_meta.dm_applier_progress SET {set}, row_crc = NULL WHERE task = 'low'")])
+            .await
+    };
+    let insert = "INSERT INTO low.keyless VALUES (2)";
+    write(80, 5, insert).await?;
+    bench.at_target(&[insert]).await?;
+    let end = end_of_log(&bench.source).await?.position;
+    let at_end = ["", "exit_safe_"].map(|it| {
+        format!(", {it}binlog_name = '{}', {it}binlog_pos = {}, {it}binlog_gtid = '0-80-5'", end.file, end.offset)
+    });
+    write_as_dm(bench, "low", &at_end.concat()).await?;
+    progress("source_uuid = 'former', low_watermark_gtid = '0-81-1;0-80-5'").await?;
+    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "is before the progress"])?;
+    progress("low_watermark_gtid = '0-81-1'").await?;
+    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "nothing tells", "--accept-replay"])?;
+    says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["No change is repeated"])?;
+    until_copied(bench, "low").await?;
+    dmctl.ok(&["stop-task", "low"]).await?;
+    write_as_dm(bench, "low", &at_end.concat()).await?;
+    progress("source_uuid = 'former', low_watermark_gtid = '0-79-101'").await?;
+    says(&dmctl.ok(&["start-task", &task]).await?["msg"], &["No change is repeated"])?;
+    until_copied(bench, "low").await?;
+    contents::same((&bench.source, "low"), (&bench.target, "low")).await?;
+
+    // The server at a new address has later transactions of the server id, but not the one at which the task stands.
+    dmctl.ok(&["pause-task", "low"]).await?;
+    write(80, 7, "INSERT INTO low.keyless VALUES (3)").await?;
+    let moved = bench.file("low-source.yaml", &bench.source_text("src").replace("127.0.0.1", "localhost"))?;
+    progress("low_watermark_gtid = '0-80-6'").await?;
+    says(&dmctl.json(&["operate-source", "update", &moved]).await?["msg"], &["60663", "missing the GTID 0-80-6"])?;
+    progress("low_watermark_gtid = '0-80-5'").await?;
+    dmctl.ok(&["operate-source", "update", &moved]).await?;
     dmctl.ok(&["stop-task", "low"]).await.map(drop)
 }

@@ -84,6 +84,13 @@ pub(super) async fn open(
     Ok(view(readers, location))
 }
 
+/// The server of this connection, if it has executed the MariaDB GTIDs of the snapshot position.
+pub(super) async fn server_with(conn: &mut Conn, snapshot: Option<&SnapshotPosition>) -> Result<Option<String>, Error> {
+    let Some(set @ GtidSet::MariaDb(_)) = snapshot.and_then(|it| it.location.gtid.as_ref()) else { return Ok(None) };
+    let facts = dm_mysql::facts(conn).await?;
+    Ok((facts.flavor == Flavor::MariaDb && schema::has_executed(conn, set).await?).then_some(facts.server_uuid))
+}
+
 /// Checks that all connections lead to the same server. A position means something only on the server that gave it, and
 /// an address may lead to different servers.
 async fn one_server(conns: &mut [Conn]) -> Result<String, Error> {

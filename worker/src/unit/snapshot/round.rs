@@ -106,9 +106,10 @@ impl SnapshotRun<'_> {
             let names: Vec<TableName> = before.iter().map(|entry| entry.name.clone()).collect();
             let (n, consistency) = (self.options.n_pairs, self.options.consistency);
             let timeline = locked(&self.ledger).timeline()?;
-            let view = read_view::open(&ownership.source, n, consistency, &names).await?;
+            let server_with_copy = read_view::server_with(&mut conn, timeline.newest()).await?;
+            let mut view = read_view::open(&ownership.source, n, consistency, &names).await?;
             if let Some(newest) = timeline.newest()
-                && !newest.is_seen_from(&view.snapshot_position)
+                && !view.snapshot_position.go_on_from(newest, server_with_copy.as_deref())
             {
                 let (server, copied) = (view.snapshot_position.server, newest.location.clone());
                 return Err(Error::NotSeen { server, copied });

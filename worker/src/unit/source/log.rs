@@ -147,8 +147,9 @@ async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
     let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
     let found = facts(&mut conn).await.map_err(of_ours)?;
     let by_gtid = request.by_gtid && request.location.gtid.is_some();
-    if by_gtid {
-        let known: Vec<GtidSet> = request.location.gtid.iter().chain(&request.above).cloned().collect();
+    if let Some(read) = request.location.gtid.as_ref().filter(|_| by_gtid) {
+        let ahead = request.above.iter().filter(|set| !read.contains_set(set)).cloned();
+        let known: Vec<GtidSet> = ahead.chain([read.to_position()]).collect();
         gtid_check::check(&mut conn, &found, &known).await?;
     }
     let asked = identity(&mut conn, found.flavor).await.map_err(|error| of_library(&error))?;
@@ -201,13 +202,7 @@ async fn prepare(replica: &mut Replica, request: &BinlogRequest) -> mysql_async:
             replica.execute(&format!("SET @slave_uuid = '{uuid}', @replica_uuid = '{uuid}'")).await?;
         }
         Flavor::MariaDb => {
-            // without it the server rewrites GTID events, and stops at XA transactions
-            replica.execute("SET @mariadb_slave_capability = 4").await?;
-            if let (Some(GtidSet::MariaDb(set)), true) = (&request.location.gtid, request.by_gtid) {
-                replica.execute(&format!("SET @slave_connect_state = '{set}'")).await?;
-                // Otherwise a server that lacks this very GTID silently begins at the next higher number.
-                replica.execute("SET @slave_gtid_strict_mode = 1, @slave_gtid_ignore_duplicates = 0").await?;
-            }
+            replica.prepare_mariadb(request.location.mariadb_gtids().filter(|_| request.by_gtid)).await?;
         }
     }
     Ok(())

@@ -108,7 +108,7 @@ pub(super) struct Driver {
     /// pause.
     reopen_at: Option<Instant>,
     reconnects: Reconnects,
-    /// GTIDs of the transactions that the target had above the watermark when this run began.
+    /// See [`Start::gtids_ahead`](dm_sync_core::engine::Start::gtids_ahead).
     above: Vec<GtidSet>,
     /// The engine knows the changes that DM may have written by the positions of the server at the beginning.
     has_replay: bool,
@@ -151,7 +151,7 @@ impl Driver {
         let Setup { config, start, intents, source_zone, left_ddls } = setup;
         let (tasks, stream) = (Tasks::new(), start.role.stream);
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
-        let above = start.resume.committed_above_gtid.clone();
+        let above = start.gtids_ahead();
         let rows = start.rows.iter().map(|row| (row.applier, row.clone())).collect();
         let source = ownership.source.for_stream(stream, &ownership.context.id);
         let config_ahead = Arc::new(config.clone());

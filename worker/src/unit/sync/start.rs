@@ -288,11 +288,14 @@ async fn choose(
         let is_used = used_start_time == start_time_note(&context.assignment).as_deref();
         context.cell.update(|view| view.start_time_consumed = is_used);
         if !is_used {
-            let location = start_time::find(&ownership.source, text).await?;
+            let mut location = start_time::find(&ownership.source, text).await?;
             info!(%location, start_time = %text, "beginning at the start time");
             // After the copy something was replicated, so somebody has made source and target equal by hand. If the
             // copy has just been made, nobody has.
             let leaves_copy = copy.is_some_and(|copy| !copy.is_fresh);
+            if let Some(copy) = copy.filter(|copy| copy.is_fresh) {
+                copy.copied.timeline.prepare_start(&mut location);
+            }
             return Ok(First::Reset { location, leaves_copy, forgets_structures: leaves_copy || copy.is_none() });
         }
     }

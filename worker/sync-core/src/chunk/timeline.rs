@@ -1,10 +1,10 @@
 //! The snapshot positions at which a copy was read, in order, and which changes of a stream came before each.
 //!
 //! Positions are only comparable within the log of one server. For other servers GTIDs are used; without them, no
-//! comparison is possible. MariaDB's sequence numbers can go back, so a stream has reached such a GTID when it has read
-//! that very transaction.
+//! comparison is possible. MariaDB's sequence numbers can go back, so a stream has reached such a GTID when its own
+//! GTIDs show that it has read that very transaction.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::cmp::Ordering;
 
 use dm_model::{
     BinlogPosition, GtidSet, Location,
@@ -48,12 +48,6 @@ pub struct ChangePosition<'a> {
 #[derive(Debug, Clone, Default)]
 pub struct Timeline {
     snapshot_positions: Vec<SnapshotPosition>,
-    /// Whether the stream has read a MariaDB GTID of the snapshot positions, as far as it has shown that.
-    is_read: BTreeMap<mariadb::Gtid, bool>,
-}
-
-fn last_in(location: &Location, domain: u32) -> Option<&mariadb::Gtid> {
-    location.mariadb_gtids()?.iter().find(|last| last.domain == domain)
 }
 
 fn is_same(server: &str, other: &str) -> bool {
@@ -78,9 +72,19 @@ impl SnapshotPosition {
         }
     }
 
+    /// Whether a copy that has come to `earlier` may go on with this snapshot. If so, the GTIDs keep that order.
+    /// `server_with_earlier` had the GTIDs of `earlier` before this snapshot was taken.
+    #[must_use]
+    pub fn go_on_from(&mut self, earlier: &Self, server_with_earlier: Option<&str>) -> bool {
+        if is_same(&self.server, &earlier.server) || server_with_earlier == Some(&self.server) {
+            self.location.add_earlier(&earlier.location);
+        }
+        earlier.is_seen_from(self)
+    }
+
     /// True when a later snapshot certainly contains everything that this one does. This is not so on a replica that is
     /// behind, on a server with another history, and after a reset of the binlogs.
-    pub fn is_seen_from(&self, later: &Self) -> bool {
+    fn is_seen_from(&self, later: &Self) -> bool {
         let is_same = is_same(&self.server, &later.server);
         let has_all = match (&self.location.gtid, &later.location.gtid) {
             // On one server, MariaDB's sequence numbers may decrease if replicas write, too.
@@ -110,7 +114,7 @@ impl Timeline {
                 ordered.insert(at, snapshot_position);
             }
         }
-        Ok(Self { snapshot_positions: ordered, is_read: BTreeMap::new() })
+        Ok(Self { snapshot_positions: ordered })
     }
 
     pub fn oldest(&self) -> Option<&SnapshotPosition> {
@@ -156,21 +160,12 @@ impl Timeline {
         })
     }
 
-    /// Notes where the stream is. It must be called at the beginning of every transaction, also of a filtered one.
-    pub fn follow(&mut self, next: &ChangePosition<'_>) {
-        let mut older: Vec<&mariadb::Gtid> = Vec::new();
-        for snapshot_position in &self.snapshot_positions {
-            for gtid in snapshot_position.location.mariadb_gtids().into_iter().flat_map(mariadb::Set::iter) {
-                let is_read = match last_in(next.read, gtid.domain) {
-                    None => Some(false),
-                    Some(last) if last.server == gtid.server => Some(last.sequence >= gtid.sequence),
-                    Some(_) if older.contains(&gtid) => None,
-                    Some(last) if older.contains(&last) => Some(false),
-                    Some(_) => None,
-                };
-                self.is_read.extend(is_read.map(|is_read| (*gtid, is_read)));
-                older.push(gtid);
-            }
+    /// Replication begins at `start`: the oldest snapshot position, or a location that knows all transactions before it.
+    /// Its GTIDs note which snapshot positions are still ahead, so that every later run knows it.
+    pub fn prepare_start(&self, start: &mut Location) {
+        if let Some(GtidSet::MariaDb(set)) = &mut start.gtid {
+            let sets = self.snapshot_positions.iter().filter_map(|it| it.location.mariadb_gtids());
+            sets.flat_map(mariadb::Set::iter).for_each(|gtid| set.add_later(gtid));
         }
     }
 
@@ -180,7 +175,7 @@ impl Timeline {
             return Ok(*change.end > snapshot.location.position);
         }
         match (&snapshot.location.gtid, change.gtid) {
-            (Some(GtidSet::MariaDb(_)), Some(Gtid::MariaDb(gtid))) => match last_in(&snapshot.location, gtid.domain) {
+            (Some(GtidSet::MariaDb(seen)), Some(Gtid::MariaDb(gtid))) => match seen.last_in(gtid.domain) {
                 None => Ok(true),
                 Some(last) if last.server == gtid.server => Ok(gtid.sequence > last.sequence),
                 Some(last) => self.has_read(last, change.read),
@@ -190,14 +185,17 @@ impl Timeline {
         }
     }
 
-    /// The numbers of one server id never go back. If a run begins after a transaction of another id, a higher number
-    /// counts as later, as it is after every failover. A lower one tells nothing.
+    /// `read` may not know the server id if an older version has stored it. Then only this is certain: replication began
+    /// at the oldest snapshot position.
     fn has_read(&self, gtid: &mariadb::Gtid, read: &Location) -> Result<bool, Unordered> {
-        let Some(last) = last_in(read, gtid.domain) else { return Ok(false) };
-        if last.server == gtid.server {
-            return Ok(last.sequence >= gtid.sequence);
+        let read = read.mariadb_gtids().ok_or(Unordered)?;
+        let oldest = self.oldest().and_then(|oldest| oldest.location.mariadb_gtids());
+        match read.has(gtid) {
+            Some(is_read) => Ok(is_read),
+            None if read.last_in(gtid.domain).is_none() => Ok(false),
+            None if oldest.is_some_and(|oldest| oldest.contains(gtid)) => Ok(true),
+            None => Err(Unordered),
         }
-        self.is_read.get(gtid).copied().or((last.sequence > gtid.sequence).then_some(true)).ok_or(Unordered)
     }
 }
 

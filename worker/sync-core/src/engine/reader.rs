@@ -312,6 +312,10 @@ impl Reader {
                 let error = Error::OtherServer { expected: known.to_owned(), found: server_uuid };
                 return Err(RunError::nowhere(error::Report::of(&error, error::Retry::Never)));
             }
+            // A new run finds out whether the replay is over.
+            if self.config.replay.as_ref().is_some_and(|replay| !replay.fits(&server_uuid)) {
+                return Err(RunError::nowhere(error::Report::of(&Error::ReplayElsewhere, error::Retry::Backoff)));
+            }
             self.numbering.change_server(location, low_watermark).map_err(|error| self.error(&error))?;
         }
         self.backlog = Backlog::new(self.config.flavor);

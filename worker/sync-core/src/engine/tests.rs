@@ -516,6 +516,35 @@ fn what_the_copy_holds_is_told_by_gtid_on_another_server() {
     }
 }
 
+/// The result of reading three inserts of the domain 0 from a replica.
+fn on_replica(change: impl Fn(&mut Config, &mut Start)) -> Result<(), u32> {
+    let (mut binlog, mut config) = (Binlog::new(Shape::MariaDb), config(Shape::MariaDb));
+    (1..=3).for_each(|id| one_insert(&mut binlog, &t(), id));
+    let mut start = start(Shape::MariaDb, &config);
+    start.resume.source_uuid = "primary".to_owned();
+    change(&mut config, &mut start);
+    Script::new(config, start, CREATE).run(&binlog).map(drop).map_err(|stop| stop.report.code)
+}
+
+#[test]
+fn a_new_domain_among_committed_numbers_is_not_taken_from_a_replica() {
+    let outcome = |gtids| {
+        on_replica(|_, start| {
+            start.resume.committed_above.insert(dm_fence::SequenceNumber(2));
+            start.resume.committed_above_gtid.extend(dm_model::GtidSet::parse(dm_model::Flavor::MariaDb, gtids));
+        })
+    };
+    assert_eq!(["0-1-2", "7-1-1", "0-1-1;7-1-0"].map(outcome), [Ok(()), Err(60027), Err(60027)]);
+}
+
+#[test]
+fn positions_that_dm_has_left_are_not_used_on_a_replica() {
+    let until = dm_model::Location::new(dm_model::BinlogPosition::new("old-bin.000007", 4), None);
+    let replay =
+        dm_checkpoint::replay::Replay { server: "primary".into(), until, ahead: Vec::new(), is_accepted: false };
+    assert_eq!(on_replica(|config, _| config.replay = Some(replay.clone())), Err(60566));
+}
+
 #[test]
 fn a_applier_that_fails_ends_the_run_with_the_place_of_its_rows() {
     let mut binlog = Binlog::new(Shape::MariaDb);

@@ -186,7 +186,8 @@ fn a_copy_goes_on_only_where_everything_copied_was_seen() {
 }
 
 /// Server 1 numbers its transactions from 11 on. Server 2 writes in between, with lower or higher numbers. The copy was read
-/// at two places of this order, and a third server sends the changes after the first place.
+/// at two places of this order, on one server or on two. Another server sends the changes after the first place, and the
+/// subtask starts again before each.
 #[test]
 fn mariadb_gtids_of_another_server_are_found_whatever_their_numbers() {
     const N: usize = 6;
@@ -203,15 +204,27 @@ fn mariadb_gtids_of_another_server_are_found_whatever_their_numbers() {
             Location::new(BinlogPosition::new("b.000001", at as u64), Some(set))
         };
         for (old, new) in (0..N).flat_map(|old| (old + 1..N).map(move |new| (old, new))) {
-            let snapshot = |at| SnapshotPosition { server: "a".to_owned(), location: after(at) };
-            let mut timeline = Timeline::new([snapshot(old), snapshot(new)]).unwrap();
-            for (at, gtid) in log.iter().enumerate().skip(old + 1) {
-                let (read, gtid) = (after(at - 1), Gtid::MariaDb(*gtid));
-                let change = ChangePosition { server: "b", read: &read, end: &read.position, gtid: Some(&gtid) };
-                timeline.follow(&change);
-                let case = format!("{log:?}, copied at {old} and {new}, change {at}");
-                assert_eq!(timeline.rank(&change), Ok(Rank(1 + usize::from(at > new))), "{case}");
-                assert_eq!(timeline.is_passed(&change), at > new, "{case}");
+            for second_server in ["a", "b"] {
+                let snapshot = |server: &str, at| SnapshotPosition { server: server.to_owned(), location: after(at) };
+                let (first, mut second) = (snapshot("a", old), snapshot(second_server, new));
+                let has_one_id = log[old].server == log[new].server;
+                assert_eq!(second.clone().go_on_from(&first, None), second_server == "a" || has_one_id);
+                assert!(second.go_on_from(&first, Some(second_server)));
+                let (timeline, mut read) = (Timeline::new([second, first]).unwrap(), after(old));
+                timeline.prepare_start(&mut read);
+                for (at, gtid) in log.iter().enumerate().skip(old + 1) {
+                    let gtid = Gtid::MariaDb(*gtid);
+                    let change = ChangePosition { server: "c", read: &read, end: &read.position, gtid: Some(&gtid) };
+                    let case = format!("{log:?}, copied at {old} and {new}, change {at}");
+                    let rank = Ok(Rank(1 + usize::from(at > new)));
+                    assert_eq!(timeline.rank(&change), rank, "{case}");
+                    assert_eq!(timeline.is_passed(&change), at > new, "{case}");
+                    let of_older_version = timeline.rank(&ChangePosition { read: &after(at - 1), ..change });
+                    assert!([rank, Err(Unordered)].contains(&of_older_version), "{case}");
+                    let mut set = read.gtid.take().unwrap();
+                    assert!(set.follow(&gtid));
+                    read.gtid = GtidSet::parse(Flavor::MariaDb, &set.to_stored()).ok();
+                }
             }
         }
     }

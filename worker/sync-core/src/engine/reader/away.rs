@@ -142,7 +142,7 @@ impl Reader {
     pub(in crate::engine) fn has_main_executed_ddl(&self) -> bool {
         let Some(main) = &self.away.main_watermark else { return false };
         match main.location.gtid.as_ref().zip(self.stream.place().gtid) {
-            Some((gtids, gtid)) if gtids.may_be_reordered() && self.away.has_other_order => gtids.contains(gtid),
+            Some((gtids, gtid)) if self.away.has_other_order => gtids.contains(gtid),
             Some(_) | None => main.low_watermark >= self.intake.current(),
         }
     }

@@ -140,7 +140,6 @@ impl Reader {
     fn announce(&mut self, gtid: Option<Gtid>) -> Result<(), RunError> {
         self.begin_transaction(gtid.as_ref())?;
         self.stream.announce(gtid);
-        self.overlap.follow(&self.stream.place());
         Ok(())
     }
 

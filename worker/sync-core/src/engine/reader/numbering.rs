@@ -76,6 +76,18 @@ impl Numbering {
         Ok(())
     }
 
+    /// A domain that is new to the committed transactions may have another place among them in another server's log.
+    fn check_domain(&self, transaction: SequenceNumber, gtid: Option<&Gtid>) -> Result<(), Error> {
+        let is_among_committed =
+            transaction <= self.elsewhere && self.resume.committed_above.last() >= Some(transaction);
+        match gtid {
+            Some(gtid @ Gtid::MariaDb(_)) if is_among_committed && !self.committed().agrees(transaction, gtid) => {
+                Err(Error::OtherOrder { transaction })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Numbers are only valid while the order of the log is the same. Where the GTIDs of the committed-above set are
     /// known, the number and the GTID of a transaction must agree. They do not after a change to a server with another
     /// order.
@@ -175,6 +187,7 @@ impl Reader {
         self.left_out.clear();
         self.xa = None;
         self.to_archive = None;
+        self.numbering.check_domain(self.intake.current(), gtid).map_err(|error| self.error(&error))?;
         self.check_fixed_orders(gtid)
     }
 
