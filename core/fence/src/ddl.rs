@@ -13,7 +13,7 @@
 //! owner works on the piece; a new owner begins with the intent that it found. An answer that does not match the step
 //! leaves the piece undecided: an operator has to decide, and nothing is repeated on a guess.
 
-use crate::intent::{Intent, IntentState, Observed, TableEvidence, judge_sent};
+use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
 
 /// What to execute next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +78,10 @@ impl DdlRun {
         let phase = match found.as_ref().map(|intent| intent.state) {
             None | Some(IntentState::Open) => DdlPhase::Announcing,
             Some(IntentState::Sent) => found.map_or(DdlPhase::Announcing, DdlPhase::Looking),
+            // No progress row shows the commit of such a step, so the target may still lose it unnoticed.
+            Some(IntentState::Done) if found.as_ref().is_some_and(|it| as_row_step(&it.statement).is_some()) => {
+                found.map_or(DdlPhase::Announcing, DdlPhase::Looking)
+            }
             Some(IntentState::Done | IntentState::Skipped) => DdlPhase::Completing { seen: None },
         };
         Self { phase, connection: None }

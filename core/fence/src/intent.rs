@@ -46,7 +46,7 @@ pub enum IntentState {
     Open,
     /// Committed right before the statement, in one packet with it: it runs, or has run, or was refused.
     Sent,
-    /// Executed, and its done transaction committed.
+    /// Executed, and its done transaction committed. A step that writes rows sets it before that transaction.
     Done,
     /// Skipped on a user's request, and committed as such.
     Skipped,
@@ -103,6 +103,11 @@ impl Intent {
     pub fn lock_name(&self) -> String {
         format!("dm:{}", self.uuid)
     }
+}
+
+/// The statement without its `; COMMIT`, if it is a step that writes rows. Such a step commits together with `done`.
+pub fn as_row_step(statement: &str) -> Option<&str> {
+    statement.strip_suffix("; COMMIT").filter(|sql| !sql.starts_with("SELECT"))
 }
 
 /// What the target says about a table.

@@ -21,6 +21,7 @@ mod regions;
 pub mod remove_meta;
 pub mod resolve_commit;
 pub mod row;
+mod row_step;
 mod running_ddl;
 pub mod session;
 mod sql_mode_hint;

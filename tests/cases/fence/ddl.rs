@@ -305,11 +305,57 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
     Ok(())
 }
 
+/// A second run of the step would double its row.
+async fn a_step_writes_its_rows_once_whichever_answer_is_lost(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
+    let proxy = LossyProxy::start(bench.server.port()).await?;
+    let mut owner = Owner::take(bench.target_at(proxy.port(), 1, "cluster-a")).await?;
+    for (transaction, fate) in (1..).zip([Loss::Answer, Loss::Statement, Loss::Pass]) {
+        proxy.play(";/* dm:", [fate]);
+        let step = "INSERT INTO app.t (id) SELECT COUNT(*) FROM app.t; COMMIT";
+        let piece = piece_of(transaction, step, "t", DdlEffect::Repeatable);
+        let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
+        let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
+        let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{fate:?}: {outcome:?}") };
+        owner.row.apply(&finish, Some(batch_crc));
+        assert_eq!((proxy.n_left(), bench.count().await?), (0, transaction), "{fate:?}");
+    }
+    Ok(())
+}
+
+/// The step is blocked, and holds no progress row meanwhile. Its owner lives on, and would begin it again if it could.
+async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<()> {
+    let bench = Bench::start(version).await?;
+    let (mut old, mut locker) = (bench.own(1).await?, bench.server.connect().await?);
+    locker.query_drop("INSERT INTO app.t VALUES (1, 1); BEGIN; UPDATE app.t SET v = 2").await?;
+    let piece = piece_of(1, "DELETE FROM app.t; COMMIT", "t", DdlEffect::Repeatable);
+    let finish = old.row.advance(progress(&old.row, &[1])).expect("a new transaction");
+    let (mut run, is_blocked) = (DdlRun::new(None), tokio::sync::Notify::new());
+    let tell = |ddl: RunningDdl| {
+        if matches!(ddl.activity, Activity::Statement { state, .. } if state.contains("row lock")) {
+            is_blocked.notify_one();
+        }
+    };
+    let (outcome, revoked) = tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell), async {
+        let blocked = tokio::time::timeout(Duration::from_secs(60), is_blocked.notified()).await;
+        let mut next = bench.own(2).await?;
+        let revoke = dm_mysql::fence::stream::revoke_steps(&bench.target(2), &piece.target);
+        let is_revoked = next.applier.execute(&next.row.touch(), &[revoke]).await.is_committed();
+        locker.query_drop("ROLLBACK").await?;
+        anyhow::Ok(blocked.map(|()| is_revoked)?)
+    });
+    assert!(revoked? && !outcome.is_committed(), "{outcome:?}");
+    assert_eq!(bench.count().await?, 1);
+    Ok(())
+}
+
 on_both_servers!(
     ddl_is_executed_once_whichever_answer_is_lost,
     ddl_that_has_run_is_only_completed_again,
     a_refused_ddl_is_executed_once_its_table_is_mended,
     swaps_take_effect_once_whichever_answer_is_lost,
+    a_step_writes_its_rows_once_whichever_answer_is_lost,
+    a_revoked_step_does_not_commit,
     a_truncate_that_arrives_late_does_nothing,
     a_running_ddl_is_adopted_and_not_begun_anew,
     a_blocked_ddl_names_the_transaction_before_it,
@@ -321,5 +367,7 @@ on_tidb!(
     ddl_that_has_run_is_only_completed_again,
     a_refused_ddl_is_executed_once_its_table_is_mended,
     swaps_take_effect_once_whichever_answer_is_lost,
+    a_step_writes_its_rows_once_whichever_answer_is_lost,
+    a_revoked_step_does_not_commit,
     a_truncate_that_arrives_late_does_nothing,
 );

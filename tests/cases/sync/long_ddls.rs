@@ -1,9 +1,12 @@
 //! Tables that leave their stream by themselves while a DDL is blocked in the target, and return afterwards.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerKind, subtask::LIMIT, wait};
-use dm_worker::{assignment::TableAction, status::AwayState};
-use mysql_async::prelude::Queryable;
+use dm_tests::{Server, ServerKind, Version, require_tidb, subtask::LIMIT, wait};
+use dm_worker::{
+    assignment::{Operator, OperatorKind, TableAction},
+    status::AwayState,
+};
+use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
     fixture::{Bench, Run},
@@ -271,4 +274,120 @@ async fn shards_wait_alone_for_the_ddl_of_their_target() -> Result<()> {
         group.on(shard, "ALTER TABLE orders_# ADD c INT").await?;
     }
     group.finish().await
+}
+
+/// `app.t_*` are shards of `app.t`, which marks their rows.
+async fn with_shards(bench: &mut Bench) -> Result<()> {
+    bench.instance = "route-rules: [r]".to_owned();
+    bench.sections =
+        "shard-mode: pessimistic\nroutes: {r: {schema-pattern: app, table-pattern: 't_*', target-schema: app, \
+        target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}}}"
+            .to_owned();
+    let schema = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+    let shard = |name| format!("CREATE TABLE app.{name} (id INT PRIMARY KEY, v INT)");
+    bench.on_source(&[schema, &shard("t_a"), &shard("t_b")]).await?;
+    bench.on_target(&[schema, "CREATE TABLE app.t (id INT PRIMARY KEY, v INT, shard CHAR(1))"]).await
+}
+
+/// A connection whose transaction has locked these rows.
+async fn locker(bench: &Bench, rows: &str) -> Result<Conn> {
+    let mut conn = bench.target.root().await?;
+    conn.query_drop(format!("BEGIN; SELECT * FROM {rows} FOR UPDATE")).await?;
+    Ok(conn)
+}
+
+/// Names the try of the one step that runs.
+async fn step_id(bench: &Bench) -> Result<String> {
+    let sql = "SELECT uuid FROM dm_meta.dm_ddl_intent WHERE state = 'sent' AND stmt LIKE '%; COMMIT'";
+    wait::until(sql, LIMIT, || async { Ok(bench.target.root().await?.query_first::<String, _>(sql).await?) }).await
+}
+
+/// The DELETE also keeps out a row of the other shard, which takes over one of its keys.
+async fn a_blocked_truncate_of_a_shard_stops_only_its_table(mut bench: Bench) -> Result<()> {
+    with_shards(&mut bench).await?;
+    let run = bench.begin().await?;
+    script(
+        &bench,
+        "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0); INSERT INTO t_b VALUES (3, 0)",
+    )
+    .await?;
+    bench.settle(&run).await?;
+    let mut locker = locker(&bench, "app.t WHERE id = 2").await?;
+    script(&bench, "TRUNCATE t_a; INSERT INTO t_b VALUES (2, 1)").await?;
+    script(&bench, "BEGIN; INSERT INTO t_a VALUES (1, 1); INSERT INTO other VALUES (1); COMMIT").await?;
+    let first = step_id(&bench).await?;
+    // It needs the transaction before it, so the shard has to leave.
+    script(&bench, "UPDATE other SET id = 0").await?;
+    until_rows(&bench.target, "app.other WHERE id = 0", 1).await?;
+    script(&bench, "INSERT INTO other VALUES (2)").await?;
+    until_rows(&bench.target, "app.other", 2).await?;
+    let kill = format!("`KILL {}`", locker.id());
+    run.until(&kill, |view| view.running_ddls.iter().any(|it| it.contains("row lock") && it.contains(&kill))).await?;
+    ensure!(step_id(&bench).await? == first, "the step was begun again");
+
+    run.abort().await;
+    let run = bench.begin().await?;
+    script(&bench, "INSERT INTO other VALUES (3)").await?;
+    until_rows(&bench.target, "app.other", 3).await?;
+    run.until("the step is shown", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+    locker.query_drop("ROLLBACK").await?;
+    bench.settle(&run).await?;
+    let rows: Vec<String> =
+        bench.target.root().await?.query("SELECT CONCAT(id, shard, v) FROM app.t ORDER BY id").await?;
+    ensure!(rows == ["1a1", "2b1", "3b0"], "{rows:?}");
+    run.drain().await
+}
+
+on_pairs!(a_blocked_truncate_of_a_shard_stops_only_its_table:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// The copy is slow while somebody holds a user lock. A second copy would double the rows.
+async fn a_slow_rebuild_stops_only_its_table(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin").await?;
+    script(&bench, "CREATE TABLE a (v INT); CREATE TABLE other (id INT); INSERT INTO a VALUES (1)").await?;
+    bench.settle(&run).await?;
+    bench.on_target(&["ALTER TABLE app.a RENAME COLUMN v TO old"]).await?;
+    script(&bench, "ALTER TABLE a ADD w INT AFTER v").await?;
+    let position = run.failure().await?.ddl_at.context("the statement's position")?;
+    let mut brake = bench.target.root().await?;
+    brake.query_drop("DO GET_LOCK('brake', 0)").await?;
+    let steps = [
+        "CREATE TABLE app._dm_rebuild_a (v INT, w INT)",
+        "INSERT INTO app._dm_rebuild_a (v) SELECT old * GET_LOCK('brake', 600) FROM app.a",
+        "DROP TABLE app.a",
+        "RENAME TABLE app._dm_rebuild_a TO app.a",
+    ];
+    let kind = OperatorKind::Replace(steps.map(str::to_owned).into());
+    let run = bench.begin_with(vec![Operator { id: 1, kind, position }]).await?;
+    let first = step_id(&bench).await?;
+    script(&bench, "BEGIN; INSERT INTO a VALUES (2, 2); INSERT INTO other VALUES (1); COMMIT").await?;
+    until_rows(&bench.target, "app.other", 1).await?;
+    until_waiting(&run, &["a"], "ADD w INT").await?;
+    ensure!(step_id(&bench).await? == first, "the step was begun again");
+    brake.query_drop("DO RELEASE_LOCK('brake')").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_slow_rebuild_stops_only_its_table:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+mod into_tidb {
+    use super::*;
+
+    macro_rules! cases {
+        ($($case:ident),+) => {$(
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $case() -> Result<()> {
+                require_tidb!();
+                super::$case(Bench::start(ServerKind::MariaDb, Version::TIDB, true).await?).await
+            }
+        )+};
+    }
+
+    cases!(a_blocked_truncate_of_a_shard_stops_only_its_table, a_slow_rebuild_stops_only_its_table);
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use dm_fence::{
     Acknowledged, Attempt, CommitVerdict, ComparisonMark, DdlAnswer, DdlRun, DdlStep, FenceVerdict, Intent,
-    ProgressRow, RegisteredSession, StreamId,
+    IntentState, ProgressRow, RegisteredSession, StreamId,
 };
 use dm_model::Epoch;
 
 use crate::{
     rules::{Mutant, Rules},
     scenario::Scenario,
-    target::{DdlPacket, InFlight, Tag, Target, Transaction, Write, cluster},
+    target::{DdlCommit, DdlPacket, InFlight, Tag, Target, Transaction, Write, cluster},
     task::{Stage, Task},
     worker::{End, Ownership, Went},
 };
@@ -102,6 +102,11 @@ impl Applier {
             batch_crc: attempt.batch_crc,
             transaction: *transaction,
             is_unfenced: rules.is(Mutant::UnfencedDdl),
+            commit: match rules.has_steps {
+                true if rules.is(Mutant::UncheckedStep) => DdlCommit::Unchecked,
+                true => DdlCommit::WithIntent,
+                false => DdlCommit::ByItself,
+            },
         };
         Some((attempt, packet))
     }
@@ -455,7 +460,9 @@ impl Ownership {
         let Some(id) = applier.id().filter(|id| target.is_alive(*id)) else {
             return applier.lose_ddl(target, InFlight::Nothing, attempt);
         };
-        target.end_ddl(id, answer == DdlAnswer::Executed);
+        let succeeds = answer == DdlAnswer::Executed;
+        // A step whose intent was revoked fails at its end.
+        let answer = if target.end_ddl(id, succeeds) == succeeds { answer } else { DdlAnswer::Unanswered };
         applier.stage = Stage::Ready;
         applier.ahead += 1;
         applier.answer(answer);
@@ -472,7 +479,14 @@ impl Ownership {
         if let Some(Task::Ddl { run, transaction, .. }) = &mut applier.task
             && (rules.is(Mutant::LooksTooSoon) || !target.runs_ddl(*transaction))
         {
-            rules.looked(run, target.store.observe());
+            if !rules.has_steps {
+                return rules.looked(run, target.store.observe());
+            }
+            if !rules.is(Mutant::StepNotRevoked) {
+                target.revoke(*transaction);
+            }
+            let is_done = target.has_intent(*transaction, IntentState::Done);
+            run.answer(if is_done { DdlAnswer::Executed } else { DdlAnswer::NotExecuted });
         }
     }
 }

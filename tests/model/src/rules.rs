@@ -54,6 +54,10 @@ pub enum Mutant {
     UnfencedDdl,
     /// Rule 7: a statement that was sent counts as one that never began.
     SentIsOpen,
+    /// Rule 7: a step that writes rows commits whatever its intent says.
+    UncheckedStep,
+    /// Rule 7: such a step is begun again without revoking the intent of the earlier try.
+    StepNotRevoked,
     /// Rule 8: transactions count as committed for their successors once they are sent.
     ReadyWhenSent,
     /// Rule 8: a progress row lists what was sent through other appliers, and not only what they had acknowledged.
@@ -68,6 +72,8 @@ pub enum Mutant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rules {
     pub mutant: Option<Mutant>,
+    /// DDLs follow the rules of steps that write rows.
+    pub has_steps: bool,
 }
 
 impl Rules {

@@ -97,7 +97,7 @@ pub const BASE: Scenario = Scenario {
     n_undurable: 0,
     no_kill: false,
     fine: false,
-    rules: Rules { mutant: None },
+    rules: Rules { mutant: None, has_steps: false },
 };
 
 /// Two appliers race on transactions of which the first and the third are in conflict; the owner changes.
@@ -232,6 +232,20 @@ pub const DDL_POWER: Scenario = Scenario {
     ..BASE
 };
 
+const STEPS: Rules = Rules { mutant: None, has_steps: true };
+
+/// A step that writes rows. Its first try may go on while the next one begins.
+pub const ROW_STEP: Scenario =
+    Scenario { name: "row step", faults: Faults { grants: 1, losses: 1, ..NO_FAULTS }, rules: STEPS, ..LOST_DDL };
+
+/// The same with a target that forgets.
+pub const ROW_STEP_POWER: Scenario = Scenario {
+    name: "row step, power",
+    faults: Faults { powers: 1, crashes: 1, ..NO_FAULTS },
+    n_undurable: 2,
+    ..ROW_STEP
+};
+
 /// Pause, resume, transactions without effect, slices of one transaction.
 pub const PAUSED: Scenario = Scenario {
     name: "paused",
@@ -276,6 +290,8 @@ pub const ALL: &[Scenario] = &[
     DDL_CRASHES,
     LOST_DDL,
     DDL_POWER,
+    ROW_STEP,
+    ROW_STEP_POWER,
     PAUSED,
     TWINS,
     NO_KILL,
@@ -283,7 +299,7 @@ pub const ALL: &[Scenario] = &[
 
 impl Scenario {
     pub const fn with(mut self, mutant: Mutant) -> Self {
-        self.rules = Rules { mutant: Some(mutant) };
+        self.rules.mutant = Some(mutant);
         self
     }
 

@@ -94,6 +94,18 @@ pub struct DdlPacket {
     pub transaction: SequenceNumber,
     /// Without its check: the statement runs whatever the UPDATE found.
     pub is_unfenced: bool,
+    pub commit: DdlCommit,
+}
+
+/// How a statement takes effect after the fence's commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum DdlCommit {
+    #[default]
+    ByItself,
+    /// A step that writes rows: only together with the change of its intent from `sent` to `done`.
+    WithIntent,
+    /// The same without the condition.
+    Unchecked,
 }
 
 /// What a client sent before it went away.
@@ -110,6 +122,7 @@ pub struct Connection {
     pub transaction: Transaction,
     /// The DDL that it executes, and whose user lock it holds.
     pub ddl: Option<SequenceNumber>,
+    pub commit: DdlCommit,
     /// The client is gone.
     pub orphan: Option<InFlight>,
 }
@@ -239,25 +252,44 @@ impl Target {
         }
         self.replace(store);
         if let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) {
-            connection.ddl = Some(packet.transaction);
+            (connection.ddl, connection.commit) = (Some(packet.transaction), packet.commit);
         }
         true
     }
 
-    /// The DDL that a connection executes is over, whole or not at all.
-    pub fn end_ddl(&mut self, id: u64, takes_effect: bool) {
-        let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else { return };
-        let Some(transaction) = connection.ddl.take() else { return };
-        if takes_effect {
-            let mut store = (*self.store).clone();
-            store.effects.push(Effect::Ddl(transaction));
+    /// The DDL that a connection executes is over, whole or not at all. True when it took effect.
+    pub fn end_ddl(&mut self, id: u64, succeeds: bool) -> bool {
+        let Some(connection) = self.connections.get_mut(&id).map(Arc::make_mut) else { return false };
+        let Some(transaction) = connection.ddl.take() else { return false };
+        let commit = std::mem::take(&mut connection.commit);
+        if !succeeds || commit == DdlCommit::WithIntent && !self.has_intent(transaction, IntentState::Sent) {
+            return false;
+        }
+        let mut store = (*self.store).clone();
+        store.effects.push(Effect::Ddl(transaction));
+        if commit != DdlCommit::ByItself {
+            apply(&mut store, Write::IntentDone(transaction, 0));
+        }
+        self.replace(store);
+        true
+    }
+
+    pub fn has_intent(&self, transaction: SequenceNumber, state: IntentState) -> bool {
+        self.store.intents.get(&(transaction, 0)).is_some_and(|intent| intent.state == state)
+    }
+
+    /// Turns the intent of a step back to `open`, unless it is done.
+    pub fn revoke(&mut self, transaction: SequenceNumber) {
+        let mut store = (*self.store).clone();
+        if let Some(intent) = store.intents.get_mut(&(transaction, 0)).filter(|it| it.state == IntentState::Sent) {
+            intent.state = IntentState::Open;
             self.replace(store);
         }
     }
 
-    /// Does a connection hold the user lock of this DDL?
+    /// Does a connection hold the user lock of this DDL? That of a step may be lost at any time.
     pub fn runs_ddl(&self, transaction: SequenceNumber) -> bool {
-        self.connections.values().any(|connection| connection.ddl == Some(transaction))
+        self.connections.values().any(|it| it.ddl == Some(transaction) && it.commit == DdlCommit::ByItself)
     }
 
     pub fn executors(&self) -> Vec<u64> {

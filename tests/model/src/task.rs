@@ -77,13 +77,13 @@ impl Task {
             Self::Ddl { transaction, .. } => {
                 let touch = Write::Fence { applier, update: None, batch_crc };
                 let fence = if rules.is(Mutant::IntentIsDone) { moves } else { touch };
-                vec![fence, Write::Intent(intent(*transaction, epoch, target))]
+                vec![fence, Write::Intent(intent(*transaction, rules, epoch, target))]
             }
         }
     }
 }
 
-fn intent(transaction: SequenceNumber, epoch: Epoch, target: &Target) -> Intent {
+fn intent(transaction: SequenceNumber, rules: Rules, epoch: Epoch, target: &Target) -> Intent {
     Intent {
         transaction,
         piece: 0,
@@ -91,7 +91,7 @@ fn intent(transaction: SequenceNumber, epoch: Epoch, target: &Target) -> Intent 
         epoch,
         uuid: String::new(),
         state: IntentState::Open,
-        statement: String::new(),
+        statement: if rules.has_steps { "DELETE; COMMIT" } else { "" }.to_owned(),
         target: TableName::new("s", "t"),
         effect: DdlEffect::Structure,
         before: target.store.observe(),

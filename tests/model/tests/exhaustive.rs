@@ -51,6 +51,8 @@ scenarios! {
     a_ddl_without_an_answer: LOST_DDL,
     a_ddl_under_three_owners: DDL_THREE_OWNERS,
     a_ddl_and_a_target_that_forgets: DDL_POWER,
+    a_step_that_writes_rows: ROW_STEP,
+    a_step_and_a_target_that_forgets: ROW_STEP_POWER,
     pause_and_resume: PAUSED,
     two_processes_with_one_epoch: TWINS,
     no_right_to_kill: NO_KILL,

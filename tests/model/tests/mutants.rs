@@ -43,6 +43,8 @@ const CASES: &[Case] = &[
     case(LooksTooSoon, scenario::LOST_DDL, &["S8"]),
     case(UnfencedDdl, scenario::LOST_DDL, &["S8"]),
     case(SentIsOpen, scenario::LOST_DDL, &["S8"]),
+    case(UncheckedStep, scenario::ROW_STEP, &["S8"]),
+    case(StepNotRevoked, scenario::ROW_STEP, &["S8"]),
     case(ReadyWhenSent, scenario::OWNERS, &["S5"]),
     case(ListsWhatIsSent, scenario::CRASHES, &["S5"]),
     case(ReportsMemory, scenario::OWNERS, &["S6"]),

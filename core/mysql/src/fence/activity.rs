@@ -17,13 +17,14 @@ use crate::{Product, text::literal};
 pub enum Activity {
     /// The target has not told anything yet.
     Unknown,
-    /// MySQL, MariaDB.
+    /// MySQL, MariaDB, and a step that writes rows in TiDB.
     Statement {
         /// As in the processlist.
         state: String,
         /// MySQL tells it only if `performance_schema` records stages.
         percent: Option<u64>,
-        /// While it waits for a metadata lock: connections whose transactions are older than the statement.
+        /// While it waits for a metadata lock: connections whose transactions are older than the statement. While it
+        /// waits for a row: those that may have locked it.
         older: Vec<TargetClient>,
     },
     /// TiDB has no job for it, but one may still appear.
@@ -55,6 +56,12 @@ pub struct TargetClient {
 const MAX_CLIENTS: usize = 5;
 
 pub(super) async fn of_connection(conn: &mut Conn, product: Product, id: u64) -> Activity {
+    if let Some(older) = row_lock_holders(conn, product, id).await {
+        return Activity::Statement { state: "waiting for a row lock".to_owned(), percent: None, older };
+    }
+    if product == Product::TiDb {
+        return Activity::Unknown;
+    }
     let sql = format!("SELECT COALESCE(state, ''), time FROM information_schema.processlist WHERE id = {id}");
     let Some((state, seconds)) = first::<(String, i64)>(conn, sql).await else { return Activity::Unknown };
     let sql = if product == Product::MariaDb {
@@ -77,6 +84,45 @@ pub(super) async fn of_connection(conn: &mut Conn, product: Product, id: u64) ->
         older = clients(conn, sql).await.unwrap_or_default();
     }
     Activity::Statement { state, percent, older }
+}
+
+/// `None` unless the connection waits for the lock of a row.
+async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<Vec<TargetClient>> {
+    let account = "p.id, CONCAT(p.user, '@', p.host)";
+    if product == Product::TiDb {
+        let (prefix, select) = (cluster_prefix(conn).await, "SELECT /*+ MAX_EXECUTION_TIME(2000) */");
+        let transactions = format!("information_schema.{prefix}tidb_trx");
+        let sql = format!("{select} id FROM {transactions} WHERE session_id = {id} AND state = 'LockWaiting'");
+        let waiting: u64 = first(conn, sql).await?;
+        let sql = format!(
+            "{select} DISTINCT {account} FROM information_schema.data_lock_waits w \
+             JOIN {transactions} t ON t.id = w.current_holding_trx_id \
+             JOIN information_schema.{prefix}processlist p ON p.id = t.session_id WHERE w.trx_id = {waiting}"
+        );
+        return Some(clients(conn, sql).await.unwrap_or_default());
+    }
+    let transactions = "information_schema.innodb_trx";
+    let sql = format!("SELECT trx_id FROM {transactions} WHERE trx_mysql_thread_id = {id} AND trx_state = 'LOCK WAIT'");
+    let waiting: u64 = first(conn, sql).await?;
+    // The first is that of MariaDB and MySQL 5.7.
+    for (waits, trx) in
+        [("information_schema.innodb_lock_waits", "trx"), ("performance_schema.data_lock_waits", "engine_transaction")]
+    {
+        let sql = format!(
+            "SELECT DISTINCT {account} FROM {waits} w JOIN {transactions} t ON t.trx_id = w.blocking_{trx}_id \
+             JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE w.requesting_{trx}_id = {waiting}"
+        );
+        if let holders @ Some(_) = clients(conn, sql).await.filter(|all| !all.is_empty()) {
+            return holders;
+        }
+    }
+    // The user may not read them, or they are switched off. It is one of those that have locked any row before.
+    let sql = format!(
+        "SELECT {account} FROM {transactions} t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
+         JOIN {transactions} ours ON ours.trx_id = {waiting} \
+         WHERE p.id <> {id} AND t.trx_rows_locked > 0 AND t.trx_started <= ours.trx_wait_started ORDER BY t.trx_started"
+    );
+    Some(clients(conn, sql).await.unwrap_or_default())
 }
 
 pub(super) async fn of_job(conn: &mut Conn, job: &DdlJob, table: &TableName) -> Activity {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dm_fence::{
     DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
-    judge_sent,
+    as_row_step, judge_sent,
 };
 use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
 use mysql_async::prelude::Queryable;
@@ -20,7 +20,7 @@ use super::{
     ApplierOutcome, DdlWaiting, SqlWrite,
     activity::{self, Activity},
     applier::{Applier, ApplierConnection, Fence, closed},
-    intent,
+    intent, row_step,
     running_ddl::{self, StatementState},
 };
 use crate::{Error, ddl_jobs, error_number, fail_point, text::literal};
@@ -308,6 +308,7 @@ impl Applier {
                 error: Error::Query { doing: "look at a table", source: closed() },
             });
         };
+        let (is_step, waiting) = (as_row_step(&sent.statement).is_some(), &self.waiting);
         let looked = async {
             let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent).await? {
                 StatementState::Runs { connection: Some(id) } => {
@@ -321,15 +322,25 @@ impl Applier {
                 StatementState::Undone { error: Some((number, message)) } => {
                     return Ok(failed_job(piece, number, message));
                 }
+                // An applier that is left behind writes nothing, and nobody uses its answer.
+                StatementState::Over if waiting.is_left() => return Ok(Ok(DdlAnswer::Unanswered)),
+                StatementState::Over if is_step => {
+                    let is_done = row_step::settle(conn, &self.target, sent).await?;
+                    return Ok(match self.target.left_answers.of(sent, &facts.run()) {
+                        // An operator has replaced it meanwhile.
+                        _ if sent.statement != piece.statement => Ok(DdlAnswer::NotExecuted),
+                        _ if is_done => Ok(DdlAnswer::Executed),
+                        Some(Err((number, message))) => failed_statement(piece, number, message),
+                        Some(Ok(())) | None => Ok(DdlAnswer::NotExecuted),
+                    });
+                }
                 StatementState::Over => {
                     let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
                     return Ok(match self.target.left_answers.of(sent, &facts.run()) {
                         Some(Ok(())) => Ok(DdlAnswer::Executed),
-                        Some(Err((number, message))) if judge_sent(sent, &now) != TableEvidence::Done => match number {
-                            // It is not repeated automatically, or nobody could end it.
-                            INTERRUPTED => Err(refusal(piece, number, message)),
-                            _ => failed_job(piece, number, message),
-                        },
+                        Some(Err((number, message))) if judge_sent(sent, &now) != TableEvidence::Done => {
+                            failed_statement(piece, number, message)
+                        }
                         Some(Err(_)) | None => Ok(DdlAnswer::Over(now)),
                     });
                 }
@@ -397,6 +408,15 @@ impl Applier {
         if !ok || self.target.connector().set_up(conn, facts.product()).await.is_err() {
             self.abandon();
         }
+    }
+}
+
+/// The error that an applier has got after it was left behind.
+fn failed_statement(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswer, ApplierOutcome> {
+    match number {
+        // It is not repeated automatically, or nobody could end it.
+        INTERRUPTED => Err(refusal(piece, number, message)),
+        _ => failed_job(piece, number, message),
     }
 }
 

@@ -6,9 +6,9 @@ use dm_fence::{DdlEffect, Intent, IntentState, Observed, SequenceNumber, StreamI
 use dm_model::{BinlogPosition, Epoch, TableName};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::{FenceTarget, row::column, tables, tidb_server::THIS_SERVER};
+use super::{FenceTarget, row::column, row_step, tables, tidb_server::THIS_SERVER};
 use crate::{
-    Error, Result,
+    Error, Product, Result,
     text::{literal, literal_or_null},
 };
 
@@ -89,27 +89,37 @@ pub(crate) async fn age(conn: &mut Conn, target: &FenceTarget, intent: &Intent) 
     Ok(Duration::from_secs(u64::try_from(seconds.flatten().unwrap_or_default()).unwrap_or_default()))
 }
 
-/// The statements from number `first` on that MySQL or MariaDB executes for any source of the task, for at least
-/// `min_age`. Each with its number and its table.
+/// The statements of any source of the task that may have kept rows out for at least `min_age`: steps that write rows,
+/// and in MySQL and MariaDB all from number `first` on. Each with its number and its table.
 pub async fn running_in_task(
     conn: &mut Conn,
     target: &FenceTarget,
+    product: Product,
     first: SequenceNumber,
     min_age: Duration,
 ) -> Result<Vec<(SequenceNumber, TableName, String)>> {
+    let (is_tidb, is_step) = (product == Product::TiDb, row_step::IS_STEP);
+    let condition = if is_tidb {
+        is_step.to_owned()
+    } else {
+        format!("(sequence_number >= {first} OR {is_step}) AND IS_USED_LOCK(CONCAT('dm:', uuid)) IS NOT NULL")
+    };
     let sql = format!(
-        "SELECT sequence_number, target_schema, target_table, stmt FROM {} WHERE task = {} AND sequence_number >= {first} \
-         AND state = 'sent' AND started_at <= NOW(6) - INTERVAL {} SECOND AND IS_USED_LOCK(CONCAT('dm:', uuid)) IS NOT NULL",
+        "SELECT sequence_number, target_schema, target_table, stmt, CONCAT('dm:', uuid) FROM {} WHERE task = {} \
+         AND state = 'sent' AND started_at <= NOW(6) - INTERVAL {} SECOND AND {condition}",
         target.table(tables::INTENT),
         literal(target.subtask.task.as_str()),
         min_age.as_secs()
     );
-    let rows: Vec<(u64, String, String, String)> =
+    let rows: Vec<(u64, String, String, String, String)> =
         conn.query(sql).await.map_err(Error::query("read the DDL intents"))?;
-    Ok(rows
-        .into_iter()
-        .map(|(number, schema, table, sql)| (SequenceNumber(number), TableName::new(schema, table), sql))
-        .collect())
+    let mut running = Vec::new();
+    for (number, schema, table, sql, lock_name) in rows {
+        if !is_tidb || row_step::connection_on_tidb(conn, &lock_name).await.is_some() {
+            running.push((SequenceNumber(number), TableName::new(schema, table), sql));
+        }
+    }
+    Ok(running)
 }
 
 /// Intents of transactions above the main stream's watermark, all of other streams, and all that are sent, in order.

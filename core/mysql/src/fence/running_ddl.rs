@@ -6,16 +6,16 @@
 //! reused after a restart.
 //!
 //! On TiDB the job with the intent's uuid shows it. The user lock, which holds in the whole cluster, and the
-//! [`tidb_server`] only say whether a job can still appear.
+//! [`tidb_server`] only say whether a job can still appear. A [`row_step`] has no job.
 
 use std::time::Duration;
 
-use dm_fence::{DdlEffect, DdlJob, Intent, JobVerdict, Observed, judge_jobs};
+use dm_fence::{DdlEffect, DdlJob, Intent, JobVerdict, Observed, as_row_step, judge_jobs};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    FenceTarget,
+    FenceTarget, row_step,
     tidb_server::{self, Sender},
 };
 use crate::{Error, Result, ServerFacts, ddl_jobs, error_number, schema, text::literal};
@@ -127,7 +127,12 @@ pub(super) async fn executors(
 }
 
 async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) -> Result<StatementState> {
-    if let Some(life) = job(conn, intent).await? {
+    let is_step = as_row_step(&intent.statement).is_some();
+    if is_step {
+        if let connection @ Some(_) = row_step::connection_on_tidb(conn, &intent.lock_name()).await {
+            return Ok(StatementState::Runs { connection });
+        }
+    } else if let Some(life) = job(conn, intent).await? {
         return Ok(life);
     }
     // Older releases lack IS_USED_LOCK. If the sender's client hangs, `wait_timeout` frees the lock.
@@ -139,6 +144,10 @@ async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) ->
     }
     let sql = format!("DO RELEASE_LOCK({name})");
     conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
+    if is_step {
+        // If its server goes on later, the intent stops it.
+        return Ok(StatementState::Over);
+    }
     if let Some(sender) = tidb_server::pending(conn, target, intent).await? {
         return Ok(StatementState::Unsubmitted(sender));
     }

@@ -2,14 +2,16 @@
 //! Also what happens to its DDL intents when tables leave it.
 
 use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
+use dm_model::TableName;
 use mysql_async::Conn;
 
 use super::{
     FenceTarget, RowColumns, SqlWrite,
     row::{self, Lock, Which},
+    row_step::IS_STEP,
     tables,
 };
-use crate::Result;
+use crate::{Result, text::literal};
 
 /// Creates or resets the rows of `n_appliers` appliers, so that the stream begins at `start`. Their versions go on.
 pub fn reset(
@@ -59,6 +61,17 @@ pub fn detach_intents(target: &FenceTarget, stream: StreamId, low_watermark: Seq
     let (table, condition, control) = (target.table(tables::INTENT), target.condition(), StreamId::CONTROL);
     SqlWrite::new(format!(
         "UPDATE {table} SET stream = {control} WHERE {condition} AND stream = {stream} AND sequence_number > {low_watermark}"
+    ))
+}
+
+/// No step that runs on this target table can commit afterwards. One that is still needed begins again.
+pub fn revoke_steps(target: &FenceTarget, table: &TableName) -> SqlWrite {
+    SqlWrite::new(format!(
+        "UPDATE {} SET state = 'open' WHERE {} AND state = 'sent' AND {IS_STEP} AND target_schema = {} AND target_table = {}",
+        target.table(tables::INTENT),
+        target.condition(),
+        literal(&table.schema),
+        literal(&table.table)
     ))
 }
 

@@ -158,13 +158,6 @@ pub(super) struct Part {
     pub(super) if_unsupported: Option<dm_ddl::translate::Unsupported>,
 }
 
-impl Part {
-    /// It is one transaction with the fence.
-    pub(super) fn writes_rows(&self) -> bool {
-        self.sql.ends_with("; COMMIT") && !self.sql.starts_with("SELECT")
-    }
-}
-
 /// Whether the source's log still comes from the same server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Server {

@@ -1,12 +1,12 @@
 //! The packet that begins a DDL under the fence, and the meaning of its results.
 //!
 //! The statement first commits the fence's UPDATE and `state = sent`, and does not run if that fails. So a former
-//! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`. One that
-//! writes is one transaction with the fence.
+//! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`, and
+//! runs after the fence's commit, too. [`row_step`] has the rules for one that writes.
 
 use std::time::{Duration, Instant};
 
-use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, judge_sent};
+use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, as_row_step, judge_sent};
 use mysql_async::prelude::Queryable;
 
 use super::{DdlPiece, Executed, INTERRUPTED, RunningDdl, settings_sql, watch::watch};
@@ -16,7 +16,7 @@ use crate::{
         ApplierOutcome,
         activity::Activity,
         applier::{Applier, ApplierConnection, closed},
-        intent, row,
+        intent, row, row_step,
         running_ddl::{self, StatementState},
     },
     packet,
@@ -36,19 +36,23 @@ enum Failed {
     /// The fence was not ours.
     Check,
     Ddl,
+    /// The end of a step that writes rows. Its intent tells whether it is committed.
+    StepEnd,
 }
 
 impl Failed {
     const FENCE: usize = 1;
 
-    fn at(place: usize, product: Product) -> Self {
+    fn at(place: usize, product: Product, number: u16) -> Self {
         match place {
             // TiDB parses the whole packet before it executes the first statement.
             0 if product == Product::TiDb => Self::Ddl,
             2 => Self::Check,
-            // A step that reads or writes rows can also fail after its result has begun, or at its COMMIT.
+            0 | 1 | 3 => Self::Lead,
+            // A step comes after a COMMIT, and a query can also fail after its result has begun.
             4..=6 => Self::Ddl,
-            _ => Self::Lead,
+            _ if error_number::refuses_rows_at_commit(number) => Self::Ddl,
+            _ => Self::StepEnd,
         }
     }
 }
@@ -97,26 +101,27 @@ impl Applier {
         };
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
         let sent = intent::sent_sql(&self.target, announced);
-        let step = piece.statement.strip_suffix("; COMMIT");
-        // A query may take long, and need not keep the progress row locked.
-        let query = step.filter(|step| step.starts_with("SELECT"));
-        // On TiDB a new owner spares marked statements. It must be able to kill one that locks the progress row.
-        let mark =
-            if facts.is_tidb && step.is_some() { String::new() } else { format!("/* {} */ ", announced.lock_name()) };
-        let statement = match query {
-            Some(query) => format!("COMMIT;{mark}{query}"),
-            None => format!("{mark}{}", piece.statement),
+        let (step, check) = (as_row_step(&piece.statement), check_sql(facts));
+        let mark = format!("/* {} */ ", announced.lock_name());
+        let statement = match (step, piece.statement.strip_suffix("; COMMIT")) {
+            (Some(step), _) => {
+                format!("COMMIT;BEGIN;{mark}{step};{};{check};COMMIT", row_step::done_sql(&self.target, announced))
+            }
+            // On TiDB a new owner spares marked statements, but could not get the result of this one.
+            (None, Some(query)) if facts.is_tidb => format!("COMMIT;{query}"),
+            (None, Some(query)) => format!("COMMIT;{mark}{query}"),
+            (None, None) => format!("{mark}{}", piece.statement),
         };
-        let all = ["BEGIN", &fence, check_sql(facts), &sent, &statement].join(";");
+        let all = ["BEGIN", &fence, check, &sent, &statement].join(";");
         let (product, id, since) = (facts.product(), session.connection, Instant::now());
         let show = |activity| {
-            let connection = (product != Product::TiDb).then_some(id);
+            let connection = (product != Product::TiDb || step.is_some()).then_some(id);
             let statement = piece.statement.clone();
             tell(RunningDdl { statement, connection, age: since.elapsed(), is_adopted: false, activity });
         };
         show(Activity::Unknown);
         self.target.sent();
-        self.waiting.set(step.is_none() || query.is_some());
+        self.waiting.set(true);
         let results = tokio::select! {
             biased;
             results = fail_point::sent("ddl", packet::run(conn, all.into_bytes(), FOR_EVER)) => results,
@@ -124,7 +129,9 @@ impl Applier {
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
-            if let Some(answer) = crate::fence::ddl_waiting::answer(results.error) {
+            let is_at_step_end = |number| Failed::at(results.affected.len(), product, number) == Failed::StepEnd;
+            let answer = crate::fence::ddl_waiting::answer(results.error);
+            if let Some(answer) = answer.filter(|it| !it.as_ref().is_err_and(|(number, _)| is_at_step_end(*number))) {
                 self.target.left_answers.put(announced, facts.run(), answer);
                 self.target.known();
             }
@@ -143,7 +150,7 @@ impl Applier {
             None => self.unanswered(&attempt, finish, error).await,
             Some(number) => {
                 let affected = results.affected.get(Failed::FENCE).copied().unwrap_or_default();
-                match Failed::at(results.affected.len(), product) {
+                match Failed::at(results.affected.len(), product, number) {
                     Failed::Check => Executed::Open(self.fence_failed(&attempt, affected).await),
                     failed => self.refused(piece, announced, &attempt, failed, (number, error)).await,
                 }
@@ -168,7 +175,8 @@ impl Applier {
     /// The session's settings and the user lock.
     async fn prepare(&mut self, piece: &DdlPiece, announced: &Intent) -> Result<(), ApplierOutcome> {
         self.set_time_zone(&piece.settings.time_zones).await?;
-        let settings = settings_sql(&piece.settings);
+        let mut settings = settings_sql(&piece.settings);
+        settings.extend(as_row_step(&piece.statement).map(|_| row_step::WAIT_FOR_LOCKS.to_owned()));
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
             return Err(not_sent(closed()));
         };
@@ -236,7 +244,7 @@ impl Applier {
         match self.has_begun(attempt).await {
             Ok(true) => {
                 self.ahead += 1;
-                if self.job_may_succeed(announced).await {
+                if failed == Failed::StepEnd || self.job_may_succeed(announced).await {
                     self.leave(piece, announced).await;
                     return Executed::Unanswered;
                 }

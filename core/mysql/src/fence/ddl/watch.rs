@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use dm_fence::Intent;
+use dm_fence::{Intent, as_row_step};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -28,7 +28,7 @@ pub(super) async fn watch(
         let watched: Result<()> = async {
             let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
             while conn.ping().await.is_ok() {
-                if product != Product::TiDb {
+                if product != Product::TiDb || as_row_step(&sent.statement).is_some() {
                     tell(activity::of_connection(&mut conn, product, id).await);
                 } else if let Some(StatementState::Job(job)) = running_ddl::job(&mut conn, sent).await? {
                     tell(activity::of_job(&mut conn, &job, &sent.target).await);

@@ -122,6 +122,9 @@ impl Streams {
     async fn start_copy(&mut self, family: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
         let targets: Vec<TableName> = family.iter().filter_map(|table| self.core.target_of(table)).collect();
         self.long_ddls.give_up(|target| targets.contains(target)).await;
+        // A DELETE goes on without its client, and must not take the copied rows.
+        let revoked: Vec<_> = targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
+        self.control.write(&revoked).await?;
         // The rows may still say what an earlier owner has replayed.
         let replayed: Vec<TableName> =
             self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use dm_fence::{Intent, IntentState, ProgressRow, StreamId};
+use dm_fence::{Intent, IntentState, ProgressRow, StreamId, as_row_step};
 use dm_model::{
     BinlogPosition, TableName,
     error::{Chain, Report, Retry},
@@ -275,7 +275,8 @@ async fn run(
             (it.transaction, it.piece, &it.statement) == (piece.transaction, piece.piece, &piece.statement)
         };
         let found = intents.iter().find(is_it);
-        if found.is_none_or(|intent| intent.state != IntentState::Done) {
+        // A step that writes rows is done before any progress row shows it.
+        if found.is_none_or(|intent| intent.state != IntentState::Done || as_row_step(&intent.statement).is_some()) {
             let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
             shown.end(applier);
             executed?;

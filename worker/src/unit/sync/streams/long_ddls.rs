@@ -11,7 +11,6 @@ use dm_mysql::{Purpose, fence::intent};
 use dm_sync_core::{
     coordinator::{Coordinator, FIRST_EXECUTION_NUMBER, LONG_DDL},
     engine::Blocked,
-    literal::Dialect,
 };
 use tokio::{
     sync::mpsc,
@@ -117,10 +116,10 @@ impl Streams {
     }
 
     /// Rows of other shards wait in MySQL or MariaDB while a DDL locks their table, and with them all that shares their
-    /// batches. TiDB lets rows pass.
+    /// batches. TiDB lets rows pass, except those that a step of a DDL has locked.
     async fn follow_merged_tables(&mut self) -> Result<(), EarlyEnd> {
         let is_held_up = self.running.values().any(|handle| handle.waits.has_slow_batch);
-        let may_be_locked = is_held_up && self.config.merges.is_sharded && self.config.dialect != Dialect::TiDb;
+        let may_be_locked = is_held_up && self.config.merges.is_sharded;
         let is_due = self.long_ddls.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PAUSE);
         if !is_due || !may_be_locked && self.long_ddls.awaited_merged.is_empty() {
             return Ok(());
@@ -132,6 +131,9 @@ impl Streams {
         let mut tables = Vec::new();
         for (number, target, statement) in running.into_iter().filter(|_| may_be_locked) {
             let wait = self.core.shards_behind(number, statement, &target);
+            if wait.tables.is_empty() {
+                continue;
+            }
             info!(%target, "shards wait alone for a long DDL of their target");
             tables.extend(wait.tables.iter().cloned());
             self.long_ddls.awaited_merged.insert(number);
@@ -145,7 +147,9 @@ impl Streams {
         let target = &self.ownership.target;
         let look = async {
             let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-            let running = intent::running_in_task(&mut conn, target, FIRST_EXECUTION_NUMBER, LONG_DDL / 2).await;
+            let product = self.ownership.takeover.facts.product();
+            let running =
+                intent::running_in_task(&mut conn, target, product, FIRST_EXECUTION_NUMBER, LONG_DDL / 2).await;
             let _closed = conn.disconnect().await;
             running
         };

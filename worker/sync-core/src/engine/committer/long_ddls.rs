@@ -8,7 +8,7 @@ use dm_model::TableName;
 use super::{Committer, Ddl};
 use crate::{
     appliers::ApplierWork,
-    engine::{Blocked, LongDdl, reader::Part},
+    engine::{Blocked, LongDdl},
     graph::Resource,
 };
 
@@ -39,7 +39,7 @@ impl Committer {
         n_bytes_read: u64,
     ) -> Vec<LongDdl> {
         let running = appliers.iter().filter_map(|applier| self.running_ddl(*applier));
-        let all: Vec<_> = running.map(|(number, ddl, _)| (number, ddl, self.behind(number, ddl))).collect();
+        let all: Vec<_> = running.map(|(number, ddl)| (number, ddl, self.behind(number, ddl))).collect();
         // While rows are being written, their commit may end the wait as well.
         let is_stuck = matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
             && self.appliers.n_with_batches() == 0;
@@ -72,10 +72,9 @@ impl Committer {
         all.iter().map(describe).collect()
     }
 
-    /// With the piece that runs.
-    fn running_ddl(&self, applier: u16) -> Option<(SequenceNumber, &Ddl, usize)> {
-        let ApplierWork::Ddl { transaction, piece } = self.appliers.work(applier)? else { return None };
-        Some((*transaction, self.ddls.get(transaction)?, *piece as usize))
+    fn running_ddl(&self, applier: u16) -> Option<(SequenceNumber, &Ddl)> {
+        let ApplierWork::Ddl { transaction, .. } = self.appliers.work(applier)? else { return None };
+        Some((*transaction, self.ddls.get(transaction)?))
     }
 
     fn behind<'a>(&'a self, first: SequenceNumber, running: &'a Ddl) -> Behind<'a> {
@@ -107,17 +106,13 @@ impl Committer {
     }
 
     fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
-        // Such a step keeps its progress row locked, so the stream's rows cannot be closed.
-        let writes_rows = (0..self.config.limits.n_appliers)
-            .filter_map(|applier| self.running_ddl(applier))
-            .any(|(_, ddl, piece)| ddl.pieces.get(piece).is_some_and(Part::writes_rows));
         // Another stream keeps a table's place behind the DDL only if that names the table or its schema.
         let keeps_place = |table: &&TableName| match &running.schema {
             Some((_, schema)) => table.schema == *schema,
             None => !running.tables.is_empty(),
         };
         let tables: BTreeSet<&TableName> = behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_place).collect();
-        tables.into_iter().filter(|_| !writes_rows && !behind.drops_schema).cloned().collect()
+        tables.into_iter().filter(|_| !behind.drops_schema).cloned().collect()
     }
 }
 
