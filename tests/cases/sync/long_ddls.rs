@@ -376,6 +376,41 @@ on_pairs!(a_slow_rebuild_stops_only_its_table:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
+/// Each key must refer to the table that had the name `p` when the source added the key.
+async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Bench) -> Result<()> {
+    with_shards(&mut bench).await?;
+    let run = bench.begin().await?;
+    let create = |table| format!("CREATE TABLE {table} (id INT PRIMARY KEY)");
+    let key = |child| format!("ALTER TABLE {child} ADD CONSTRAINT f_{child} FOREIGN KEY (id) REFERENCES p (id)");
+    let replace = |old| format!("RENAME TABLE p TO {old}; {}", create("p"));
+    script(&bench, &["p", "b", "c", "other"].map(create).join("; ")).await?;
+    for (n, (away, first, second)) in (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))]) {
+        bench.settle(&run).await?;
+        crate::suspended::command(&run, away, TableAction::Suspend).await?;
+        script(&bench, &format!("{first}; {second}; INSERT INTO other VALUES ({n})")).await?;
+        until_rows(&bench.target, "app.other", n).await?;
+        crate::suspended::command(&run, away, TableAction::Resume).await?;
+    }
+    // The first shard is two keys ahead when the second one begins, and the parent is renamed before the lock decides.
+    let keys = |shard| {
+        format!(
+            "ALTER TABLE {shard} ADD FOREIGN KEY (v) REFERENCES p (id); ALTER TABLE {shard} ADD FOREIGN KEY (id) REFERENCES p (id)"
+        )
+    };
+    bench.settle(&run).await?;
+    script(&bench, &[keys("t_a"), keys("t_b"), replace("p3")].join("; ")).await?;
+    bench.settle(&run).await?;
+    let sql = "SELECT CONCAT(table_name, '>', referenced_table_name) FROM information_schema.referential_constraints \
+               WHERE constraint_schema = 'app' ORDER BY 1";
+    let found: Vec<String> = bench.target.root().await?.query(sql).await?;
+    ensure!(found == ["b>p1", "c>p3", "t>p3", "t>p3"], "{found:?}");
+    run.drain().await
+}
+
+on_pairs!(with_shards_a_new_key_follows_the_renames_of_its_parent:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
 mod into_tidb {
     use super::*;
 
@@ -389,5 +424,9 @@ mod into_tidb {
         )+};
     }
 
-    cases!(a_blocked_truncate_of_a_shard_stops_only_its_table, a_slow_rebuild_stops_only_its_table);
+    cases!(
+        a_blocked_truncate_of_a_shard_stops_only_its_table,
+        a_slow_rebuild_stops_only_its_table,
+        with_shards_a_new_key_follows_the_renames_of_its_parent
+    );
 }

@@ -34,7 +34,7 @@ pub use self::{
 use crate::{
     batch::Metadata,
     catalog::is_replicated,
-    engine::Config,
+    engine::{Config, Input, Status},
     family::Families,
     name_case::Spelling,
     table_stream::{TableState, TableStream},
@@ -129,6 +129,12 @@ impl Coordinator {
     /// The rows that name this stream.
     pub fn tables_of(&self, stream: StreamId) -> impl Iterator<Item = &TableStream> {
         self.rows().filter(move |row| row.stream() == Some(stream))
+    }
+
+    /// What a catch-up stream has to know besides the main stream's watermark. Only tasks with shards need it.
+    pub fn behind(&self, main: &Status) -> Option<Input> {
+        let tables = self.rows().filter_map(|row| Some((row.table.clone(), row.next_transaction()?)));
+        (self.config.merges.is_sharded && main.has_foreign_keys).then(|| Input::Behind(tables.collect()))
     }
 
     /// `None` when the table is not replicated.

@@ -147,6 +147,7 @@ impl Engine {
             Input::Returned(tables) => self.reader.take_back(tables),
             Input::Arrived { ddl, tables } => self.reader.away.arrive(&ddl, tables),
             Input::MainWatermark(reached) => self.reader.away.main_watermark = Some(reached),
+            Input::Behind(tables) => (self.reader.away.behind, self.reader.away.has_foreign_keys) = (tables, true),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
             Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),
             Input::Drain => self.drain(),

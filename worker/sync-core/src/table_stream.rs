@@ -117,6 +117,12 @@ impl TableStream {
         matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtJointDdl)
     }
 
+    /// Where a table that is away goes on, at the earliest. `None` for one that only a copy brings back.
+    pub(crate) fn next_transaction(&self) -> Option<SequenceNumber> {
+        let goes_on = !matches!(self.reason.state, TableState::SetAside(_) | TableState::Copy { .. });
+        (self.is_away() && goes_on).then_some(self.progress.since)
+    }
+
     pub fn is_to_copy(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { .. })
     }

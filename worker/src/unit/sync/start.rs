@@ -457,8 +457,8 @@ impl StartTables {
     pub(super) async fn of_source(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let mut conn = ownership.source.check_connection().await?;
         let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);
-        let children =
-            if ownership.applies_cascades() { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
+        let needs_keys = ownership.applies_cascades() || ownership.config.is_sharded();
+        let children = if needs_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
         // if the connection does not close, the server ends it
         let _ = conn.disconnect().await;
         let mut merges =

@@ -224,7 +224,7 @@ fn blocked_text(blocked: &Blocked) -> String {
                 "the last changes of {table}, because its schema is dropped next; `table copy` for it leaves them out"
             )
         }
-        Blocked::SchemaDdl(table) => format!("the main stream to execute a DDL of the schema of {table}"),
+        Blocked::SchemaDdl(table) => format!("the main stream to pass a DDL of {table} or of its schema"),
         Blocked::OtherStream => "a catch-up stream to reach the same position".to_owned(),
         Blocked::Memory => "the target: as much as memory may hold is on its way".to_owned(),
         Blocked::TooFarAhead => "the target: too many transactions are in flight".to_owned(),

@@ -11,6 +11,7 @@ mod dependencies;
 mod dropped_schema;
 mod merged;
 mod missing_schemas;
+mod parent_names;
 mod renames;
 mod rules;
 mod sharing;

@@ -55,6 +55,9 @@ pub enum Input {
     Arrived { ddl: DdlId, tables: Vec<TableName> },
     /// For a catch-up stream: how far the main stream has committed. Without it, it stops at the DDL of its tables' schemas.
     MainWatermark(Reached),
+    /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the tables that
+    /// are away, and where each goes on.
+    Behind(Vec<(TableName, SequenceNumber)>),
     /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
     MergedTarget(TableName),
     /// Time has passed. Needed at least once a second for idle progress and reports.

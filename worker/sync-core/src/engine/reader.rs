@@ -242,6 +242,7 @@ impl Reader {
         let structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
         let slice = Slice { n_rows: config.slicing.slice_rows, n_bytes: config.limits.slice_bytes };
         let intake = Intake::new(resume.low_watermark, slice);
+        let has_foreign_keys = children.iter().any(|table| config.block_allow.allows_table(table));
         let mut reader = Self {
             views: config.views.clone(),
             operators: Operators::new(config.operators.clone()),
@@ -264,7 +265,7 @@ impl Reader {
             found: PreparedTransactions::default(),
             catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
             before_copy: role.before_copy.clone(),
-            away: AwayTables::new(role),
+            away: AwayTables::new(role, has_foreign_keys),
             structures,
             numbering: Numbering::new(resume),
             undos: Vec::new(),

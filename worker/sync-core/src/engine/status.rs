@@ -23,6 +23,8 @@ pub struct Status {
     pub n_appliers_open: usize,
     pub n_appliers_busy: usize,
     pub safe_mode: bool,
+    /// The source had foreign keys when the stream began, or a DDL has added one since.
+    pub has_foreign_keys: bool,
     /// Names of XA transactions that are prepared and not decided, the first [`Status::MAX_PREPARED`] of them.
     pub prepared: Vec<String>,
     /// Why no event is being read, if so.
@@ -111,6 +113,7 @@ impl Engine {
             n_appliers_open: appliers.n_open(),
             n_appliers_busy: appliers.n_busy(),
             safe_mode: self.reader.is_in_safe_mode(),
+            has_foreign_keys: self.reader.away.has_foreign_keys,
             prepared: self.reader.prepared().names().take(Status::MAX_PREPARED).map(ToString::to_string).collect(),
             blocked_on: self.blocked_on(),
             stopping,
@@ -150,7 +153,7 @@ pub enum Blocked {
     Prepare,
     /// The next DDL drops the schema of this table, whose earlier changes another stream has to apply first.
     TableAway(TableName),
-    /// The next DDL is about the schema of this table, and the main stream has to execute it first.
+    /// The next DDL is about this table or its schema, and the main stream has to pass it first.
     SchemaDdl(TableName),
     /// The limit of `ReadUntil` is reached.
     OtherStream,

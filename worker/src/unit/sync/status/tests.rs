@@ -34,6 +34,7 @@ fn status(location: Location) -> Status {
         n_appliers_open: 1,
         n_appliers_busy: 0,
         safe_mode: false,
+        has_foreign_keys: false,
         prepared: Vec::new(),
         blocked_on: None,
         stopping: None,

@@ -70,6 +70,9 @@ impl Streams {
 
     fn begin_round(&mut self, stream: StreamId, number: u32) {
         if let Some((main, handle)) = self.running.get(&StreamId::MAIN).zip(self.running.get(&stream)) {
+            if let Some(behind) = self.core.behind(&main.status) {
+                handle.feed(behind);
+            }
             handle.feed(Input::MainWatermark(main.status.reached.clone()));
             self.rounds
                 .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });

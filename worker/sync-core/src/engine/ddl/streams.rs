@@ -39,8 +39,10 @@ pub(super) struct DdlObjects {
     /// These parents.
     parents: Vec<TableName>,
     /// The parents of new foreign keys that do not order rows. The target finds a parent by its name, so the DDL still
-    /// has to come between the right DDLs of it. None with shards, where waiting for a parent could stop a lock for ever.
+    /// has to come between the right DDLs of it. For shards, see [`parent_names`](super::parent_names).
     pub(super) loose_parents: Vec<TableName>,
+    pub(super) is_rename: bool,
+    adds_foreign_key: bool,
     pub(super) schema: Option<(StatementKind, String)>,
 }
 
@@ -58,15 +60,17 @@ impl Reader {
             named
                 .tables
                 .extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
+            named.is_rename |= self.renames_table(&piece);
             let Some(child) = piece.target().filter(|child| self.is_followed(child)) else { continue };
             let mut created = Tracker::new(true);
             created.apply(&piece);
             let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
             for key in of_create.chain(piece.added_foreign_keys()) {
                 let parent = Spelling::new(&self.config).of_table(&key.parent(&child));
+                named.adds_foreign_key = true;
                 if connects(&self.config, key) {
                     named.parents.push(parent);
-                } else if !self.config.merges.is_sharded && is_replicated(&self.config, &child) {
+                } else if is_replicated(&self.config, &child) {
                     named.loose_parents.push(parent);
                 }
             }
@@ -102,6 +106,7 @@ impl Reader {
         if !is_committed || is_result_of_other {
             self.structures.expect_result();
         }
+        self.away.has_foreign_keys |= named.adds_foreign_key;
         if !self.away.is_in_use() {
             return Ok(None);
         }
@@ -110,7 +115,9 @@ impl Reader {
             return Ok(None);
         }
         let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
-        let is_needed = |parent: &&TableName| !is_committed && self.away.owner(parent, number) != Owner::Nobody;
+        let is_needed = |parent: &&TableName| {
+            !is_committed && !self.config.merges.is_sharded && self.away.owner(parent, number) != Owner::Nobody
+        };
         let tables: Vec<TableName> =
             named.tables.iter().chain(named.loose_parents.iter().filter(is_needed)).cloned().collect();
         for table in &tables {
@@ -122,7 +129,13 @@ impl Reader {
                 Owner::Nobody => copied = Some(table.clone()),
             }
         }
-        let former = if is_committed { Vec::new() } else { self.former_tables_of_targets(&own) };
+        let mut former = if is_committed { Vec::new() } else { self.former_tables_of_targets(&own) };
+        if let Some(first) = own.first().filter(|_| !is_committed && own.len() == tables.len() && former.is_empty()) {
+            match self.table_to_wait_for(named, first) {
+                Need::Here(table) => former.extend(table),
+                Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
+            }
+        }
         let mut suspended = Vec::new();
         if own.is_empty() || (is_committed && own.len() < tables.len()) {
             // Nothing of it is left for this stream.

@@ -33,10 +33,14 @@ pub(in crate::engine) struct AwayTables {
     arrived: BTreeMap<TableName, DdlId>,
     /// In a catch-up stream: how far the main stream has committed.
     pub(in crate::engine) main_watermark: Option<Reached>,
+    /// In a catch-up stream: [`Input::Behind`](crate::engine::Input::Behind). `rows` lacks tables that have left later.
+    pub(in crate::engine) behind: Vec<(TableName, SequenceNumber)>,
+    /// The source has foreign keys, or a DDL has added one.
+    pub(in crate::engine) has_foreign_keys: bool,
 }
 
 impl AwayTables {
-    pub(super) fn new(role: StreamRole) -> Self {
+    pub(super) fn new(role: StreamRole, has_foreign_keys: bool) -> Self {
         let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
         Self {
             stream: role.stream,
@@ -46,6 +50,8 @@ impl AwayTables {
             has_other_order: false,
             arrived: BTreeMap::new(),
             main_watermark: None,
+            behind: Vec::new(),
+            has_foreign_keys,
         }
     }
 
@@ -74,6 +80,13 @@ impl AwayTables {
     /// The tables that a stream applies, or that only wait for one.
     pub(in crate::engine) fn catching_up(&self) -> impl Iterator<Item = &TableName> {
         self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
+    }
+
+    /// The tables that are away and may still execute a DDL before this transaction.
+    pub(in crate::engine) fn behind(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
+        let known = self.rows.values().filter_map(|row| Some((&row.table, row.next_transaction()?)));
+        let all = known.chain(self.behind.iter().map(|(table, next)| (table, *next)));
+        all.filter(move |(_, next)| *next <= transaction).map(|(table, _)| table)
     }
 
     /// A change of the table is left out.

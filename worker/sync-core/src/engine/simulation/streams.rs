@@ -320,10 +320,13 @@ impl World {
         }
         let main = &self.running[&MAIN].engine;
         let (last_read, watermark) = (main.last_read(), main.watermark().low_watermark);
-        let reached = main.watermark().clone();
+        let (reached, behind) = (main.watermark().clone(), self.core.behind(&main.status()));
         let stream = StreamId::CATCH_UP[self.dice.roll(2)];
         if self.core.tables_of(stream).next().is_some() {
             self.open(stream);
+            if let Some(behind) = behind {
+                self.feed(stream, behind);
+            }
             self.feed(stream, Input::MainWatermark(reached));
             self.feed(stream, Input::ReadUntil(Some(last_read)));
             if self.dice.one_in(6) {

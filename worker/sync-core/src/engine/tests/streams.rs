@@ -6,6 +6,7 @@ use super::*;
 use crate::{
     batch::StoredStructure,
     table_stream::{TableState, TableStream},
+    watermark::Reached,
 };
 
 const SHAPE: Shape = Shape::MySqlGtid;
@@ -177,5 +178,54 @@ fn a_joint_ddl_that_a_replica_has_logged_earlier_is_not_taken_for_one_before_a_c
             vec![TableStream::new(TableName::new("s", "u"), progress, TableState::Ready, UnixMillis(0))];
         let mut script = Script::new(config(SHAPE), start, CREATE);
         assert_eq!(script.run(&binlog).unwrap_err().report.code, code, "{}", script.log);
+    }
+}
+
+/// The tables that leave at the last DDL, each with the table that it waits for. `behind` is away since the start.
+fn waiting_in_sharded_task(behind: &str, ddls: &[&str]) -> Vec<String> {
+    let mut binlog = Binlog::new(SHAPE);
+    for sql in ddls {
+        binlog.statement("s", sql);
+    }
+    let mut start = start(SHAPE, &sharded());
+    let (behind, progress) = (TableName::new("s", behind), TableProgress::of_stream(&start.resume));
+    start.role.tables = vec![TableStream::new(behind, progress, TableState::Ready, UnixMillis(0))];
+    let mut script = read(sharded(), start, &binlog);
+    finish_ddls(&mut script).unwrap();
+    let text = |row: TableStream| format!("{} for {}", row.table.table, row.reason.partners.last().unwrap().table);
+    script.engine.take_committed().suspended.into_iter().map(text).collect()
+}
+
+#[test]
+fn with_shards_only_the_later_one_of_a_new_key_and_a_rename_waits() {
+    let key = |child, parent| format!("CREATE TABLE {child} (id INT, FOREIGN KEY (id) REFERENCES {parent} (id))");
+    let (rename, nothing) = ("RENAME TABLE p TO q", Vec::<String>::new());
+    assert_eq!(waiting_in_sharded_task("p", &[&key("c", "p")]), ["c for p"]);
+    assert_eq!(waiting_in_sharded_task("c", &[&key("c", "p"), rename]), ["p for c", "q for p"]);
+    assert_eq!(waiting_in_sharded_task("c", &[&key("c", "p")]), nothing, "the next shard may need the parent");
+    assert_eq!(waiting_in_sharded_task("t", &[&key("c", "t")]), nothing, "a merged table keeps its name");
+    assert_eq!(waiting_in_sharded_task("c", &[rename]), nothing, "the source has no foreign keys");
+}
+
+#[test]
+fn a_catch_up_stream_hears_of_a_parent_that_has_left_after_its_start() {
+    let mut binlog = Binlog::new(SHAPE);
+    binlog.statement("s", "CREATE TABLE c (id INT, FOREIGN KEY (id) REFERENCES p (id))");
+    let (child, parent) = (TableName::new("s", "c"), TableName::new("s", "p"));
+    for (parent_goes_on_at, waits) in [(1, true), (2, false)] {
+        let mut start = start(SHAPE, &sharded());
+        start.role.stream = dm_fence::StreamId::CATCH_UP[0];
+        start.rows.iter_mut().for_each(|row| row.stream = start.role.stream);
+        let (progress, state) = (TableProgress::of_stream(&start.resume), TableState::Applied(start.role.stream));
+        start.role.tables = vec![TableStream::new(child.clone(), progress, state, UnixMillis(0))];
+        let mut script = read(sharded(), start, &binlog);
+        script.input(Input::ReadUntil(None)).unwrap();
+        assert_eq!(script.engine.blocked_on(), Some(Blocked::SchemaDdl(child.clone())));
+        script.input(Input::Behind(vec![(parent.clone(), SequenceNumber(parent_goes_on_at))])).unwrap();
+        let main = Reached { low_watermark: SequenceNumber(1), ..script.engine.watermark().clone() };
+        script.input(Input::MainWatermark(main)).unwrap();
+        finish_ddls(&mut script).unwrap();
+        assert_eq!(suspended(&mut script) == [(child.clone(), 1)], waits, "{}", script.log);
+        assert_eq!(script.log.contains("REFERENCES"), !waits, "{}", script.log);
     }
 }
