@@ -20,6 +20,9 @@ use crate::{context::Context, error::Error, leader::fence::config_of, leader_sta
 const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; its target table is dropped, \
                             unless that is merged or a filter ignores `drop table`";
 
+const COPY_OF_SCHEMA: &str =
+    "is a schema, so its remaining DDLs are left out; its tables that are away are copied again";
+
 /// The table that an operator has named.
 struct NamedTable {
     name: TableName,
@@ -65,7 +68,8 @@ async fn carry_out(
     let (mut found, mut effects) = (Vec::new(), Vec::new());
     for id in &ids {
         if let Some(table) = find(context, &state, id, &request.table, action).await? {
-            effects.push(if table.is_gone && action == TableAction::Copy { COPY_OF_GONE } else { effect });
+            let of_gone = if table.name.table.is_empty() { COPY_OF_SCHEMA } else { COPY_OF_GONE };
+            effects.push(if table.is_gone && action == TableAction::Copy { of_gone } else { effect });
             let command = TableCommand { table: table.name, action };
             check(leading, id, &command)?;
             found.push((id, command));

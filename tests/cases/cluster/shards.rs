@@ -185,10 +185,10 @@ async fn given_up(merge: &Merge) -> Result<()> {
 
     merge.ok("table suspend merge own.new").await?;
     merge.0.at_source(&["INSERT INTO own.new VALUES (8)", "DROP DATABASE own", "UPDATE s1.alone SET v = 60"]).await?;
-    wait::until("the source to wait", SOON, || async {
-        says(&merge.ok("query-status merge -s s1").await?, &["schema is dropped next", "`table copy`"]).map(Some)
-    })
-    .await?;
+    says(&merge.away_table("s1", "own.", "Suspended").await?, &["the schema itself", "table resume merge own.new"])?;
+    merge.target_has("SELECT MAX(v) FROM m.alone", &["60".to_owned()]).await?;
+    says(&merge.ok("table copy merge own. --dry-run").await?, &["is a schema"])?;
+    merge.ok("table resume merge own.").await?;
     merge.ok("table copy merge own.new").await?;
     merge.settled("alone", "v").await?;
     merge.back("`own`").await?;

@@ -4,9 +4,10 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, Version, require_tidb, subtask::LIMIT, wait};
 use dm_worker::{
     assignment::{Operator, OperatorKind, TableAction},
-    status::AwayState,
+    status::{AwayState, AwayTable},
 };
 use mysql_async::{Conn, prelude::Queryable};
+use tokio::time::timeout;
 
 use crate::{
     fixture::{Bench, Run},
@@ -202,6 +203,75 @@ async fn ddls_that_need_a_waiting_table_wait_with_it(mut bench: Bench) -> Result
 }
 
 on_pairs!(ddls_that_need_a_waiting_table_wait_with_it:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// With one applier, a DROP DATABASE that waited in the target would stop all tables, too.
+async fn a_dropped_schema_waits_alone_with_its_tables(mut bench: Bench) -> Result<()> {
+    bench.syncer = "worker-count: 1".to_owned();
+    bench.sections =
+        "routes: {r: {schema-pattern: app, table-pattern: out, target-schema: far, target-table: out}}".to_owned();
+    bench.instance = "route-rules: [r]".to_owned();
+    let run = bench.begin().await?;
+    script(&bench, &["a", "b", "`out`"].map(|it| format!("CREATE TABLE {it} (v INT)")).join("; ")).await?;
+    script(&bench, "INSERT INTO `out` VALUES (1); CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
+    bench.settle(&run).await?;
+    let (mut reader, n_before) = (reader(&bench, "app.a").await?, n_alters(&bench.target).await?);
+    script(&bench, "ALTER TABLE a ADD w INT; INSERT INTO a VALUES (1, 2); RENAME TABLE a TO more.saved").await?;
+    script(&bench, "INSERT INTO b VALUES (3); DROP DATABASE app; INSERT INTO more.t VALUES (1)").await?;
+    until_rows(&bench.target, "more.t", 1).await?;
+    let fill = |table, n| format!("CREATE TABLE {table} (n INT); INSERT INTO {table} VALUES ({n})");
+    script(&bench, &[fill("a", 4), fill("gone", 5), "DROP DATABASE app".to_owned()].join("; ")).await?;
+    run.abort().await;
+    script(&bench, &[fill("b", 6), fill("`out`", 7), fill("new", 8)].join("; ")).await?;
+    let run = bench.begin().await?;
+    script(&bench, "ALTER TABLE more.t ADD w INT; INSERT INTO more.t VALUES (2, 2)").await?;
+    until_rows(&bench.target, "more.t", 2).await?;
+    until_waiting(&run, &["", "a", "b", "gone", "new", "out", "saved"], "ADD w INT").await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle(&run).await?;
+    until_rows(&bench.target, "far.out WHERE n = 7", 1).await?;
+    // The takeover may have sent the blocked one again.
+    ensure!(n_alters(&bench.target).await? <= n_before + 3, "a DDL was begun again");
+    script(&bench, "DROP TABLE `out`").await?;
+    bench.settle_same(&run, &["app", "more"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_dropped_schema_waits_alone_with_its_tables:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
+/// MariaDB lets the ALTER DATABASE wait for the blocked DDL, and it occupies the only applier. MySQL must not get it
+/// yet, because it would lock the whole schema.
+async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
+    bench.syncer = "worker-count: 1".to_owned();
+    let run = bench.begin().await?;
+    script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4; CREATE TABLE a (v INT); CREATE TABLE b (v INT)").await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "app.a").await?;
+    script(&bench, "ALTER TABLE a ADD w INT; ALTER DATABASE app CHARACTER SET latin1; INSERT INTO b VALUES (1)")
+        .await?;
+    script(&bench, "CREATE TABLE new (v TEXT); INSERT INTO new VALUES ('x'); INSERT INTO b VALUES (2)").await?;
+    until_waiting(&run, &["", "a", "new"], "ADD w INT").await?;
+    run.abort().await;
+    let run = bench.begin().await?;
+    let waits = |it: &AwayTable| it.table.table == "a" && it.state == AwayState::WaitingForDdl;
+    run.until("`a` waits again", |view| view.away.iter().any(waits)).await?;
+    script(&bench, "INSERT INTO b VALUES (3)").await?;
+    timeout(LIMIT, until_rows(&bench.target, "app.b", 3)).await??;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    // The main stream knows the charset that the catch-up stream has set.
+    script(&bench, "CREATE TABLE late (v TEXT)").await?;
+    let columns = "information_schema.columns WHERE table_schema = 'app' AND character_set_name = 'latin1'";
+    until_rows(&bench.target, columns, 2).await?;
+    run.drain().await
+}
+
+on_pairs!(a_schema_waits_alone_for_its_own_ddl:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

@@ -31,10 +31,6 @@ async fn until_suspended(run: &Run, table: &str, reason: &str) -> Result<()> {
     .await
 }
 
-async fn until_blocked(run: &Run, text: &str) -> Result<()> {
-    run.until(text, |view| view.blocked_on.as_ref().is_some_and(|it| it.contains(text))).await
-}
-
 pub(crate) async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
     run.command(TableName::new("app", table), action).await
 }
@@ -117,7 +113,7 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
         script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
         run.abort().await;
         run = bench.begin().await?;
-        until_blocked(&run, "schema is dropped").await?;
+        until_suspended(&run, "", "`a` is away: an operator").await?;
         command(&run, "a", workaround).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
@@ -129,8 +125,8 @@ on_pairs!(what_depends_on_a_suspended_table_waits_with_it:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The tables cannot return before the DROP DATABASE, because the main stream has committed a transaction after it.
-async fn a_drop_database_gets_more_tables_than_there_are_catch_up_streams(bench: Bench) -> Result<()> {
+/// They leave while the DROP DATABASE is blocked in the target. An operator may also leave it out, and copy its tables.
+async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     script(&bench, "CREATE TABLE a (id INT); CREATE TABLE b (id INT); CREATE TABLE c (id INT)").await?;
     script(&bench, "CREATE DATABASE kept; CREATE TABLE kept.t (id INT)").await?;
@@ -143,15 +139,23 @@ async fn a_drop_database_gets_more_tables_than_there_are_catch_up_streams(bench:
         command(&run, table, TableAction::Suspend).await?;
     }
     for table in ["a", "b", "c"] {
-        until_blocked(&run, &format!("`{table}`, because its schema is dropped")).await?;
+        until_suspended(&run, "", &format!("`{table}` is away: an operator")).await?;
         command(&run, table, TableAction::Resume).await?;
     }
     reader.query_drop("ROLLBACK").await?;
     script(&bench, "CREATE TABLE c (n INT); INSERT INTO c VALUES (2)").await?;
     bench.settle_same(&run, &["app", "kept"]).await?;
+
+    command(&run, "c", TableAction::Suspend).await?;
+    script(&bench, "DROP DATABASE app").await?;
+    script(&bench, "CREATE TABLE d (n INT); INSERT INTO d VALUES (3)").await?;
+    until_suspended(&run, "d", "`c` is away: an operator").await?;
+    command(&run, "", TableAction::Copy).await?;
+    command(&run, "c", TableAction::Resume).await?;
+    bench.settle_same(&run, &["app", "kept"]).await?;
     run.drain().await
 }
 
-on_pairs!(a_drop_database_gets_more_tables_than_there_are_catch_up_streams:
+on_pairs!(a_drop_database_waits_for_tables_that_an_operator_has_suspended:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );

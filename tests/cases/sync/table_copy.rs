@@ -112,7 +112,7 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     ] {
         command(&run, "log", Suspend).await?;
         script(source, &format!("{change}; INSERT INTO app.log VALUES (7)")).await?;
-        run.until("the main stream is there", |view| view.away.len() == 2 || view.blocked_on.is_some()).await?;
+        run.until("the main stream is there", |view| view.away.len() >= 2).await?;
         command(&run, "log", Copy).await?;
         bench.settle_same(&run, &["app"]).await?;
     }

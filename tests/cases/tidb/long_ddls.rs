@@ -7,7 +7,7 @@ use dm_tests::{
     Version, require_tidb,
     subtask::{LIMIT, Run},
 };
-use dm_worker::status::AwayState;
+use dm_worker::status::{AwayState, SyncView};
 use mysql_async::prelude::Queryable;
 
 use super::setup::{blocker, job, n_finished, nonzero, pair, shows};
@@ -56,6 +56,46 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
     pair.on_target(&[&resume]).await?;
     pair.settle_same(&run, &["app", "more"]).await?;
     assert_eq!(n_finished(&pair.target, "COLUMN big").await?, 1);
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_dropped() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    let run = pair.begin().await?;
+    pair.on_source(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY, big LONGBLOB)"]).await?;
+    pair.settle_same(&run, &["more"]).await?;
+    let mut blocker = blocker(&pair.target).await?;
+    pair.on_source(&[
+        "ALTER TABLE app.t ADD COLUMN w INT",
+        "INSERT INTO app.t VALUES (3, 3, 3)",
+        "CREATE TABLE more.saved LIKE app.t",
+        "ALTER DATABASE app COLLATE utf8mb4_bin",
+        "CREATE OR REPLACE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
+        "CREATE TABLE app.t (n INT PRIMARY KEY)",
+        "INSERT INTO app.t VALUES (4)",
+    ])
+    .await?;
+    // The status shows them only after the main stream has passed the DROP.
+    let has_left = |view: &SyncView, name: &str| {
+        view.away.iter().any(|it| it.table.table == name && it.state == AwayState::WaitingForDdl)
+    };
+    run.until("the schema waits", |view| has_left(view, "") && has_left(view, "other")).await?;
+    pair.on_source(&["INSERT INTO more.t VALUES (1, '')"]).await?;
+    nonzero(&pair.target, "SELECT COUNT(*) FROM more.t").await?;
+    run.abort().await;
+    pair.on_source(&["CREATE TABLE app.new LIKE app.t", "INSERT INTO app.new VALUES (5)"]).await?;
+    let run = pair.begin().await?;
+    run.until("the new table waits", |view| has_left(view, "new")).await?;
+    pair.on_source(&["INSERT INTO more.t VALUES (2, '')"]).await?;
+    nonzero(&pair.target, "SELECT COUNT(*) FROM more.t WHERE id = 2").await?;
+    blocker.query_drop("COMMIT").await?;
+    pair.settle_same(&run, &["app", "more"]).await?;
+    assert_eq!(
+        (n_finished(&pair.target, "COLUMN w ").await?, n_finished(&pair.target, "DROP DATABASE").await?),
+        (1, 1)
+    );
     run.drain().await
 }
 

@@ -52,8 +52,6 @@ struct Run {
     read: u8,
     /// What earlier runs have committed after `read`.
     resumed: Set,
-    /// The tables that have reached its next transaction, a DROP DATABASE, in their own streams.
-    arrived: Set,
     rows: Rows,
     pending: [Option<Work>; MAX_NUMBER + 1],
 }
@@ -120,12 +118,11 @@ impl Streams {
                     return Some(Err(format!("transaction {} is purged", low + 1)));
                 }
                 state.runs[stream] =
-                    Some(Run { read: low, resumed: above, arrived: 0, rows: state.known, pending: Default::default() });
+                    Some(Run { read: low, resumed: above, rows: state.known, pending: Default::default() });
                 state.may_suspend = false;
             }
             Action::Read(stream) => {
                 let limit = if stream == MAIN { self.scenario.log.len() as u8 } else { state.runs[MAIN]?.read };
-                require(self.waits_for(&state, stream).is_none())?;
                 self.read(state.runs[stream].as_mut().filter(|run| run.read < limit)?, stream);
             }
             Action::Commit { stream, number } => {
@@ -186,21 +183,8 @@ impl Streams {
         Some(Ok(state))
     }
 
-    /// The table because of which the stream cannot read its next transaction, a DROP DATABASE.
-    fn waits_for(&self, state: &State, stream: usize) -> Option<usize> {
-        let run = state.runs[stream]?;
-        let Entry::DropSchema(tables) = *self.scenario.log.get(usize::from(run.read))? else { return None };
-        let number = run.read + 1;
-        let (owner, is_free) = match stream {
-            MAIN => (Owner::Other, self.is(Mutant::DropsSchemaAtOnce)),
-            _ => (Owner::This, self.is(Mutant::PassesSchemaDdl) || state.progress[MAIN].low >= number),
-        };
-        require(!is_free && run.resumed & (1 << number) == 0)?;
-        members(tables & !run.arrived).find(|table| self.rules.owner(run.rows[*table], stream as u8, number) == owner)
-    }
-
     fn read(&self, run: &mut Run, stream: usize) {
-        (run.read, run.arrived) = (run.read + 1, 0);
+        run.read += 1;
         let (number, entry) = (run.read, self.entry(run.read.into()));
         let was_committed = run.resumed & (1 << number) != 0;
         run.resumed &= !up_to(number);
@@ -220,8 +204,6 @@ impl Streams {
             Entry::ShardDdl(_) => (own, own),
             Entry::JointDdl(_) if others != 0 && !self.is(Mutant::SplitsJointDdl) => (0, own),
             Entry::Rows(..) | Entry::JointDdl(_) => (own, 0),
-            Entry::DropSchema(_) if stream != MAIN => (0, 0),
-            Entry::DropSchema(tables) => (tables, 0),
         };
         for table in members(suspends) {
             let waits = applies != 0;
@@ -295,26 +277,15 @@ impl Streams {
         let (main, run) = (state.runs[MAIN]?, state.runs[stream].filter(|_| stream != MAIN)?);
         require(run.low_watermark() == run.read || self.is(Mutant::ReturnsUncommitted))?;
         state.tell(stream);
-        let halt = |run: Run, stream| Halt {
+        let halt = |run: Run| Halt {
             read: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
             resumed: if self.is(Mutant::ReturnsBeforeResumed) { 0 } else { run.resumed },
-            waits_for: self.waits_for(state, stream),
         };
-        let question = Question::Meet { stream: stream as u8, main: halt(main, MAIN), catch_up: halt(run, stream) };
+        let question = Question::Meet { stream: stream as u8, main: halt(main), catch_up: halt(run) };
         let (rows, _) = self.rules.ask(state.known, question)?;
         for table in (0..N_TABLES).filter(|table| rows[*table].is_some()) {
-            match stream_of(rows[table]) {
-                Some(MAIN) => {
-                    state.put(table, rows[table]);
-                    state.runs[MAIN].as_mut()?.rows[table] = None;
-                }
-                Some(_) => state.runs[MAIN].as_mut()?.arrived |= 1 << table,
-                None => {
-                    require(!self.is(Mutant::NeverFreesStream))?;
-                    let question = Question::Suspend { table, stream: stream as u8, committed: state.progress[stream] };
-                    state.put(table, self.rules.ask(state.known, question)?.0[table]);
-                }
-            }
+            state.put(table, rows[table]);
+            state.runs[MAIN].as_mut()?.rows[table] = None;
         }
         Some(())
     }
@@ -390,13 +361,11 @@ impl Model for Streams {
     /// The meta tables say exactly which changes are in the target.
     fn check(&self, state: &State) -> Result<(), String> {
         let committed = |it: Progress| up_to(it.low) | it.above;
-        // The main stream executes them, also for a table that is away.
-        let drops = set_of((1..=self.scenario.log.len()).filter(|it| matches!(self.entry(*it), Entry::DropSchema(_))));
         for (table, row) in state.rows.iter().enumerate() {
             let of_stream = stream_of(*row).map(|stream| state.progress[stream]);
             let all = of_stream.into_iter().chain(row.map(|row| row.progress));
             let own = all.fold(0, |set, it| set | committed(it));
-            let said = (own | (committed(state.progress[MAIN]) & drops)) & self.changes(table);
+            let said = own & self.changes(table);
             if let Some(number) = members(said ^ state.applied[table]).next() {
                 let what = if said & (1 << number) != 0 {
                     "counts as committed, but is not"

@@ -21,6 +21,7 @@ use crate::{
     graph::Resource,
     mapping::{Mapping, Spec},
     stop::Error,
+    table_stream::is_schema,
 };
 
 /// The result of the rules for a source table.
@@ -271,8 +272,19 @@ impl Catalog {
 
 /// Whether the rows of a source table go to the target.
 pub fn is_replicated(config: &Config, source: &TableName) -> bool {
-    config.block_allow.allows_table(source)
+    !is_schema(source)
+        && config.block_allow.allows_table(source)
         && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
+}
+
+/// Whether a DDL of the schema may change the target of `name`, which is a table or another schema.
+pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> bool {
+    let target = match is_schema(name) {
+        true => config.router.route_schema(&name.schema).ok(),
+        false => config.router.route_table(name, config.source.as_str()).ok().map(|routed| routed.table.schema),
+    };
+    let both = target.zip(config.router.route_schema(schema).ok());
+    name.schema == schema || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
 
 /// How rows with one structure are written to a table with another one.

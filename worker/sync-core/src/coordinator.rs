@@ -28,7 +28,6 @@ pub use self::{
     copy::{CopyStep, CopyWait},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
     long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
-    meeting::Meeting,
     refusal::{Reaction, RefusalKind, StreamFailure},
 };
 use crate::{
@@ -37,7 +36,7 @@ use crate::{
     engine::{Config, Input, Status},
     family::Families,
     name_case::Spelling,
-    table_stream::{TableState, TableStream},
+    table_stream::{TableState, TableStream, is_schema},
 };
 
 /// See the module.
@@ -232,6 +231,17 @@ impl Coordinator {
                 held.extend(bonds.of([partner]).into_iter().map(|table| (table, partner.clone())));
             }
         }
+        // A table waits for its schema, but the schema does not wait for it. Schemas may wait for each other.
+        let followers: Vec<_> = self.partners().filter(|(_, it)| is_schema(it) && self.is_away(it)).collect();
+        let mut n_before = None;
+        while n_before.replace(held.len()) != Some(held.len()) {
+            for (row, schema) in &followers {
+                let cause = held.get(*schema).or((!is_ready(schema)).then_some(*schema)).cloned();
+                if let Some(cause) = cause.filter(|_| !held.contains_key(&row.table)) {
+                    held.extend(bonds.of([&row.table]).into_iter().map(|table| (table, cause.clone())));
+                }
+            }
+        }
         held.retain(|table, _| is_ready(table));
         held
     }
@@ -239,20 +249,34 @@ impl Coordinator {
     /// The tables that have to begin in one stream.
     fn bonds(&self) -> Families {
         let by_keys = LazyCell::new(|| self.families());
+        let waits_for_schema = |row: &&TableStream| self.schema_before_copy(std::slice::from_ref(&row.table)).is_some();
+        let late_copies: BTreeSet<&TableName> =
+            self.rows().filter(|row| row.is_to_copy()).filter(waits_for_schema).map(|row| &row.table).collect();
         let binds = |(row, partner): &(&TableStream, &TableName)| match row.reason.state {
+            _ if is_schema(partner) => false,
             TableState::AtJointDdl => true,
+            // Such a copy waits for its schema, which may wait for the other table.
+            _ if !is_schema(&row.table) && (late_copies.contains(&row.table) || late_copies.contains(partner)) => false,
             // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
             TableState::SetAside(_) if by_keys.neighbours(&row.table).is_empty() => false,
             // A partner in the main stream is only missed by a DDL that names it.
             _ => self.stream_of(partner) != Some(StreamId::MAIN),
         };
-        let pairs = self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)));
-        Families::new(pairs.filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())))
+        Families::new(self.partners().filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())))
+    }
+
+    fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
+        self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
+    }
+
+    fn is_away(&self, table: &TableName) -> bool {
+        self.rows.get(table).is_some_and(TableStream::is_away)
     }
 
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
         !row.reason.is_paused
             && self.awaited_ddl(&row.table).is_none()
+            && !self.is_schema_busy(&row.table)
             && match row.reason.state {
                 TableState::Ready | TableState::AtJointDdl => true,
                 TableState::DuplicateKey(_) => self.retries.get(&row.table).is_none_or(|it| it.is_due(now)),

@@ -112,6 +112,9 @@ impl DdlScope {
             self.add(DdlSubject::SchemaCreation(schema), Access::Exclusive);
         } else if statement.kind == StatementKind::AlterDatabase && sets_charset && !has_word(statement, "ONLY") {
             self.add(DdlSubject::SchemaCreation(schema.clone()), Access::After);
+            if self.dialect.alters_schema_under_lock() {
+                self.add(DdlSubject::Schema(schema.clone()), Access::Exclusive);
+            }
             self.add(DdlSubject::SchemaDefaults(schema), Access::Exclusive);
         } else {
             self.add(DdlSubject::Schema(schema), Access::Exclusive);
@@ -162,6 +165,14 @@ impl DdlScope {
                 self.add(DdlSubject::CheckNames(schema), access);
             }
         }
+    }
+}
+
+impl Dialect {
+    /// An ALTER DATABASE waits for the running DDLs of its schema, and all rows and queries there wait behind it. So it
+    /// is not sent while such a DDL runs.
+    pub(crate) fn alters_schema_under_lock(self) -> bool {
+        self == Self::MySql
     }
 }
 

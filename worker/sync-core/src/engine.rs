@@ -31,7 +31,7 @@ pub use self::{
     look_ahead::{LookAhead, RollbackSearch},
     reader::PrepareSearch,
     status::{Blocked, Counters, Lag, Status},
-    streams::{DdlId, ReaderPause},
+    streams::ReaderPause,
 };
 use self::{
     committer::{Committer, IdleProgress},
@@ -145,8 +145,7 @@ impl Engine {
             Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
             Input::ReadUntil(limit) => self.limit = limit,
             Input::Returned(tables) => self.reader.take_back(tables),
-            Input::Arrived { ddl, tables } => self.reader.away.arrive(&ddl, tables),
-            Input::MainWatermark(reached) => self.reader.away.main_watermark = Some(reached),
+            Input::MainWatermark { reached, tables } => self.reader.away.main_has_reached(reached, tables),
             Input::Behind(tables) => (self.reader.away.behind, self.reader.away.has_foreign_keys) = (tables, true),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
             Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),

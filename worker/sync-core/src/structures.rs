@@ -25,6 +25,7 @@ use crate::{
     },
     batch::StoredStructure,
     config::Config,
+    table_stream::is_schema,
     tool_table::ToolTable,
 };
 
@@ -422,7 +423,11 @@ impl Structures {
 
     /// What is known of a table, for the stream that applies it from `from_sequence_number` on.
     pub(crate) fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredStructure {
-        let (structure, tool_table) = (self.table(table).cloned().map(Arc::new), self.tool_tables.get(table).cloned());
+        let structure = match is_schema(table) {
+            true => self.tracker.schema_defaults(&table.schema).map(SchemaDefaults::to_table),
+            false => self.table(table).cloned(),
+        };
+        let (structure, tool_table) = (structure.map(Arc::new), self.tool_tables.get(table).cloned());
         StoredStructure { table: table.clone(), from_sequence_number, structure, tool_table }
     }
 

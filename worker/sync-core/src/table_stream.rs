@@ -1,4 +1,6 @@
 //! A table that is away from the main stream: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
+//!
+//! A schema can be away, too. Its row has an empty table name, and says which stream executes its DDLs.
 
 use std::sync::Arc;
 
@@ -94,6 +96,15 @@ pub enum Owner {
     Other,
 }
 
+/// The name under which a schema moves between streams.
+pub fn schema_name(schema: &str) -> TableName {
+    TableName::new(schema, "")
+}
+
+pub fn is_schema(name: &TableName) -> bool {
+    name.table.is_empty()
+}
+
 impl TableStream {
     pub fn new(table: TableName, progress: TableProgress, state: TableState, since: UnixMillis) -> Self {
         Self {
@@ -112,15 +123,19 @@ impl TableStream {
         self.stream() != Some(StreamId::MAIN)
     }
 
+    pub fn is_schema_away(&self) -> bool {
+        is_schema(&self.table) && self.is_away()
+    }
+
     /// A stream applies it, or it only waits for one.
     pub(crate) fn is_on_its_way(&self) -> bool {
         matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtJointDdl)
     }
 
-    /// Where a table that is away goes on, at the earliest. `None` for one that only a copy brings back.
+    /// Where a table that is away goes on, at the earliest. `None` for one that only a copy brings back, and for a schema.
     pub(crate) fn next_transaction(&self) -> Option<SequenceNumber> {
         let goes_on = !matches!(self.reason.state, TableState::SetAside(_) | TableState::Copy { .. });
-        (self.is_away() && goes_on).then_some(self.progress.since)
+        (self.is_away() && goes_on && !is_schema(&self.table)).then_some(self.progress.since)
     }
 
     pub fn is_to_copy(&self) -> bool {

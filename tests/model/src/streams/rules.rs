@@ -7,8 +7,8 @@ use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, Slicing, Strea
 use dm_model::{Flavor, Location, SourceId, TableName, UnixMillis};
 use dm_sync_core::{
     batch::Metadata,
-    coordinator::{Coordinator, Meeting},
-    engine::{Config, DdlId, ReaderPause},
+    coordinator::Coordinator,
+    engine::{Config, ReaderPause},
     literal::Dialect,
     sqlgen::WriteMode,
     table_stream::{Owner, TableState, TableStream},
@@ -52,8 +52,6 @@ pub(super) struct Halt {
     pub(super) read: u8,
     /// What its earlier runs have committed.
     pub(super) resumed: Set,
-    /// The table because of which it waits at a DROP DATABASE.
-    pub(super) waits_for: Option<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -64,7 +62,7 @@ pub(super) enum Question {
         committed: Progress,
     },
     CatchUp(u8),
-    /// The answer's rows are those that return, those to suspend, or the unchanged ones that have arrived.
+    /// The answer's rows are those that return.
     Meet {
         stream: u8,
         main: Halt,
@@ -108,7 +106,7 @@ impl Rules {
             point: point(it.read),
             resumed: numbers(it.resumed),
             structures: Vec::new(),
-            waits_at: it.waits_for.map(|table| (DdlId::Number(number(it.read + 1)), name(table))),
+            waits_for_main: false,
         };
         let (changed, start) = match question {
             Question::Suspend { table, stream, committed } => {
@@ -118,13 +116,7 @@ impl Rules {
                 core.catch_up(StreamId(stream.into()), NOW).map(|it| (it.rows, it.start.number.0 as u8))?
             }
             Question::Meet { stream, main, catch_up } => {
-                let of = |tables: Vec<TableName>| before.into_iter().filter(move |row| tables.contains(&row.table));
-                let rows = match core.meet(StreamId(stream.into()), &held(main), &held(catch_up), NOW)? {
-                    Meeting::Return(rows) => rows,
-                    Meeting::Arrive { tables, .. } => of(tables).collect(),
-                    Meeting::FreeStream(tables) => of(tables).map(|row| row.with_state(TableState::Ready)).collect(),
-                };
-                (rows, 0)
+                (core.returned(StreamId(stream.into()), &held(main), &held(catch_up))?, 0)
             }
             Question::Remove(watermark) => {
                 core.forget_returned(number(watermark));

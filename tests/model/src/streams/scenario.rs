@@ -9,14 +9,13 @@ pub(super) enum Entry {
     Rows(Set, u8),
     ShardDdl(Set),
     JointDdl(Set),
-    DropSchema(Set),
 }
 
-use Entry::{DropSchema, JointDdl, Rows, ShardDdl};
+use Entry::{JointDdl, Rows, ShardDdl};
 
 impl Entry {
     pub(super) fn tables(self) -> Set {
-        let (Rows(tables, _) | ShardDdl(tables) | JointDdl(tables) | DropSchema(tables)) = self;
+        let (Rows(tables, _) | ShardDdl(tables) | JointDdl(tables)) = self;
         tables
     }
 
@@ -38,8 +37,7 @@ const A: Set = 1;
 const B: Set = 2;
 const C: Set = 4;
 
-pub const SCENARIOS: [Scenario; 10] = [
-    Scenario { name: "drop schema", log: &[Rows(A, 0), DropSchema(A), Rows(B, 0), Rows(A | B, 1)], n_faults: 1 },
+pub const SCENARIOS: [Scenario; 7] = [
     Scenario { name: "two shards", log: &[ShardDdl(A), ShardDdl(B), JointDdl(B | C), Rows(A | C, 0)], n_faults: 0 },
     Scenario { name: "joint ddl", log: &[ShardDdl(A), JointDdl(A | B), Rows(A | B, 0)], n_faults: 1 },
     Scenario { name: "shard ddl", log: &[Rows(A, 0), ShardDdl(A), Rows(A | B, 0), Rows(B, 1)], n_faults: 1 },
@@ -51,8 +49,6 @@ pub const SCENARIOS: [Scenario; 10] = [
         log: &[Rows(A | C, 0), JointDdl(A | B), JointDdl(B | C), Rows(A | C, 0)],
         n_faults: 1,
     },
-    Scenario { name: "drop and refusals", log: &[Rows(A, 0), DropSchema(A), Rows(B, 0)], n_faults: 2 },
-    Scenario { name: "drop and busy streams", log: &[DropSchema(A), ShardDdl(B), ShardDdl(C)], n_faults: 1 },
 ];
 
 /// A broken rule. docs/internals/shard-merge.md says what each one breaks.
@@ -72,13 +68,10 @@ pub enum Mutant {
     ReturnsBeforeResumed,
     RemovesRowAtOnce,
     SplitsJointDdl,
-    DropsSchemaAtOnce,
     PurgesForTablesOnly,
     PurgesForStreamsOnly,
     ClaimsMainOnly,
     UnfencedMove,
-    PassesSchemaDdl,
-    NeverFreesStream,
 }
 
 impl Mutant {
@@ -97,12 +90,9 @@ impl Mutant {
         Self::ReturnsBeforeResumed,
         Self::RemovesRowAtOnce,
         Self::SplitsJointDdl,
-        Self::DropsSchemaAtOnce,
         Self::PurgesForTablesOnly,
         Self::PurgesForStreamsOnly,
         Self::ClaimsMainOnly,
         Self::UnfencedMove,
-        Self::PassesSchemaDdl,
-        Self::NeverFreesStream,
     ];
 }

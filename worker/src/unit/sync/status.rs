@@ -219,11 +219,6 @@ fn blocked_text(blocked: &Blocked) -> String {
         Blocked::Rollbacks => {
             "the end of a large transaction in the binlog, which shows whether it is rolled back".to_owned()
         }
-        Blocked::TableAway(table) => {
-            format!(
-                "the last changes of {table}, because its schema is dropped next; `table copy` for it leaves them out"
-            )
-        }
         Blocked::SchemaDdl(table) => format!("the main stream to pass a DDL of {table} or of its schema"),
         Blocked::OtherStream => "a catch-up stream to reach the same position".to_owned(),
         Blocked::Memory => "the target: as much as memory may hold is on its way".to_owned(),

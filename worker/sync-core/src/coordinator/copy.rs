@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_ddl::table::Table;
-use dm_fence::{ReadPoint, SequenceNumber, TableProgress};
+use dm_fence::{ReadPoint, TableProgress};
 use dm_model::{
     Pauses, TableName, UnixMillis,
     error::{Report, Retry},
@@ -14,10 +14,11 @@ use dm_shard::{Announcement, Member, MemberState, Verdict};
 
 use super::Coordinator;
 use crate::{
+    catalog::is_reached_by_schema,
     engine::Reached,
     family::Families,
     table_copy::{CopyOrder, DueTable, Error, TargetKind, give_up_binlog, parents},
-    table_stream::{TableState, TableStream, TargetRows},
+    table_stream::{TableState, TableStream, TargetRows, is_schema},
 };
 
 /// After so many failures other shards no longer wait for the table. After so many refusals of rows it needs an operator.
@@ -133,36 +134,69 @@ impl Coordinator {
         self.revision += u64::from(self.copies.remove(table).is_some());
     }
 
-    /// `awaited`: the table for which the main stream waits at a DROP DATABASE. `running`: the family that is being copied.
-    pub fn copy_step(
-        &self,
-        awaited: Option<&TableName>,
-        running: Option<&[TableName]>,
-        now: UnixMillis,
-    ) -> Option<CopyStep> {
-        if let Some(table) = awaited.filter(|it| self.rows.get(it).is_some_and(TableStream::can_give_up_copy)) {
+    /// `running`: the family that is being copied.
+    pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
+        let can_give_up = |table: &TableName| self.rows.get(table).is_some_and(TableStream::can_give_up_copy);
+        if let Some((_, table)) = self.awaited_by_schemas().find(|(_, table)| can_give_up(table)) {
             return Some(CopyStep::GiveUp(table.clone()));
+        }
+        // To copy a schema means to leave out its DDLs. Then none of its tables that are away can go on.
+        if let Some(schema) = self.rows().find(|row| is_schema(&row.table) && row.is_to_copy()).map(|row| &row.table) {
+            let is_left = |row: &&TableStream| {
+                (row.is_away() && !row.is_to_copy() && self.target_of(&row.table).is_some())
+                    && is_reached_by_schema(&self.config, &schema.schema, &row.table)
+            };
+            let left: Vec<TableName> = self.rows().filter(is_left).map(|row| row.table.clone()).collect();
+            return Some(if left.is_empty() { CopyStep::GiveUp(schema.clone()) } else { CopyStep::Mark(left) });
         }
         let family = running.is_none().then(|| self.due_family(now))??;
         if let Some(table) = family.iter().find(|table| self.target_of(table).is_none()) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
-        let others: Vec<TableName> =
+        let mut others: Vec<TableName> =
             family.iter().filter(|it| !self.rows.get(it).is_some_and(TableStream::is_to_copy)).cloned().collect();
-        if others.is_empty() {
+        if self.schema_before_copy(&family).is_some() {
+            others.retain(|table| self.is_before_its_drop(table));
+        } else if others.is_empty() {
             return Some(CopyStep::Start(family));
         }
-        // One of them may be on its way back for the DROP DATABASE.
-        awaited.is_none().then_some(CopyStep::Mark(others))
+        (!others.is_empty()).then_some(CopyStep::Mark(others))
     }
 
-    /// The row with which the table goes on where the main stream is: that drops its schema next, or the task has left
-    /// the table out. `None` if its copy has come too far meanwhile.
-    pub fn without_copy(&self, table: &TableName, main: &Reached, last_read: SequenceNumber) -> Option<TableStream> {
+    /// The schema that has to return before one of these tables is copied. Its DROP DATABASE would take the copy along.
+    pub fn schema_before_copy(&self, tables: &[TableName]) -> Option<&TableName> {
+        let mut schemas = self.rows().filter(|row| row.is_schema_away()).map(|row| &row.table);
+        schemas.find(|it| tables.iter().any(|table| is_reached_by_schema(&self.config, &it.schema, table)))
+    }
+
+    /// The schemas that stand before their DROP DATABASE, each with a table that was behind.
+    fn awaited_by_schemas(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
+        self.partners().filter(|(row, partner)| is_schema(&row.table) && !row.is_to_copy() && !is_schema(partner))
+    }
+
+    /// Its schema waits for it, and it has older changes. After a mark for a copy, it leaves them out.
+    fn is_before_its_drop(&self, table: &TableName) -> bool {
+        let Some(row) = self.rows.get(table) else { return false };
+        self.awaited_by_schemas().any(|(schema, it)| it == table && row.progress.since < schema.progress.since)
+    }
+
+    /// The row with which the table goes on: at the DROP DATABASE of its schema, or else where the main stream is.
+    /// `None` if its copy has come too far meanwhile.
+    pub fn without_copy(&self, table: &TableName, main: &Reached) -> Option<TableStream> {
         let row = self.rows.get(table).filter(|row| row.can_give_up_copy() || self.target_of(table).is_none())?;
-        let start =
-            ReadPoint { number: main.low_watermark, location: main.location.clone(), source_uuid: String::new() };
-        let progress = TableProgress { since: last_read.next(), gtids: None, ..TableProgress::at(start) };
+        let progress = match self.awaited_by_schemas().find(|(_, it)| *it == table) {
+            Some((TableStream { progress, .. }, _)) => TableProgress {
+                since: progress.since,
+                has_several_orders: progress.has_several_orders,
+                ..TableProgress::at(progress.start.clone())
+            },
+            None if self.target_of(table).is_none() => {
+                let (number, location) = (main.low_watermark, main.location.clone());
+                let start = ReadPoint { number, location, source_uuid: String::new() };
+                TableProgress { since: number.next().max(row.progress.since), gtids: None, ..TableProgress::at(start) }
+            }
+            None => return None,
+        };
         Some(TableStream::new(table.clone(), progress, TableState::Ready, row.reason.since))
     }
 
@@ -170,8 +204,9 @@ impl Coordinator {
     fn due_family(&self, now: UnixMillis) -> Option<Vec<TableName>> {
         let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
         let rows = self.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
-        let due = rows.filter(|row| self.copies.get(&row.table).is_none_or(is_due));
-        Some(self.copy_family(&due.min_by_key(|row| self.copies.get(&row.table).map(|it| it.wait.1))?.table))
+        let due = rows.map(|row| &row.table).filter(|table| self.copies.get(table).is_none_or(is_due));
+        let waits = |table| self.schema_before_copy(std::slice::from_ref(table)).is_some();
+        Some(self.copy_family(due.min_by_key(|table| (waits(table), self.copies.get(table).map(|it| it.wait.1)))?))
     }
 
     /// A table that waits for this one at a DDL could never pass it after the copy, so it is copied, too.
@@ -181,7 +216,7 @@ impl Coordinator {
             .rows()
             .filter(binds)
             .flat_map(|row| row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone())));
-        let partners = Families::new(pairs.filter(|(_, partner)| self.stream_of(partner).is_none()));
+        let partners = Families::new(pairs.filter(|(_, it)| self.stream_of(it).is_none() && !is_schema(it)));
         let (by_keys, mut family) = (self.families(), BTreeSet::from([table.clone()]));
         loop {
             let more = by_keys.of(&partners.of(&family));
@@ -195,7 +230,8 @@ impl Coordinator {
     /// All tables of the family must be in the state `Copy`.
     pub fn copy_order(&self, family: &[TableName]) -> Result<CopyOrder, Report> {
         let known =
-            self.structures.keys().chain(self.rows.keys()).filter(|it| !self.is_tool_table(it)).cloned().collect();
+            self.structures.keys().chain(self.rows.keys()).filter(|it| !self.is_tool_table(it) && !is_schema(it));
+        let known = known.cloned().collect();
         let mut order = CopyOrder { tables: Vec::new(), known, n_failures: 0, n_refusals: 0 };
         for row in family.iter().filter_map(|table| self.rows.get(table)) {
             if row.reason.is_paused {

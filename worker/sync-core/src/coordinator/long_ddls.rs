@@ -10,7 +10,7 @@ use dm_fence::{SequenceNumber, StreamId};
 use dm_model::TableName;
 
 use super::Coordinator;
-use crate::{engine::LongDdl, family::Families};
+use crate::{catalog::is_reached_by_schema, engine::LongDdl, family::Families, table_stream::is_schema};
 
 /// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
 pub const LONG_DDL: Duration = Duration::from_secs(5);
@@ -31,8 +31,6 @@ pub struct DdlWait {
     pub number: SequenceNumber,
     pub statement: String,
     pub tables: Vec<TableName>,
-    /// The tables get a stream at once, because the main stream may need them to reach the DDL.
-    pub is_of_schema: bool,
 }
 
 impl Coordinator {
@@ -47,7 +45,6 @@ impl Coordinator {
             number: ddl.number,
             statement: ddl.statement.clone(),
             tables: self.tied(&ddl.tables),
-            is_of_schema: ddl.is_of_schema,
         };
         ddls.iter().filter(must_leave).map(wait).collect()
     }
@@ -56,14 +53,11 @@ impl Coordinator {
     pub fn shards_behind(&self, number: SequenceNumber, statement: String, target: &TableName) -> DdlWait {
         let shards = self.existing().map(|(table, _)| table).filter(|it| self.target_of(it).as_ref() == Some(target));
         let tables = self.family(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
-        DdlWait { number, statement, tables, is_of_schema: false }
+        DdlWait { number, statement, tables }
     }
 
     /// The tables get no stream before [`ddl_ended`](Self::ddl_ended). Twice: the tables of both calls wait.
     pub fn wait_for_ddl(&mut self, wait: DdlWait) {
-        if wait.is_of_schema {
-            return;
-        }
         let (_, tables) = self.ddl_waits.entry(wait.number).or_insert_with(|| (wait.statement, BTreeSet::new()));
         tables.extend(wait.tables);
     }
@@ -75,11 +69,30 @@ impl Coordinator {
 
     /// The statement for whose end the table waits.
     pub fn awaited_ddl(&self, table: &TableName) -> Option<&str> {
-        self.ddl_waits.values().find(|(_, tables)| tables.contains(table)).map(|(statement, _)| statement.as_str())
+        let is_for = |tables: &BTreeSet<TableName>| {
+            tables.contains(table) || (is_schema(table) && tables.iter().any(|it| self.would_lock(table, it)))
+        };
+        self.ddl_waits.values().find(|(_, tables)| is_for(tables)).map(|(statement, _)| statement.as_str())
+    }
+
+    /// A catch-up stream may be following a long DDL in this schema, which it has adopted.
+    pub(super) fn is_schema_busy(&self, schema: &TableName) -> bool {
+        let mut applied = StreamId::CATCH_UP.into_iter().flat_map(|stream| self.tables_of(stream));
+        is_schema(schema) && applied.any(|row| self.would_lock(schema, &row.table))
+    }
+
+    /// Whether a DDL of the schema would lock out its other tables while one of this table runs.
+    fn would_lock(&self, schema: &TableName, table: &TableName) -> bool {
+        self.config.dialect.alters_schema_under_lock()
+            && !is_schema(table)
+            && is_reached_by_schema(&self.config, &schema.schema, table)
     }
 
     /// Any foreign key counts here: the target may refuse a DDL of the parent that passes one of its child.
     fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
-        Families::by_keys(&self.config, self.existing(), |_| true).of(tables).into_iter().collect()
+        let mut tied = Families::by_keys(&self.config, self.existing(), |_| true).of(tables);
+        let schemas = self.rows().filter(|row| row.is_schema_away()).map(|row| &row.table);
+        tied.extend(schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned());
+        tied.into_iter().collect()
     }
 }

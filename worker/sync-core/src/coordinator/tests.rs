@@ -13,6 +13,7 @@ use crate::{
         Error, LongDdl, Reached,
         testbed::{Shape, config, structure},
     },
+    literal::Dialect,
     table_stream::TargetRows,
 };
 
@@ -123,11 +124,10 @@ fn a_row_of_a_shard_is_tried_again() {
 #[test]
 fn a_family_is_copied_when_all_its_tables_are_marked() {
     let (mut core, family) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
-    assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
-    assert_eq!(core.copy_step(Some(&name("parent")), None, NOW), None);
+    assert_eq!(core.copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
     core.committed(Metadata { structures: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
-    assert_eq!(core.copy_step(None, Some(&[name("a")]), NOW), None);
-    assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::Start(family)));
+    assert_eq!(core.copy_step(Some(&[name("a")]), NOW), None);
+    assert_eq!(core.copy_step(None, NOW), Some(CopyStep::Start(family)));
 }
 
 #[test]
@@ -138,20 +138,45 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
     {
         let mut copied = row("m1", TO_COPY, &[]);
         copied.reason.rows = rows;
-        let core = coordinator(vec![copied]);
-        let step = core.copy_step(Some(&table), Some(std::slice::from_ref(&table)), NOW);
+        let mut schema = row("", TableState::Ready, &["m1"]);
+        schema.progress = TableProgress::at(ReadPoint { number: SequenceNumber(3), ..ReadPoint::default() });
+        let core = coordinator(vec![copied, schema]);
+        let step = core.copy_step(Some(std::slice::from_ref(&table)), NOW);
         assert_eq!(step, is_given_up.then(|| CopyStep::GiveUp(table.clone())));
-        let next = core.without_copy(&table, &main, SequenceNumber(7));
+        let next = core.without_copy(&table, &main);
         let place = next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
-        assert_eq!(place, is_given_up.then_some((TableState::Ready, 5, 8)));
+        assert_eq!(place, is_given_up.then_some((TableState::Ready, 3, 4)));
     }
+}
+
+#[test]
+fn no_table_is_copied_into_a_schema_that_is_away() {
+    let step = |rows| coordinator(rows).copy_step(None, NOW);
+    let (new, other) = (row("new", TO_COPY, &[""]), TableName::new("other", "t"));
+    assert_eq!(step(vec![row("", TableState::Ready, &[]), new.clone()]), None);
+    let beside = TableStream { table: other.clone(), ..row("t", TO_COPY, &[]) };
+    assert_eq!(step(vec![row("", refused(), &[]), new.clone(), beside]), Some(CopyStep::Start(vec![other])));
+    // An operator gives up the DDLs of the schema.
+    let (schema, old) = (row("", TO_COPY, &[]), row("old", refused(), &[]));
+    assert_eq!(step(vec![schema.clone(), new.clone(), old]), Some(CopyStep::Mark(vec![name("old")])));
+    assert_eq!(step(vec![schema, new]), Some(CopyStep::GiveUp(name(""))));
+}
+
+#[test]
+fn tables_wait_for_their_schema_and_it_waits_only_for_those_that_it_drops() {
+    let (new, like) = (row("new", TableState::Ready, &["", "like"]), row("like", TableState::Ready, &[]));
+    let schema = |partners| row("", TableState::Ready, partners);
+    assert_eq!(held_back(vec![schema(&["a"]), row("a", refused(), &[]), new.clone(), like]), "<a like<a new<a");
+    assert_eq!(held_back(vec![schema(&[]), new, row("like", refused(), &[])]), "new<like");
+    let old = row("a", TableState::Ready, &[]);
+    assert_eq!(held_back(vec![schema(&["a"]), old, row("copied", TO_COPY, &["a"])]), "");
 }
 
 #[test]
 fn a_copy_is_given_up_for_a_table_that_the_task_leaves_out() {
     let table = TableName::new("mysql", "t");
     let core = coordinator(vec![TableStream { table: table.clone(), ..row("t", TO_COPY, &[]) }]);
-    assert_eq!(core.copy_step(None, None, NOW), Some(CopyStep::GiveUp(table)));
+    assert_eq!(core.copy_step(None, NOW), Some(CopyStep::GiveUp(table)));
 }
 
 /// Who waits for whom, as `table<partner`.
@@ -190,7 +215,7 @@ fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl(
 
 fn long_ddl(table: &str, holds_back_others: bool) -> [LongDdl; 1] {
     let (number, statement, tables) = (SequenceNumber(7), "ALTER".to_owned(), vec![name(table)]);
-    [LongDdl { number, statement, tables, is_of_schema: false, stops_reading: false, holds_back_others }]
+    [LongDdl { number, statement, tables, stops_reading: false, holds_back_others }]
 }
 
 #[test]
@@ -221,6 +246,21 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     assert_eq!((next(&core).as_str(), core.awaited_ddl(&name("child"))), ("other", Some("ALTER")));
     core.ddl_ended(SequenceNumber(7));
     assert_eq!(next(&core), "child other parent");
+}
+
+#[test]
+fn in_mysql_a_schema_gets_no_stream_while_a_ddl_may_run_in_it() {
+    let [first, second] = StreamId::CATCH_UP;
+    for (dialect, waits) in [(Dialect::MySql, true), (Dialect::MariaDb, false)] {
+        let mut core = coordinator(vec![row("", TableState::Ready, &[]), row("a", TableState::Applied(first), &[])]);
+        Arc::make_mut(&mut core.config).dialect = dialect;
+        assert_eq!(core.catch_up(second, NOW).is_none(), waits);
+        let wait = core.leaving(first, &long_ddl("a", false), false).remove(0);
+        assert_eq!(wait.tables.contains(&name("")), waits);
+        core.wait_for_ddl(DdlWait { tables: vec![name("a")], ..wait });
+        core.committed(Metadata { structures: Vec::new(), suspended: vec![row("a", TableState::Ready, &[])] });
+        assert_eq!(core.catch_up(second, NOW).is_none(), waits);
+    }
 }
 
 #[test]

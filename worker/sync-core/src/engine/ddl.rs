@@ -14,6 +14,7 @@ mod missing_schemas;
 mod parent_names;
 mod renames;
 mod rules;
+mod schema_owner;
 mod sharing;
 mod streams;
 mod translation;
@@ -37,6 +38,7 @@ use crate::{
     batch::{Metadata, StoredStructure},
     graph::Access,
     structures::Runs,
+    table_stream::schema_name,
 };
 
 impl Reader {
@@ -83,7 +85,10 @@ impl Reader {
             return Ok(Flow::Wait(blocked));
         }
         let mut decision = self.decide(event)?;
-        let leaving = match self.leaving_tables(named, &mut decision)? {
+        if let Some(flow) = self.leave_schema_to_other_stream(named, &mut decision, event, src_ts)? {
+            return Ok(flow);
+        }
+        let leaving = match self.leaving_tables(named, &decision)? {
             Need::Here(leaving) => leaving,
             Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
         };
@@ -120,7 +125,7 @@ impl Reader {
             schema: named.schema.clone(),
             n_bytes_read: self.counters.n_bytes,
             pieces: decision.parts,
-            tables: named.tables.clone(),
+            tables: named.tables.iter().cloned().chain(named.schema.iter().map(|(_, it)| schema_name(it))).collect(),
             warnings: decision.warnings,
             origin_sql: event.text.sql.clone(),
             session: translation::session(event),

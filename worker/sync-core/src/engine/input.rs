@@ -4,13 +4,14 @@ use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
 
-use super::{DdlId, Reached};
+use super::Reached;
 use crate::{
     as_of::LaterStatement,
     batch::{BatchId, StoredStructure},
     binlog_operator::Operator,
     savepoints::Rollback,
     sharing::TargetObject,
+    table_stream::TableStream,
     xa::{PreparedTransactions, UnknownCommit},
 };
 
@@ -51,10 +52,9 @@ pub enum Input {
     ReadUntil(Option<SequenceNumber>),
     /// These tables are back in the main stream, with these structures. Only valid while reading is held.
     Returned(Vec<StoredStructure>),
-    /// For the main stream: these tables' changes before this DROP DATABASE are committed. Late and repeated ones have no effect.
-    Arrived { ddl: DdlId, tables: Vec<TableName> },
-    /// For a catch-up stream: how far the main stream has committed. Without it, it stops at the DDL of its tables' schemas.
-    MainWatermark(Reached),
+    /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` as of then or later.
+    /// Without it, it stops at the DDL of its tables' schemas.
+    MainWatermark { reached: Reached, tables: Vec<TableStream> },
     /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the tables that
     /// are away, and where each goes on.
     Behind(Vec<(TableName, SequenceNumber)>),

@@ -9,11 +9,9 @@ pub struct LongDdl {
     pub number: SequenceNumber,
     /// As the source has logged it. A long one is cut.
     pub statement: String,
-    /// Its tables, and those of later DDLs that depend on it. Without them, the stream can go on. Empty if nothing can
+    /// Its tables or its schema, and those of later DDLs that depend on it. Without them, the stream can go on. Empty if nothing can
     /// leave the stream now.
     pub tables: Vec<TableName>,
-    /// It is about a schema, so it stays in the main stream.
-    pub is_of_schema: bool,
     /// No event is read before it ends.
     pub stops_reading: bool,
     /// Other tables wait for it now, or would wait for a long time if its tables left later.

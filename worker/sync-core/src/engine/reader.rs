@@ -118,7 +118,7 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
-    /// The source tables that it names.
+    /// The source tables that it names, or its schema.
     pub(super) tables: Vec<TableName>,
     /// What the rows of these tables use.
     pub(super) table_resources: Vec<Resource>,
@@ -478,8 +478,7 @@ impl Reader {
             Blocked::Archived => self.from_archive.is_some(),
             Blocked::Rollbacks => !self.waits_for_rollbacks(),
             Blocked::Prepare => !matches!(self.lookup, Lookup::Asked(_)),
-            Blocked::TableAway(table) => !self.is_behind_ddl(table),
-            Blocked::SchemaDdl(_) => self.has_main_executed_ddl(),
+            Blocked::SchemaDdl(_) => self.has_main_passed_ddl(),
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
         }
     }

@@ -151,8 +151,6 @@ pub enum Blocked {
     Rollbacks,
     /// The answer to `FindPrepare`.
     Prepare,
-    /// The next DDL drops the schema of this table, whose earlier changes another stream has to apply first.
-    TableAway(TableName),
     /// The next DDL is about this table or its schema, and the main stream has to pass it first.
     SchemaDdl(TableName),
     /// The limit of `ReadUntil` is reached.

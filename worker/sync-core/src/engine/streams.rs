@@ -1,7 +1,6 @@
 //! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
 
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
-use dm_model::{TableName, gtid::Gtid};
 
 use super::{Blocked, Ending, Engine, LongDdl};
 use crate::batch::{Metadata, StoredStructure};
@@ -14,15 +13,8 @@ pub struct ReaderPause {
     pub resumed: CommittedAbove,
     /// The tables of a catch-up stream, as of `point`.
     pub structures: Vec<StoredStructure>,
-    /// Its next statement is the DDL of a schema, at which it waits for another stream because of this table.
-    pub waits_at: Option<(DdlId, TableName)>,
-}
-
-/// Names a DDL in the same way in all streams. After a failover of the source, they may give it different numbers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DdlId {
-    Gtid(Gtid),
-    Number(SequenceNumber),
+    /// Its next statement is the DDL of a schema, and it needs a newer [`Input::MainWatermark`](super::Input::MainWatermark).
+    pub waits_for_main: bool,
 }
 
 impl Engine {
@@ -34,15 +26,15 @@ impl Engine {
     /// `Some` when the limit of `ReadUntil` is reached, or another stream has to act before that. A catch-up stream has
     /// also committed all that it has read.
     pub fn held(&mut self) -> Option<ReaderPause> {
-        let waits_at = self.reader.waits_at_schema_ddl();
-        let is_held = (self.is_at_limit() || (self.limit.is_some() && waits_at.is_some()))
+        let waits_for_main = matches!(self.reader.blocked_on(), Some(Blocked::SchemaDdl(_)));
+        let is_held = (self.is_at_limit() || waits_for_main)
             && self.ending == Ending::Running
             && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
         is_held.then(|| ReaderPause {
             point: self.reader.read_point(),
             resumed: self.reader.numbering.committed().committed_above,
             structures: self.reader.own_structures(),
-            waits_at,
+            waits_for_main,
         })
     }
 
@@ -60,7 +52,6 @@ impl Engine {
 
     pub(super) fn is_at_limit(&self) -> bool {
         self.limit.is_some_and(|limit| self.last_read() >= limit || self.reader.has_reached_snapshot())
-            && (self.reader.is_between_transactions()
-                || matches!(self.reader.blocked_on(), Some(Blocked::TableAway(_))))
+            && self.reader.is_between_transactions()
     }
 }

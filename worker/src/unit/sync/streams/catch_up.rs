@@ -8,10 +8,7 @@ use std::time::Duration;
 use dm_fence::{ReadPoint, SequenceNumber, StreamId};
 use dm_mysql::fence::{SqlWrite, prepared_xa, stream, table_stream};
 use dm_runtime::clock;
-use dm_sync_core::{
-    coordinator::Meeting,
-    engine::{Blocked, Input, ReaderPause, StreamRole},
-};
+use dm_sync_core::engine::{Input, ReaderPause, StreamRole};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -70,10 +67,6 @@ impl Streams {
 
     fn begin_round(&mut self, stream: StreamId, number: u32) {
         if let Some((main, handle)) = self.running.get(&StreamId::MAIN).zip(self.running.get(&stream)) {
-            if let Some(behind) = self.core.behind(&main.status) {
-                handle.feed(behind);
-            }
-            handle.feed(Input::MainWatermark(main.status.reached.clone()));
             self.rounds
                 .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });
         }
@@ -85,11 +78,17 @@ impl Streams {
         let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
         let is_near = round.since.elapsed() <= hold;
         let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        if let Some(handle) = self.running.get(&stream).filter(|_| held.waits_for_main) {
+            if let Some(behind) = self.core.behind(&main.status) {
+                handle.feed(behind);
+            }
+            let (reached, tables) = (main.status.reached.clone(), self.core.rows().cloned().collect());
+            handle.feed(Input::MainWatermark { reached, tables });
+        }
         // After a restart the main stream may be behind.
-        let can_meet = main.last_read() >= held.point.number && held.waits_at.is_none();
-        let is_awaited = matches!(main.status.blocked_on, Some(Blocked::TableAway(_)));
-        if (is_near && can_meet) || is_awaited {
-            self.meet(stream, hold, held.point.number).await?;
+        let can_meet = main.last_read() >= held.point.number && !held.waits_for_main;
+        if is_near && can_meet {
+            self.meet(stream, hold).await?;
             self.feed_main(Input::ReadUntil(None));
         }
         if self.core.tables_of(stream).next().is_some() {
@@ -99,27 +98,21 @@ impl Streams {
     }
 
     /// Leaves the main stream held, whether the tables have returned or not.
-    async fn meet(&mut self, stream: StreamId, hold: Duration, last_read: SequenceNumber) -> Result<(), EarlyEnd> {
-        // The stream may have suspended tables, before the meeting and on its way there.
-        self.note_all();
-        let (running, core) = (&self.running, &self.core);
+    async fn meet(&mut self, stream: StreamId, hold: Duration) -> Result<(), EarlyEnd> {
+        let running = &self.running;
         let meeting = async {
             let main = running.get(&StreamId::MAIN)?.read_until(SequenceNumber(0)).await.ok()?;
-            let catch_up = running.get(&stream)?.read_until(core.meeting_point(stream, &main, last_read)).await.ok()?;
+            let catch_up = running.get(&stream)?.read_until(main.point.number).await.ok()?;
             Some((main, catch_up))
         };
         let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
+        // The stream may have suspended tables on its way.
         self.note_all();
-        match self.core.meet(stream, &main, &catch_up, clock::wall()) {
-            Some(Meeting::Return(rows)) => {
-                let n_tables = rows.len();
-                self.commit(rows, Vec::new()).await?;
-                self.feed_main(Input::Returned(catch_up.structures));
-                info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
-            }
-            Some(Meeting::Arrive { ddl, tables }) => self.feed_main(Input::Arrived { ddl, tables }),
-            Some(Meeting::FreeStream(tables)) => Box::pin(self.suspend(&tables, Vec::new(), |_| {})).await?,
-            None => {}
+        if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
+            let n_tables = rows.len();
+            self.commit(rows, Vec::new()).await?;
+            self.feed_main(Input::Returned(catch_up.structures));
+            info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
         }
         Ok(())
     }

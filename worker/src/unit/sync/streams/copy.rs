@@ -14,7 +14,7 @@ use dm_runtime::clock;
 use dm_sync_core::{
     batch::Metadata,
     coordinator::{CopyStep, CopyWait},
-    engine::{Blocked, Config},
+    engine::Config,
     table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
 };
@@ -103,11 +103,7 @@ impl Streams {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
-        let awaited = match self.running.get(&StreamId::MAIN).and_then(|main| main.status.blocked_on.as_ref()) {
-            Some(Blocked::TableAway(table)) => Some(table),
-            Some(_) | None => None,
-        };
-        match self.core.copy_step(awaited, self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
+        match self.core.copy_step(self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
             Some(CopyStep::Start(family)) => match self.core.copy_order(&family) {
@@ -218,7 +214,7 @@ impl Streams {
     async fn give_up_copy(&mut self, table: &TableName) -> Result<(), EarlyEnd> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
         let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
-        let Some(row) = self.core.without_copy(table, &main.status.reached, main.last_read()) else { return Ok(()) };
+        let Some(row) = self.core.without_copy(table, &main.status.reached) else { return Ok(()) };
         warn!(%table, "the table is not copied: its schema is dropped, or it has left the task");
         self.commit(vec![row], Vec::new()).await
     }

@@ -9,8 +9,8 @@ use dm_model::{
 };
 use dm_runtime::clock;
 use dm_sync_core::{
-    engine::{Blocked, Status},
-    table_stream::{TableState, TableStream},
+    engine::Status,
+    table_stream::{TableState, TableStream, is_schema},
 };
 use tokio::time::timeout;
 use tracing::warn;
@@ -74,7 +74,7 @@ impl Streams {
         let mut running_ddls = self.lock.texts();
         running_ddls.extend(self.running.values().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
-        let awaited_ddl = self.explain_standstill(&status, &main.waits);
+        let awaited_ddl = Self::explain_standstill(&main.waits);
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
@@ -91,13 +91,7 @@ impl Streams {
     }
 
     /// The long DDL for which the main stream waits.
-    fn explain_standstill(&self, status: &Status, waits: &TargetWaits) -> Option<String> {
-        if let Some(Blocked::TableAway(table)) = &status.blocked_on {
-            let statement = self.core.awaited_ddl(table)?;
-            return Some(format!(
-                "a DDL in the target ({statement}); all tables stand still, because the schema of {table} is dropped next"
-            ));
-        }
+    fn explain_standstill(waits: &TargetWaits) -> Option<String> {
         let ddl = waits.long_ddls.iter().find(|ddl| ddl.stops_reading)?;
         let next = match ddl.tables.first() {
             Some(table) => format!("the other tables go on without {table} in a moment"),
@@ -107,7 +101,12 @@ impl Streams {
     }
 
     fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
+        let schema = || self.core.schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table);
+        let held_by = held_by.or_else(|| row.is_to_copy().then(schema)?);
         let (state, mut reason, command) = held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
+        if is_schema(&row.table) {
+            reason.insert_str(0, "this is the schema itself, with its DROP, CREATE or ALTER DATABASE: ");
+        }
         let position = self.place(row).1.position.clone();
         let needs_log = !row.is_to_copy() && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
         match source.files.iter().position(|file| file.name == position.file) {

@@ -8,6 +8,7 @@ use dm_fence::{ProgressRow, ReadPoint, Resume, SequenceNumber, StreamId, TablePr
 use dm_model::error::Retry;
 use dm_mysql::fence::stream;
 use dm_sync_core::{
+    catalog::is_reached_by_schema,
     chunk::timeline::SnapshotPosition,
     coordinator::RefusalKind,
     engine::{BeforeCopy, Config, Start, StreamRole},
@@ -25,7 +26,15 @@ use crate::unit::{
 
 impl CopyJob {
     pub(super) async fn main_watermark(&self) -> Result<ReadPoint, EarlyEnd> {
-        let rows = stream::rows(&mut self.connect().await?, &self.ownership.target, StreamId::MAIN).await?;
+        let (mut conn, target) = (self.connect().await?, &self.ownership.target);
+        let rows = stream::rows(&mut conn, target, StreamId::MAIN).await?;
+        // The main stream may just have left a DROP DATABASE to another stream.
+        for schema in structures::load_tables(&mut conn, target).await?.iter().filter(|row| row.is_schema_away()) {
+            let schema = &schema.table.schema;
+            if self.order.tables.iter().any(|it| is_reached_by_schema(&self.config, schema, &it.row.table)) {
+                return Err(not_now(format!("a DDL of the schema `{schema}` has to run first")));
+            }
+        }
         Ok(TableProgress::of_stream(&self.resume(&rows, StreamId::MAIN)?).start)
     }
 

@@ -22,8 +22,6 @@ struct Behind<'a> {
     has_rows: bool,
     /// Some have nothing to do with these tables.
     has_strangers: bool,
-    /// The main stream cannot pass a DROP DATABASE without the schema's tables.
-    drops_schema: bool,
 }
 
 impl Committer {
@@ -39,7 +37,7 @@ impl Committer {
         n_bytes_read: u64,
     ) -> Vec<LongDdl> {
         let running = appliers.iter().filter_map(|applier| self.running_ddl(*applier));
-        let all: Vec<_> = running.map(|(number, ddl)| (number, ddl, self.behind(number, ddl))).collect();
+        let all: Vec<_> = running.map(|(number, ddl)| (number, ddl, self.behind(number))).collect();
         // While rows are being written, their commit may end the wait as well.
         let is_stuck = matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
             && self.appliers.n_with_batches() == 0;
@@ -61,7 +59,6 @@ impl Committer {
                 number: *number,
                 statement: shortened(&ddl.origin_sql),
                 tables: self.leaving(ddl, behind),
-                is_of_schema: ddl.schema.is_some(),
                 stops_reading,
                 holds_back_others: stops_reading
                     || behind.has_strangers
@@ -77,7 +74,7 @@ impl Committer {
         Some((*transaction, self.ddls.get(transaction)?))
     }
 
-    fn behind<'a>(&'a self, first: SequenceNumber, running: &'a Ddl) -> Behind<'a> {
+    fn behind(&self, first: SequenceNumber) -> Behind<'_> {
         let mut behind = Behind::default();
         // Edges point forward, so a transaction comes after all that lead to it.
         let (mut waiting, mut dependent) = (BTreeSet::from([first]), BTreeSet::<SequenceNumber>::new());
@@ -90,7 +87,6 @@ impl Committer {
                 behind.has_strangers |= !self.graph.uses_any(number, &behind.resources);
                 continue;
             };
-            behind.drops_schema |= number != first && ddl.drops_schema();
             let is_dependent = dependent.contains(&number) && !ddl.scope.is_guessed() && ddl.schema.is_none();
             if number == first || is_dependent || ddl.tables.iter().any(|table| tables.contains(table)) {
                 behind.ddls.push(ddl);
@@ -98,8 +94,7 @@ impl Committer {
                 tables.extend(&ddl.tables);
                 dependent.extend(successors.iter().filter(|_| !ddl.scope.is_guessed()));
             } else {
-                // It would also wait for the DDL of a schema if tables left.
-                behind.has_strangers |= running.schema.is_none();
+                behind.has_strangers = true;
             }
         }
         behind
@@ -107,12 +102,9 @@ impl Committer {
 
     fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
         // Another stream keeps a table's place behind the DDL only if that names the table or its schema.
-        let keeps_place = |table: &&TableName| match &running.schema {
-            Some((_, schema)) => table.schema == *schema,
-            None => !running.tables.is_empty(),
-        };
+        let keeps_place = |_: &&TableName| !running.tables.is_empty();
         let tables: BTreeSet<&TableName> = behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_place).collect();
-        tables.into_iter().filter(|_| !behind.drops_schema).cloned().collect()
+        tables.into_iter().cloned().collect()
     }
 }
 

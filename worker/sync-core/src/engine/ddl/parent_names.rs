@@ -36,7 +36,7 @@ impl Reader {
             return Need::Here(None);
         }
         // Then the main stream has no earlier DDL left, and has told which tables are behind.
-        if self.away.stream() != StreamId::MAIN && !self.has_main_executed_ddl() {
+        if self.away.stream() != StreamId::MAIN && !self.has_main_passed_ddl() {
             return Need::Wait(Blocked::SchemaDdl(own.clone()));
         }
         // This stream does not know the DDLs that other tables have still to execute.

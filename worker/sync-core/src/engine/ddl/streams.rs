@@ -1,8 +1,7 @@
 //! Which stream executes a DDL, and which tables leave their stream at it.
 //!
 //! A DDL of several tables is never split. A stream that has only some of them suspends these, and all go on together.
-//! Every stream follows the DDL of schemas, and only the main stream executes it. A table of the schema passes it
-//! only after that.
+//! A DDL in a schema that is behind waits for that schema in the same way.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +14,7 @@ use dm_model::{TableName, UnixMillis};
 use dm_rules::online_ddl::TableKind;
 
 use super::{
-    Blocked, DdlEvent, Flow, Need, Part, Reader, RunError, Work,
+    Blocked, DdlEvent, Flow, Need, Reader, RunError, Work,
     decision::{Decision, ShardChange},
     translation,
 };
@@ -27,7 +26,7 @@ use crate::{
     family::connects,
     graph::Access,
     name_case::Spelling,
-    table_stream::{Owner, ShardDdl, TableState, TableStream},
+    table_stream::{Owner, ShardDdl, TableState, TableStream, is_schema},
     transaction::Transaction,
 };
 
@@ -56,7 +55,8 @@ impl Reader {
     pub(super) fn named_tables(&self, event: &DdlEvent<'_>) -> DdlObjects {
         let mut named = DdlObjects::default();
         for piece in pieces(event) {
-            named.schema = piece.database().map(|schema| (piece.kind(), schema.to_owned()));
+            // CREATE OR REPLACE DATABASE counts as its first piece, the DROP.
+            named.schema = named.schema.or_else(|| Some((piece.kind(), piece.database()?.to_owned())));
             named
                 .tables
                 .extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
@@ -86,7 +86,7 @@ impl Reader {
         named
     }
 
-    fn is_followed(&self, table: &TableName) -> bool {
+    pub(super) fn is_followed(&self, table: &TableName) -> bool {
         let rules = &self.config.block_allow;
         let is_tool = self.config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
         rules.allows_table(table) || (is_tool && rules.allows_schema(&table.schema))
@@ -129,7 +129,11 @@ impl Reader {
                 Owner::Nobody => copied = Some(table.clone()),
             }
         }
-        let mut former = if is_committed { Vec::new() } else { self.former_tables_of_targets(&own) };
+        let mut former = Vec::new();
+        if !is_committed {
+            former = [self.former_tables_of_targets(&own), self.schemas_behind(&own)].concat();
+            former.iter().for_each(|table| self.away.pass(table));
+        }
         if let Some(first) = own.first().filter(|_| !is_committed && own.len() == tables.len() && former.is_empty()) {
             match self.table_to_wait_for(named, first) {
                 Need::Here(table) => former.extend(table),
@@ -193,24 +197,15 @@ impl Reader {
         }
     }
 
-    /// The tables that are suspended after this DDL. Takes out of the decision what another stream executes.
+    /// The tables that are suspended after this DDL.
     pub(super) fn leaving_tables(
         &mut self,
         named: &DdlObjects,
-        decision: &mut Decision,
+        decision: &Decision,
     ) -> Result<Need<BTreeSet<TableName>>, RunError> {
         let number = self.intake.current();
         if self.numbering.was_committed(number) {
             return Ok(Need::Here(BTreeSet::new()));
-        }
-        if let Some((kind, schema)) = &named.schema {
-            if let Some(blocked) = self.wait_at_schema_ddl(*kind, schema, &decision.parts) {
-                return Ok(Need::Wait(blocked));
-            }
-            if self.away.stream() != StreamId::MAIN {
-                decision.parts.clear();
-                decision.left_out.clear();
-            }
         }
         let mut tables: Vec<TableName> = decision.shards.keys().cloned().collect();
         let Some(first) = tables.first() else { return Ok(Need::Here(BTreeSet::new())) };
@@ -221,24 +216,6 @@ impl Reader {
             tables.extend(named.parents.iter().cloned());
         }
         self.family(&tables)
-    }
-
-    /// The streams meet at the DDL of a schema, so that it takes effect between the right changes of its tables.
-    fn wait_at_schema_ddl(&self, kind: StatementKind, schema: &str, parts: &[Part]) -> Option<Blocked> {
-        let mut tables = self.away.tables().filter(|table| table.schema == schema);
-        if self.away.stream() != StreamId::MAIN {
-            let own = tables.find(|table| self.away.applies(table, self.intake.current()))?;
-            return (!self.has_main_executed_ddl()).then(|| Blocked::SchemaDdl(own.clone()));
-        }
-        // A target that other tables share stays.
-        let is_dropped = |table: &TableName| {
-            let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return false };
-            kind == StatementKind::DropDatabase
-                && parts
-                    .iter()
-                    .any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
-        };
-        tables.find(|table| self.is_behind_ddl(table) && is_dropped(table)).cloned().map(Blocked::TableAway)
     }
 
     /// The shards wait for the lock, and the other tables for them.
@@ -272,6 +249,10 @@ impl Reader {
         uses.extend(self.away.uses());
         // Otherwise another stream could work on the table before an earlier DDL of its schema has run.
         for row in &metadata.suspended {
+            if is_schema(&row.table) {
+                let target = self.config.router.route_schema(&row.table.schema);
+                uses.extend(target.map(|target| (self.catalog.schema_resource(&target), Access::Exclusive)));
+            }
             let Some(TableName { schema, .. }) = self.target_name(&row.table) else { continue };
             uses.insert((self.catalog.schema_resource(&schema), Access::Shared));
             for subject in [DdlSubject::SchemaCreation, DdlSubject::SchemaDefaults] {

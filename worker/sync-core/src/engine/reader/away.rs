@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis, gtid::Gtid};
 
-use super::{Blocked, Error, Reader, RunError};
+use super::{Error, Reader, RunError};
 use crate::{
     batch::StoredStructure,
+    catalog::is_reached_by_schema,
     config::StreamRole,
-    engine::{DdlId, Reached},
+    engine::Reached,
     graph::{Access, Resource},
-    table_stream::{Owner, TableState, TableStream},
+    table_stream::{Owner, TableState, TableStream, is_schema},
 };
 
 /// The rows of `dm_table_stream` as of the transaction that is being read.
@@ -29,10 +30,8 @@ pub(in crate::engine) struct AwayTables {
     waits_for: BTreeSet<Resource>,
     /// A row's numbers were counted in the log of another server.
     has_other_order: bool,
-    /// In the main stream: the DROP DATABASE that a table has last reached in its own stream.
-    arrived: BTreeMap<TableName, DdlId>,
     /// In a catch-up stream: how far the main stream has committed.
-    pub(in crate::engine) main_watermark: Option<Reached>,
+    main_watermark: Option<Reached>,
     /// In a catch-up stream: [`Input::Behind`](crate::engine::Input::Behind). `rows` lacks tables that have left later.
     pub(in crate::engine) behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
@@ -48,7 +47,6 @@ impl AwayTables {
             unsaved: BTreeMap::new(),
             waits_for: BTreeSet::new(),
             has_other_order: false,
-            arrived: BTreeMap::new(),
             main_watermark: None,
             behind: Vec::new(),
             has_foreign_keys,
@@ -112,8 +110,12 @@ impl AwayTables {
         self.unsaved.remove(table);
     }
 
-    pub(in crate::engine) fn arrive(&mut self, ddl: &DdlId, tables: Vec<TableName>) {
-        self.arrived.extend(tables.into_iter().map(|table| (table, ddl.clone())));
+    /// Takes the rows of other streams' tables. The coordinator may not have heard yet of this stream's suspensions.
+    pub(in crate::engine) fn main_has_reached(&mut self, reached: Reached, mut rows: Vec<TableStream>) {
+        let is_own = |row: &TableStream| row.stream() == Some(self.stream);
+        rows.retain(|row| !is_own(row) && !self.rows.get(&row.table).is_some_and(is_own));
+        self.rows.extend(rows.into_iter().map(|row| (row.table.clone(), row)));
+        self.main_watermark = Some(reached);
     }
 
     pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
@@ -141,30 +143,31 @@ impl Reader {
         ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
     }
 
-    fn ddl_id(&self) -> DdlId {
-        self.stream.place().gtid.cloned().map_or(DdlId::Number(self.intake.current()), DdlId::Gtid)
-    }
-
-    /// Whether another stream may still apply changes of the table that are older than the DDL being read.
+    /// Whether the table is away in another stream or in none, and has not passed the DDL being read.
     pub(in crate::engine) fn is_behind_ddl(&self, table: &TableName) -> bool {
-        self.away.owner(table, self.intake.current()) == Owner::Other
-            && self.away.arrived.get(table) != Some(&self.ddl_id())
+        let is_elsewhere = |row: &&TableStream| row.is_away() && row.stream() != Some(self.away.stream);
+        let row = self.away.rows.get(table).filter(is_elsewhere);
+        row.is_some_and(|row| !row.progress.contains(self.intake.current()) || self.check_passed(table).is_err())
     }
 
-    /// Whether the main stream has committed the DDL being read.
-    pub(in crate::engine) fn has_main_executed_ddl(&self) -> bool {
+    /// The schemas that are behind, and whose earlier DDLs have to come before a DDL of these tables or schemas.
+    pub(in crate::engine) fn schemas_behind(&self, names: &[TableName]) -> Vec<TableName> {
+        // A schema is not dropped or altered in the target while it holds a table of another one.
+        let reaches = |schema: &TableName, name: &TableName| {
+            name.schema == schema.schema
+                || (self.structures.table(name).is_none() && is_reached_by_schema(&self.config, &schema.schema, name))
+        };
+        let behind = self.away.tables().filter(|it| is_schema(it) && self.is_behind_ddl(it));
+        behind.filter(|schema| names.iter().any(|name| reaches(schema, name))).cloned().collect()
+    }
+
+    /// Whether the main stream has committed the DDL being read, or has left it to another stream.
+    pub(in crate::engine) fn has_main_passed_ddl(&self) -> bool {
         let Some(main) = &self.away.main_watermark else { return false };
         match main.location.gtid.as_ref().zip(self.stream.place().gtid) {
             Some((gtids, gtid)) if self.away.has_other_order => gtids.contains(gtid),
             Some(_) | None => main.low_watermark >= self.intake.current(),
         }
-    }
-
-    /// See [`ReaderPause::waits_at`](crate::engine::ReaderPause::waits_at).
-    pub(in crate::engine) fn waits_at_schema_ddl(&self) -> Option<(DdlId, TableName)> {
-        let blocked = self.blocked_on().filter(|blocked| !self.is_over(blocked))?;
-        let (Blocked::TableAway(table) | Blocked::SchemaDdl(table)) = blocked else { return None };
-        Some((self.ddl_id(), table.clone()))
     }
 
     /// What orders the transactions of a source table.
@@ -273,7 +276,6 @@ impl Reader {
         let mut targets = BTreeSet::new();
         for entry in tables {
             self.away.rows.remove(&entry.table);
-            self.away.arrived.remove(&entry.table);
             self.catalog.source_changed(&entry.table);
             targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
             if entry.structure.is_none() {

@@ -2,6 +2,7 @@
 //!
 //! This module plays the worker's shell and an operator. Commits and their answers come in any order, streams are ended
 //! and refused, DDLs take long, the worker dies, and the source fails over. Only after a failover may a run end with a refusal.
+//! In some seeds, no long DDL of one schema ends before the other schema has all its changes.
 //! The steps of a seed that fails are printed.
 
 mod source;
@@ -22,17 +23,18 @@ use dm_shard::{LockAnswer, Verdict};
 use proptest::prelude::ProptestConfig;
 
 use self::{
-    source::{SHAPE, Source, TABLES, name},
+    source::{SHAPE, Source, TABLES, Variant, name},
     target::{N_APPLIERS, Target},
 };
 use super::Dice;
 use crate::{
     batch::Metadata,
-    coordinator::{Coordinator, Meeting},
+    coordinator::Coordinator,
     engine::{
         Blocked, Command, Config, Engine, Error, Input, ReaderPause, RunError, Start, StreamRole,
         testbed::{config, start},
     },
+    literal::Dialect,
     table_stream::{TableState, TableStream},
 };
 
@@ -64,7 +66,7 @@ fn every_change_arrives_once_whichever_stream_has_its_table() {
         "joint DDL",
         "archive",
         "return",
-        "arrival",
+        "DDL of a schema that is away",
         "failover",
         "other order",
         "long DDL",
@@ -108,16 +110,27 @@ impl World {
             target_table: "m".into(),
             ..route::Rule::default()
         };
-        config.router = route::Router::compile(&[shards], CaseSensitivity::Sensitive).unwrap();
+        let moved = route::Rule {
+            schema_pattern: "d".into(),
+            table_pattern: "e".into(),
+            target_schema: "o".into(),
+            target_table: "e".into(),
+            ..route::Rule::default()
+        };
+        let (has_long_ddls, blocks_d) = (seed % 4 == 2 || seed.is_multiple_of(8), seed.is_multiple_of(8));
+        let variant = Variant { joins_schemas: !blocks_d, moves_late_table: dice.one_in(2) };
+        let routes = if variant.moves_late_table { vec![shards, moved] } else { vec![shards] };
+        config.router = route::Router::compile(&routes, CaseSensitivity::Sensitive).unwrap();
+        config.dialect = [Dialect::MySql, Dialect::MariaDb][dice.roll(2)];
         config.merges.is_sharded = true;
         config.merges.targets.insert(TableName::new("s", "m"));
         (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, 1 + dice.roll(4));
         config.slicing.slice_rows = [1, 2, 1000, 1000][dice.roll(4)];
-        let has_long_ddls = seed % 4 == 2;
         if has_long_ddls && dice.one_in(2) {
             config.limits.memory_bytes = 500;
         }
-        let (config, source, mut target) = (Arc::new(config), Source::random(&mut dice), Target::new());
+        let (config, source, mut target) = (Arc::new(config), Source::random(&mut dice, variant), Target::new());
+        target.blocks_d = blocks_d;
         target.long_ddl_period = if has_long_ddls { 1 + dice.roll(3) as u64 } else { 0 };
         target.reset(MAIN, &TableProgress::of_stream(&start(SHAPE, &config).resume).start, config.slicing);
         Self {
@@ -311,7 +324,10 @@ impl World {
         self.open(MAIN);
         if let Some(stream) = self.meeting {
             if let Some((main, catch_up)) = self.held(stream) {
-                self.meet(stream, &main, catch_up)?;
+                if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
+                    self.commit("return", rows);
+                    self.feed(MAIN, Input::Returned(catch_up.structures));
+                }
                 self.end_meeting();
             } else if self.dice.one_in(10) {
                 self.end_meeting();
@@ -327,7 +343,7 @@ impl World {
             if let Some(behind) = behind {
                 self.feed(stream, behind);
             }
-            self.feed(stream, Input::MainWatermark(reached));
+            self.feed(stream, Input::MainWatermark { reached, tables: self.core.rows().cloned().collect() });
             self.feed(stream, Input::ReadUntil(Some(last_read)));
             if self.dice.one_in(6) {
                 self.meeting = Some(stream);
@@ -364,6 +380,8 @@ impl World {
         };
         let ddls = run.engine.long_ddls(&Vec::from_iter(run.commands.iter().filter_map(applier)));
         let is_awaited = self.running.values().any(|it| matches!(it.engine.blocked_on(), Some(Blocked::SchemaDdl(_))));
+        // Otherwise a transaction of both schemas could wait in memory.
+        let is_awaited = is_awaited || self.target.blocks_d;
         for wait in self.core.leaving(stream, &ddls, is_awaited) {
             let mut closed = BTreeMap::new();
             while let Some(stream) =
@@ -385,29 +403,8 @@ impl World {
     /// `None` while one of the two streams is still on its way.
     fn held(&mut self, stream: StreamId) -> Option<(ReaderPause, ReaderPause)> {
         let main = self.running.get_mut(&MAIN)?.engine.held()?;
-        let limit = self.core.meeting_point(stream, &main, self.running.get(&stream)?.engine.last_read());
-        self.feed(stream, Input::ReadUntil(Some(limit)));
+        self.feed(stream, Input::ReadUntil(Some(main.point.number)));
         Some((main, self.running.get_mut(&stream)?.engine.held()?))
-    }
-
-    fn meet(&mut self, stream: StreamId, main: &ReaderPause, catch_up: ReaderPause) -> Result<(), String> {
-        match self.core.meet(stream, main, &catch_up, self.now) {
-            Some(Meeting::Return(rows)) => {
-                self.commit("return", rows);
-                self.feed(MAIN, Input::Returned(catch_up.structures));
-            }
-            Some(Meeting::Arrive { ddl, tables }) => {
-                self.trace.push(("arrival", format!("{stream} {ddl:?}")));
-                self.feed(MAIN, Input::Arrived { ddl, tables });
-            }
-            Some(Meeting::FreeStream(tables)) => {
-                self.close(stream)?;
-                let rows = self.core.suspended(&tables, &[(stream, self.target.resume(stream))].into(), self.now);
-                self.commit("freed stream", rows);
-            }
-            None => {}
-        }
-        Ok(())
     }
 
     fn end_meeting(&mut self) {
@@ -451,7 +448,11 @@ fn traced(stream: StreamId, command: &Command) -> Option<(&'static str, String)>
                 format!("{stream} {numbers:?} {}", describe(&batch.suspended)),
             ))
         }
-        Command::Ddl(ddl) => Some(("DDL", format!("{stream} [{}] {}", ddl.transaction, ddl.sql))),
+        Command::Ddl(ddl) => {
+            let is_away = stream != MAIN && !ddl.target_schemas.is_empty();
+            let kind = if is_away { "DDL of a schema that is away" } else { "DDL" };
+            Some((kind, format!("{stream} [{}] {}", ddl.transaction, ddl.sql)))
+        }
         Command::ReadArchived { number, .. } => Some(("archive", format!("{stream} [{number}]"))),
         _ => None,
     }

@@ -71,7 +71,7 @@ fn what_does_not_depend_on_a_long_ddl_passes_it() {
         &[LONG, "DROP TABLE IF EXISTS never", "ALTER TABLE w ADD UNIQUE (v)"],
         &[LONG, "CREATE DATABASE d", create, "+d.x"],
         &[LONG, "CREATE DATABASE IF NOT EXISTS s", "+u", "TRUNCATE u"],
-        &[LONG, "ALTER DATABASE s CHARACTER SET latin1", "+u", "TRUNCATE u"],
+        &[LONG, "ALTER DATABASE s CHARACTER SET latin1", "+u"],
         &[LONG, "DROP DATABASE d", "CREATE DATABASE d", create],
         &[LONG, "RENAME TABLE u TO x, w TO u", "+u"],
         &[LONG, "RENAME TABLE t TO x", "ALTER TABLE u RENAME TO y"],
@@ -114,6 +114,12 @@ fn what_depends_on_a_long_ddl_waits_for_it() {
 }
 
 #[test]
+fn only_mysql_gets_no_alter_database_beside_a_ddl_of_its_schema() {
+    let steps = [LONG, "ALTER DATABASE s CHARACTER SET latin1"];
+    assert_eq!(DIALECTS.map(|dialect| last_step_is_committed(of(dialect), &steps)), [true, false, true]);
+}
+
+#[test]
 fn rows_pass_only_an_index_that_refuses_none_and_only_on_tidb() {
     for (sql, passes) in [
         ("ALTER TABLE t ADD INDEX (v), ADD KEY k (v, id), ALGORITHM=INPLACE", true),
@@ -146,8 +152,8 @@ fn tables_leave_with_a_long_ddl_when_others_wait_for_it() {
         assert_eq!(roomy(&[LONG, "RENAME TABLE t TO x, u TO t", "+t", "+x"]), "t u x");
         assert_eq!(roomy(&["DROP TABLE child", "ALTER TABLE parent MODIFY id BIGINT"]), "child parent");
         assert_eq!(roomy(&["DROP TABLE unknown", "TRUNCATE u"]), "unknown!");
-        assert_eq!(roomy(&[LONG, "+t+u", "+u", "DROP DATABASE s"]), "!");
-        assert_eq!(roomy(&["DROP DATABASE d", "CREATE DATABASE d", "CREATE TABLE d.x LIKE u"]), "x");
+        assert_eq!(roomy(&[LONG, "+t+u", "+u", "DROP DATABASE s"]), "t!");
+        assert_eq!(roomy(&["DROP DATABASE d", "CREATE DATABASE d", "CREATE TABLE d.x LIKE u"]), " x u");
 
         let mut small = of(dialect);
         small.limits.memory_bytes = 1_000;

@@ -183,12 +183,11 @@ fn a_table_that_is_away_is_dropped_only_after_its_last_changes() {
     let (config, mut start) = restarted(&[route("s", "t", ("o", "t"))], &[], &[]);
     start.role.tables =
         vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
-    let mut script = read((config, start), &["DROP DATABASE s"]);
-    assert_eq!(script.engine.status().blocked_on, Some(Blocked::TableAway(t())));
-    assert!(executed(&script).is_empty());
-    let (ddl, _) = script.engine.reader.waits_at_schema_ddl().unwrap();
-    script.input(Input::Arrived { ddl, tables: vec![t()] }).unwrap();
-    assert_eq!(executed(&script), ["DROP TABLE IF EXISTS o.t", "DROP DATABASE IF EXISTS s"]);
+    let statements = ["DROP DATABASE s", "CREATE DATABASE s", "CREATE TABLE s.n (id INT)", "DROP DATABASE IF EXISTS d"];
+    let script = read((config, start), &statements);
+    assert_eq!(script.engine.status().blocked_on, None);
+    assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS d"]);
+    assert_eq!(Vec::from_iter(script.engine.reader.away.tables().map(|it| it.table.as_str())), ["", "n", "t"]);
 }
 
 #[test]

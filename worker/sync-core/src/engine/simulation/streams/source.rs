@@ -1,4 +1,4 @@
-//! A random history of five tables. Every change gives a row its next version; a DDL counts as a change of all its rows.
+//! A random history of six tables. Every change gives a row its next version; a DDL counts as a change of all its rows.
 
 use dm_binlog::EventType;
 use dm_model::{Flavor, GtidSet, Location, TableName};
@@ -7,8 +7,15 @@ use super::Dice;
 use crate::engine::testbed::{Binlog, Shape};
 
 pub(super) const SHAPE: Shape = Shape::MySqlGtid;
-/// Two shards of `s.m`, two tables that swap their names, and one in a schema that is dropped.
-pub(super) const TABLES: [(&str, &str); 5] = [("s", "m0"), ("s", "m1"), ("s", "a"), ("s", "b"), ("d", "c")];
+/// Two shards of `s.m`, two tables that swap their names, and two in a schema that is dropped. The last one stands for
+/// that schema: only its DDLs change it.
+pub(super) const TABLES: [(&str, &str); 7] =
+    [("s", "m0"), ("s", "m1"), ("s", "a"), ("s", "b"), ("d", "c"), ("d", "e"), ("d", "")];
+/// The tables before this one are in `s`.
+pub(super) const FIRST_OF_D: usize = 4;
+/// The tables before this one exist at the start. It is only created with its schema, and not each time.
+pub(super) const LATE_TABLE: usize = 5;
+const SCHEMA: usize = 6;
 /// Table `t` has the ids `2t` and `2t + 1`.
 pub(super) const N_ROWS: usize = 2 * TABLES.len();
 pub(super) const MAX_COLUMNS: usize = 6;
@@ -44,6 +51,14 @@ struct Transaction {
     tables: Vec<usize>,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Variant {
+    /// A DDL may name tables of both schemas.
+    pub(super) joins_schemas: bool,
+    /// A route leads the late table out of `d`. Then only its own DROP changes its target.
+    pub(super) moves_late_table: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Source {
     log: Vec<Transaction>,
@@ -53,11 +68,11 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn random(dice: &mut Dice) -> Self {
-        let mut source = Self::default();
+    pub(super) fn random(dice: &mut Dice, Variant { joins_schemas, moves_late_table }: Variant) -> Self {
+        let (mut source, mut n_tables) = (Self::default(), LATE_TABLE);
         for number in 0..24 {
-            let table = dice.roll(TABLES.len());
-            match dice.roll(16) {
+            let table = dice.roll(n_tables);
+            match dice.roll(18) {
                 0..=3 if 2 + source.n_added_columns[table] < MAX_COLUMNS => {
                     // The statement of a shard is found again by its number of columns.
                     let number = if table < 2 { 0 } else { number };
@@ -68,13 +83,26 @@ impl Source {
                     source.ddl(format!("RENAME TABLE a TO x{number}, b TO a, x{number} TO b"), &[2, 3], &[]);
                     source.n_added_columns.swap(2, 3);
                 }
-                5 => {
-                    let like = 2 + dice.roll(2);
-                    source.ddl(format!("DROP DATABASE d /* {number} */"), &[4], &[]);
-                    source.ddl(format!("CREATE DATABASE d /* {number} */"), &[4], &[]);
-                    source.ddl(format!("CREATE TABLE d.c LIKE {} /* {number} */", name(like)), &[4], &[like]);
-                    source.n_added_columns[4] = source.n_added_columns[like];
+                5 | 16 => {
+                    let all = [FIRST_OF_D, SCHEMA, LATE_TABLE];
+                    let created = &all[..3 - usize::from(moves_late_table)];
+                    let dropped = if n_tables > LATE_TABLE { &all } else { created };
+                    if dice.one_in(4) {
+                        source.ddl(format!("CREATE OR REPLACE DATABASE d /* {number} */"), dropped, &[]);
+                    } else {
+                        source.ddl(format!("DROP DATABASE d /* {number} */"), dropped, &[]);
+                        source.ddl(format!("CREATE DATABASE d /* {number} */"), created, &[]);
+                    }
+                    n_tables = LATE_TABLE + dice.roll(2);
+                    for table in FIRST_OF_D..n_tables {
+                        let like = (joins_schemas && dice.one_in(2)).then(|| 2 + dice.roll(2));
+                        let body = like.map_or("(id INT PRIMARY KEY, v INT)".into(), |it| format!("LIKE {}", name(it)));
+                        let sql = format!("CREATE TABLE {} {body} /* {number} */", name(table));
+                        source.ddl(sql, &[table], &[like.as_slice(), &[SCHEMA]].concat());
+                        source.n_added_columns[table] = like.map_or(0, |like| source.n_added_columns[like]);
+                    }
                 }
+                17 => source.ddl(format!("ALTER DATABASE d CHARACTER SET latin1 /* {number} */"), &[SCHEMA], &[]),
                 6 | 7 => {
                     let xid = source.log.len() + 1;
                     source.push(Kind::Prepare, &[2 * table], &[]);
@@ -82,7 +110,7 @@ impl Source {
                     source.push(Kind::Statement(format!("XA COMMIT X'{xid:02x}',X'',1")), &[], &[table]);
                 }
                 _ => {
-                    let ids: Vec<usize> = (0..=dice.roll(4)).map(|_| dice.roll(N_ROWS)).collect();
+                    let ids: Vec<usize> = (0..=dice.roll(4)).map(|_| dice.roll(2 * n_tables)).collect();
                     source.push(Kind::Rows, &ids, &[]);
                 }
             }

@@ -6,7 +6,7 @@ use dm_ddl::table::Table;
 use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
 
-use super::source::{MAX_COLUMNS, N_ROWS, Source, TABLES, add_column, name};
+use super::source::{FIRST_OF_D, LATE_TABLE, MAX_COLUMNS, N_ROWS, Source, add_column, name};
 use crate::{
     batch::{Batch, Metadata, ObsoleteVersions, StoredStructure},
     change::Edit,
@@ -30,6 +30,8 @@ pub(super) struct Target {
     pub(super) long_ddls: BTreeMap<SequenceNumber, Option<(String, usize)>>,
     /// Every so many statements of the history, one takes long. 0: none does.
     pub(super) long_ddl_period: u64,
+    /// Only DDLs in `d` take long, and they do not end before `s` has all its changes.
+    pub(super) blocks_d: bool,
     /// All target tables have all columns from the start.
     widest: Table,
 }
@@ -45,7 +47,7 @@ impl Target {
             tool_table: None,
         };
         let added: String = (2..MAX_COLUMNS).map(|column| format!(", c{column} INT")).collect();
-        Self { structures: (0..TABLES.len()).map(stored).collect(), widest: create(&added), ..Self::default() }
+        Self { structures: (0..LATE_TABLE).map(stored).collect(), widest: create(&added), ..Self::default() }
     }
 
     pub(super) fn reset(&mut self, stream: StreamId, start: &ReadPoint, slicing: Slicing) {
@@ -85,7 +87,11 @@ impl Target {
                 Input::Ack { applier, batch }
             }
             Command::Ddl(ddl) => {
-                if ddl.transaction.0.checked_rem(self.long_ddl_period) != Some(0) {
+                let is_long = ddl.transaction.0.checked_rem(self.long_ddl_period) == Some(0)
+                    && (!self.blocks_d || source.changes_of(&ddl.origin_sql)[0].id >= 2 * FIRST_OF_D);
+                if ddl.piece + 1 < ddl.n_pieces {
+                    // A successor may repeat it, so only the last piece counts as the change.
+                } else if !is_long {
                     self.execute_ddl(&ddl.origin_sql, source)?;
                 } else if self
                     .long_ddls
@@ -116,6 +122,9 @@ impl Target {
     /// Long DDLs go on without their stream. Returns those that have ended now.
     pub(super) fn step(&mut self, source: &Source) -> Result<Vec<SequenceNumber>, String> {
         let mut ended = Vec::new();
+        if self.blocks_d && self.versions[..2 * FIRST_OF_D] != source.versions[..2 * FIRST_OF_D] {
+            return Ok(Vec::new());
+        }
         for (number, running) in &mut self.long_ddls {
             running.iter_mut().for_each(|(_, n_steps)| *n_steps -= 1);
             ended.extend(running.take_if(|(_, n_steps)| *n_steps == 0).map(|(sql, _)| (*number, sql)));

@@ -1,0 +1,100 @@
+//! Which stream executes the DDL of a schema (ADR 29).
+//!
+//! A schema belongs to one stream, like a table. No stream waits for the last changes of a table at a DROP DATABASE:
+//! the schema and its tables are suspended before it, and go on together. A catch-up stream decides only when the main
+//! stream has passed the DDL. Then it knows all tables that have left the main stream before.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::StatementKind;
+use dm_fence::StreamId;
+use dm_model::{TableName, UnixMillis};
+
+use super::{Blocked, DdlEvent, DdlObjects, Flow, Need, Part, Reader, RunError, decision::Decision};
+use crate::{
+    batch::Metadata,
+    catalog::is_reached_by_schema,
+    table_stream::{TableState, is_schema, schema_name},
+};
+
+impl Reader {
+    /// `None`: this stream follows the DDL, and executes what is left in the decision.
+    pub(super) fn leave_schema_to_other_stream(
+        &mut self,
+        named: &DdlObjects,
+        decision: &mut Decision,
+        event: &DdlEvent<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Option<Flow>, RunError> {
+        let number = self.intake.current();
+        let is_open = self.away.is_in_use() && !self.numbering.was_committed(number);
+        let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(None) };
+        let (name, is_drop) = (schema_name(schema), *kind == StatementKind::DropDatabase);
+        let mut own = self.known_in(schema);
+        self.check_table_order(&name)?;
+        own.iter().filter(|_| is_drop).try_for_each(|table| self.check_table_order(table))?;
+        own.retain(|table| self.away.applies(table, number));
+        let has_schema = self.away.applies(&name, number);
+        if self.away.stream() != StreamId::MAIN && (has_schema || !own.is_empty()) && !self.has_main_passed_ddl() {
+            return Ok(Some(Flow::Wait(Blocked::SchemaDdl(name))));
+        }
+        if !is_drop && !self.scope_before(decision, event).stops_rows {
+            // Their rows go on. Their DDLs wait for the schema by themselves.
+            own.clear();
+        }
+        let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
+        if !has_schema {
+            decision.parts.clear();
+            decision.left_out.clear();
+            partners.extend(Some(name.clone()).filter(|name| self.is_behind_ddl(name) && !own.is_empty()));
+        } else if !decision.parts.is_empty() {
+            partners = self.schemas_behind(std::slice::from_ref(&name));
+            let behind = self.away.tables().filter(|it| is_drop && it.schema == *schema && self.is_behind_ddl(it));
+            partners.extend(behind.filter(|table| self.is_dropped(table, &decision.parts)).cloned());
+            // The coordinator knows whether one of them has a DDL running, and gives the schema a stream afterwards.
+            may_meet_ddl = *kind == StatementKind::AlterDatabase
+                && self.config.dialect.alters_schema_under_lock()
+                && self.away.stream() == StreamId::MAIN
+                && self
+                    .away
+                    .catching_up()
+                    .any(|it| self.is_behind_ddl(it) && is_reached_by_schema(&self.config, schema, it));
+        }
+        if partners.is_empty() && !may_meet_ddl {
+            return Ok(None);
+        }
+        let mut leaving = match self.family(&Vec::from_iter(own))? {
+            Need::Here(family) => family,
+            Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
+        };
+        leaving.extend(has_schema.then(|| name.clone()));
+        leaving.retain(|table| self.has_table(table));
+        // Foreign keys may connect any of them, so each names the one before it.
+        let (mut suspended, mut previous) = (Vec::new(), None);
+        for table in leaving {
+            let mut row = self.suspend(table.clone(), number, TableState::Ready, src_ts);
+            row.reason.partners = match is_schema(&table) {
+                true => std::mem::take(&mut partners),
+                false => previous.replace(table).into_iter().chain([name.clone()]).collect(),
+            };
+            suspended.push(row);
+        }
+        self.sharing.forget();
+        self.end_without_statement(Metadata { structures: Vec::new(), suspended }, src_ts);
+        Ok(Some(Flow::Done))
+    }
+
+    /// The tables of the schema, whichever stream has them. Those of online schema change tools count.
+    fn known_in(&self, schema: &str) -> BTreeSet<TableName> {
+        let routed = self.catalog.tables_of(schema).map(|routed| &routed.source);
+        let stored = self.structures.tables().map(|(name, _)| name).chain(self.structures.tool_tables().keys());
+        let all = routed.chain(stored).chain(self.away.tables());
+        all.filter(|it| it.schema == schema && !is_schema(it) && self.is_followed(it)).cloned().collect()
+    }
+
+    /// A target that other tables share stays.
+    fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
+        let Some(target) = self.target_name(table) else { return false };
+        parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
+    }
+}
