@@ -19,6 +19,19 @@ use crate::{
     table::{ForeignKey, Index, IndexOn, Table},
 };
 
+/// What the engine of a table does with a foreign key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ForeignKeyFate {
+    Kept,
+    Ignored,
+}
+
+impl ForeignKeyFate {
+    pub fn in_engine(engine: &str) -> Self {
+        if engine.eq_ignore_ascii_case("InnoDB") { Self::Kept } else { Self::Ignored }
+    }
+}
+
 /// What a CREATE or an ALTER says of foreign keys, by its tokens.
 #[derive(Default)]
 struct Definitions<'a> {
@@ -32,11 +45,20 @@ struct Definitions<'a> {
 }
 
 impl Piece {
-    /// `before`: the structure of an altered table, if it is known. `None`: nothing is left of an ALTER.
+    /// How many foreign keys it defines for a table whose engine neither it nor `before` shows.
+    pub fn n_keys_without_engine(&self, before: Option<&Table>) -> usize {
+        let found = Definitions::of(&self.statement.body, before);
+        let is_shown = found.engine.is_some() || before.is_some_and(|table| !table.foreign_keys.is_empty());
+        // A column's REFERENCES is no key in every server.
+        if is_shown { 0 } else { found.keys.len().max(self.adds_foreign_key().into()) }
+    }
+
+    /// `before`: the structure of an altered table, if it is known. `unnamed`: applies if neither names the engine.
+    /// `None`: nothing is left of an ALTER.
     ///
     /// # Errors
     /// As [`pieces`]; it does not fail for a statement that was parsed before.
-    pub fn without_ignored_keys(self, before: Option<&Table>) -> Result<Option<Self>, Error> {
+    pub fn without_ignored_keys(self, before: Option<&Table>, unnamed: ForeignKeyFate) -> Result<Option<Self>, Error> {
         let (source, found) = (&self.statement.source, Definitions::of(&self.statement.body, before));
         let is = |at: usize, word: &str| {
             source.lexed.tokens.get(at).is_some_and(|it| source.raw(it).eq_ignore_ascii_case(word))
@@ -44,7 +66,7 @@ impl Piece {
         // Token by token, because a clause may begin or end inside `/*! … */`.
         let mut new: BTreeMap<usize, String> = BTreeMap::new();
         let nothing = |run: Range<usize>| run.map(|at| (at, String::new()));
-        if found.engine.is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB")) {
+        if found.engine.map_or(unnamed, ForeignKeyFate::in_engine) == ForeignKeyFate::Kept {
             for (_, run, _) in found.keys.iter().filter(|_| matches!(self.statement.body, Body::AlterTable(_))) {
                 let Some(at) = run.clone().find(|at| is(*at, "FOREIGN")) else { continue };
                 let has_both_names = is(at.saturating_sub(2), "CONSTRAINT") && is(at + 3, "(") && !is(at + 2, "(");
@@ -154,7 +176,7 @@ mod tests {
         let before =
             parse_create(&format!("CREATE TABLE t (a INT, b INT, KEY (a)) ENGINE={engine}"), SqlMode::default());
         let piece = pieces(sql, &ParseContext::default(), "d").unwrap().remove(0);
-        let left = piece.without_ignored_keys(Some(&before.unwrap().2)).unwrap();
+        let left = piece.without_ignored_keys(Some(&before.unwrap().2), ForeignKeyFate::Kept).unwrap();
         let text = left.map(|it| it.text().replace('`', "")).unwrap_or_default();
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     }

@@ -30,6 +30,7 @@ pub mod translate;
 pub use charset_defaults::CharsetDefaults;
 pub use error::Error;
 pub use event_kind::EventKind;
+pub use foreign_key::ForeignKeyFate;
 pub use lexer::ParseContext;
 pub use piece::Piece;
 pub use script::statements;

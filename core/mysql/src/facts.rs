@@ -38,6 +38,8 @@ pub struct ServerFacts {
     pub system_time_zone: String,
     /// The global setting; servers that do not have it behave as with OFF.
     pub explicit_defaults_for_timestamp: bool,
+    /// The global `default_storage_engine`.
+    pub default_engine: Option<String>,
     /// The binlog contains the rows that foreign keys change (ON DELETE CASCADE …): in MySQL since 9.6, unless InnoDB
     /// is configured to execute them itself.
     pub logs_cascades: bool,
@@ -94,7 +96,7 @@ impl ServerFacts {
 /// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group Replication is set up.
 const PRIMARY_KEYS: [&str; 3] = ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
 
-const VARIABLES: [&str; 24] = [
+const VARIABLES: [&str; 25] = [
     "server_uuid",
     "server_uid",
     "server_id",
@@ -108,6 +110,7 @@ const VARIABLES: [&str; 24] = [
     "time_zone",
     "system_time_zone",
     "explicit_defaults_for_timestamp",
+    "default_storage_engine",
     "sql_mode",
     "lower_case_table_names",
     "max_allowed_packet",
@@ -168,6 +171,7 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
         time_zone: text("time_zone"),
         system_time_zone: text("system_time_zone"),
         explicit_defaults_for_timestamp: is_on("explicit_defaults_for_timestamp"),
+        default_engine: variables.get("default_storage_engine").cloned(),
         logs_cascades: text("innodb_native_foreign_keys").eq_ignore_ascii_case("OFF"),
         wants_primary_keys: PRIMARY_KEYS.into_iter().find(|name| {
             variables

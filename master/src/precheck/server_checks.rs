@@ -298,6 +298,7 @@ mod tests {
             time_zone: String::new(),
             system_time_zone: String::new(),
             explicit_defaults_for_timestamp: true,
+            default_engine: None,
             logs_cascades: false,
             wants_primary_keys: None,
             sql_mode: String::new(),

@@ -28,6 +28,8 @@ pub struct Config {
     pub source_version: Option<u32>,
     /// The rule for TIMESTAMP columns in the source, for statements whose event does not say it.
     pub timestamps: Timestamps,
+    /// The source's global `default_storage_engine`. `None`: it has no engine that ignores foreign keys.
+    pub default_engine: Option<String>,
     pub charsets: SourceCharsets,
     pub views: Views,
     /// The source distinguishes `T` and `t` (`lower_case_table_names` is 0).

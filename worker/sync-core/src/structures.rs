@@ -10,7 +10,7 @@ use std::{
 };
 
 use dm_ddl::{
-    Piece,
+    ForeignKeyFate, Piece,
     table::{SchemaDefaults, Table},
     tracker::Tracker,
 };
@@ -60,6 +60,14 @@ pub(crate) enum Doubt {
     Result,
     /// Its translation would be a guess, for this reason.
     Translation(String),
+}
+
+/// What became of the foreign keys of the DDL that is being read, if the binlog does not name its table's engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UnnamedEngine {
+    pub(crate) keys: ForeignKeyFate,
+    /// The table lives on, but only the source's default engine tells.
+    pub(crate) is_guess: bool,
 }
 
 impl SourceStructure {
@@ -127,6 +135,7 @@ pub struct Structures {
     answers: BTreeMap<TableName, Arc<SourceStructure>>,
     asked: BTreeSet<TableName>,
     pub(crate) doubts: BTreeMap<TableName, Doubt>,
+    pub(crate) unnamed_engine: Option<UnnamedEngine>,
     /// Stored structures that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
     /// The last transaction for which stored structures were taken.
@@ -164,6 +173,10 @@ impl Trial<'_> {
 
     pub(crate) fn doubt(&self, table: &TableName) -> Option<&Doubt> {
         self.structures.doubts.get(table)
+    }
+
+    pub(crate) fn unnamed_engine(&self) -> Option<UnnamedEngine> {
+        self.structures.unnamed_engine
     }
 
     pub fn table(&self, table: &TableName) -> Option<&Table> {
@@ -204,6 +217,7 @@ impl Structures {
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
             doubts: BTreeMap::new(),
+            unnamed_engine: None,
             later: BTreeMap::new(),
             taken_for: None,
             taken: Vec::new(),

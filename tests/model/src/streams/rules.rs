@@ -186,6 +186,7 @@ fn config() -> Config {
         source: SourceId::parse("source").expect("invariant: the name is valid"),
         flavor: Flavor::MySql,
         source_version: None,
+        default_engine: None,
         timestamps: dm_ddl::Timestamps::Plain,
         charsets: Default::default(),
         views: Default::default(),

@@ -47,6 +47,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         } else {
             Timestamps::Automatic
         },
+        default_engine: ownership.source.facts.default_engine.clone(),
         charsets: ownership.source.charsets.clone(),
         views,
         case_sensitive: ownership.source.facts.lower_case_table_names == 0,

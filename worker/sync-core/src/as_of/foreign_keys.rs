@@ -147,6 +147,28 @@ mod tests {
     }
 
     #[test]
+    fn the_source_shows_whether_a_table_without_an_engine_has_got_its_key() {
+        use dm_ddl::ForeignKeyFate::{Ignored, Kept};
+        let add = "ALTER TABLE c ENGINE=InnoDB; ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id)";
+        for (later, engine, n_keys_today, expected) in [
+            ("ALTER TABLE c ADD b INT", "Aria", 0, Some(Ignored)),
+            ("ALTER TABLE c DROP FOREIGN KEY f", "InnoDB", 0, Some(Kept)),
+            ("ALTER TABLE c ENGINE=InnoDB", "InnoDB", 0, Some(Ignored)),
+            ("ALTER TABLE c ENGINE=InnoDB", "InnoDB", 1, Some(Kept)),
+            (add, "InnoDB", 1, Some(Ignored)),
+            (add, "InnoDB", 2, Some(Kept)),
+            ("ALTER TABLE c DROP FOREIGN KEY f; ALTER TABLE c ENGINE=MyISAM", "MyISAM", 0, None),
+            ("DROP TABLE c; CREATE TABLE c (a INT)", "MyISAM", 0, None),
+        ] {
+            let statements: Vec<_> = later.split("; ").map(statement).collect();
+            let foreign_keys = vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_keys_today];
+            let now = Table { engine: Some(engine.to_owned()), foreign_keys, ..Table::default() };
+            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&now), &statements);
+            assert_eq!(lineage.foreign_keys(1), expected, "{later}");
+        }
+    }
+
+    #[test]
     fn later_statements_are_undone() {
         let known = |key| KeysThen::Known(child(key).foreign_keys);
         for (later, expected) in [

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use dm_ddl::{
-    Piece, StatementKind,
+    ForeignKeyFate, Piece, StatementKind,
     alter::Change,
     create_table::{Element, TableOption},
+    index::Constraint,
     statement::Body,
     table::{Column, DataType, Table},
     tracker::Tracker,
@@ -84,6 +85,33 @@ impl Lineage {
     /// Today's structure, if the table has kept its default charset.
     pub(crate) fn with_same_default(&self) -> Option<&Table> {
         self.last.as_deref().filter(|_| !self.changes().any(sets_default))
+    }
+
+    /// What the source did with the first foreign keys of the table, if it still shows that. `n_keys`: how many were
+    /// defined just before the place.
+    pub(crate) fn foreign_keys(&self, n_keys: usize) -> Option<ForeignKeyFate> {
+        let last = self.last.as_deref()?;
+        let sets_engine = |change: &Change| match change {
+            Change::Options(options) => options.iter().any(|it| matches!(it, TableOption::Engine(_))),
+            other => *other == Change::NotModelled,
+        };
+        if !self.changes().any(sets_engine) {
+            return last.engine.as_deref().map(ForeignKeyFate::in_engine);
+        }
+        // A table cannot leave InnoDB while it has a key. So if some are missing, the first ones are.
+        let drops = |change: &Change| matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. });
+        let may_lack = |piece: &Piece| {
+            piece.alter_changes().any(drops) || (piece.adds_foreign_key() && has_word(piece.text(), "EXISTS"))
+        };
+        // A column's REFERENCES is no key in every server.
+        let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
+        let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);
+        let at_most = n_keys + self.pieces.iter().map(|piece| piece.added_foreign_keys().len()).sum::<usize>();
+        let n_today = last.foreign_keys.len();
+        if n_today < at_least && !self.pieces.iter().any(may_lack) {
+            return Some(ForeignKeyFate::Ignored);
+        }
+        (n_today >= at_most).then_some(ForeignKeyFate::Kept)
     }
 
     /// Whether a later column gets the default charset that the table had at the place.

@@ -329,6 +329,7 @@ pub(crate) fn config(shape: Shape) -> Config {
         flavor: shape.flavor(),
         source_version: None,
         timestamps: dm_ddl::Timestamps::Plain,
+        default_engine: None,
         charsets: crate::engine::SourceCharsets::default(),
         views: crate::engine::Views::default(),
         translator: translator(shape).into(),

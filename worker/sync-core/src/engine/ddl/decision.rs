@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
+use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
 use dm_fence::DdlEffect;
 use dm_model::{KnownFault, TableName};
 
@@ -113,7 +113,8 @@ impl Judge<'_> {
         for piece in pieces {
             let before = piece.target().and_then(|table| self.structures.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
-            let Some(piece) = piece.without_ignored_keys(before).map_err(Error::ParseDdl)? else { continue };
+            let unnamed = self.structures.unnamed_engine().map_or(ForeignKeyFate::Kept, |engine| engine.keys);
+            let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
@@ -143,6 +144,12 @@ impl Judge<'_> {
             }
             self.structures.follow(&written_out);
             decision.followed.push(written_out);
+        }
+        if let Some(engine) = self.structures.unnamed_engine().filter(|it| it.is_guess && decision.shards.is_empty()) {
+            let done = if engine.keys == ForeignKeyFate::Kept { "created" } else { "left out" };
+            decision.warnings.extend(named.last().map(|table| {
+                format!("{table}: the source does not show any more which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
+            }));
         }
         let parts = decision.parts.split_off(n_before);
         decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);

@@ -1,12 +1,12 @@
-//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters or copies with LIKE, and
-//! the default charset of a new table's schema. Both are those of the DDL's place in the binlog, not today's.
+//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters or copies with LIKE, the
+//! default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the DDL's place in the binlog, not today's.
 //!
 //! Where nothing tells them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
 
 use std::sync::Arc;
 
 use dm_ddl::{
-    Piece, Treatment,
+    ForeignKeyFate, Piece, StatementKind, Treatment,
     create_table::{CreateTable, Element},
     statement::{Body, TableRole},
     table::Table,
@@ -19,13 +19,14 @@ use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::{
     as_of::lineage::{inherits_charset, names_charset},
     catalog::Route,
-    structures::{Doubt, FOREIGN_KEYS_CHANGED, SourceStructure},
+    structures::{Doubt, FOREIGN_KEYS_CHANGED, SourceStructure, UnnamedEngine},
 };
 
 impl Reader {
     /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
     pub(in crate::engine) fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
         self.structures.doubts.clear();
+        self.structures.unnamed_engine = None;
         let transaction = self.intake.current();
         if self.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
@@ -47,6 +48,7 @@ impl Reader {
             }
             _ => Ok(()),
         };
+        let learned = learned.and_then(|()| self.learn_engine(&table, &piece));
         if learned.is_ok() {
             // The answers are about this place, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
@@ -143,6 +145,22 @@ impl Reader {
             let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
             self.structures.doubts.insert(table.clone(), doubt);
         }
+        Ok(())
+    }
+
+    /// Only InnoDB keeps foreign keys, and the binlog does not have the default engine of the session.
+    fn learn_engine(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let is_new = piece.kind() == StatementKind::CreateTable;
+        let n_keys = piece.n_keys_without_engine(self.structures.table(table).filter(|_| !is_new));
+        let by_default = self.config.default_engine.as_deref().map(ForeignKeyFate::in_engine);
+        let Some(by_default) = by_default.filter(|_| n_keys > 0) else { return Ok(()) };
+        // From the same places as the other questions. So an ALTER is the first statement of its own answer.
+        let (from, n_keys) =
+            if is_new { (self.after_event(), n_keys) } else { (self.stream.transaction_location(), 0) };
+        let lineage = &self.answer_from(table, from)?.lineage;
+        let shown = lineage.foreign_keys(n_keys);
+        self.structures.unnamed_engine =
+            Some(UnnamedEngine { keys: shown.unwrap_or(by_default), is_guess: shown.is_none() && !lineage.is_dropped });
         Ok(())
     }
 
