@@ -23,6 +23,7 @@ mod key;
 mod key_collation;
 mod multi_change;
 mod options;
+mod own_results;
 mod partition;
 mod rebuild;
 mod refusal;
@@ -64,6 +65,8 @@ pub struct Step {
     pub piece: Piece,
     /// What to tell the operator if the target answers that it does not support the statement.
     pub if_unsupported: Option<Unsupported>,
+    /// So many of the next steps do the same as this one. They run only if the target refuses this one.
+    pub n_fallbacks: u32,
 }
 
 /// Translates between two servers.
@@ -227,29 +230,41 @@ impl Translator {
             Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(converting.offer(reason))),
             Err(other) => return Err(other),
         };
-        let changes = texts.iter().map(|text| piece.sibling(text)).collect::<Result<Vec<_>, _>>()?;
+        let step = |(text, n_fallbacks): &(String, u32)| {
+            piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
+        };
+        let changes = texts.iter().map(step).collect::<Result<Vec<_>, _>>()?;
+        // An operator's statements have no fallback.
+        let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
+        let advice = if rewrite.has_own_results() {
+            copy_again::advice_or_accept(&piece, offered)
+        } else {
+            copy_again::advice(&piece)
+        };
         let mut steps = Vec::new();
         let mut check = |stops_if: StopsIf, reason| {
             let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
-            steps.push(Step { piece: query, if_unsupported: Some(reason) });
+            steps.push(Step { if_unsupported: Some(reason), ..Step::of(query) });
             Ok::<(), Refusal>(())
         };
         for Doubt { reason, stops_if } in rewrite.value_check().into_iter().chain(std::mem::take(&mut rewrite.doubts)) {
-            check(stops_if, Unsupported { advice: copy_again::advice_or_accept(&piece, &changes), ..reason })?;
+            check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
         }
         if let Some(Doubt { reason, stops_if }) = last_doubt {
             check(stops_if, converting.offer(reason))?;
         }
         // The values have passed all checks, so none needs an expression.
         let mut rebuild = rebuild(&Conversions::new());
-        let has_deleted = changes.iter().any(|step| step.statement.written_table().is_some());
+        let has_deleted = changes.iter().any(|step| step.piece.statement.written_table().is_some());
         let of_ignore = rewrite.refused_by_ignore().filter(|_| !has_deleted);
         for step in changes {
             let in_tidb =
-                || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step, subject.before)));
+                || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step.piece, subject.before)));
             let if_unsupported = of_ignore.clone().or_else(in_tidb);
-            rebuild.follow(&step);
-            steps.push(Step { piece: step, if_unsupported });
+            if step.n_fallbacks == 0 {
+                rebuild.follow(&step.piece);
+            }
+            steps.push(Step { if_unsupported, ..step });
         }
         Ok(Translation { steps, warnings: rewrite.warnings })
     }
@@ -257,7 +272,13 @@ impl Translator {
 
 impl Translation {
     fn of(piece: Option<Piece>, warnings: BTreeSet<String>) -> Self {
-        Self { steps: piece.into_iter().map(|piece| Step { piece, if_unsupported: None }).collect(), warnings }
+        Self { steps: piece.into_iter().map(Step::of).collect(), warnings }
+    }
+}
+
+impl Step {
+    fn of(piece: Piece) -> Self {
+        Self { piece, if_unsupported: None, n_fallbacks: 0 }
     }
 }
 

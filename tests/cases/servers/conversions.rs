@@ -67,6 +67,54 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
     Ok(())
 }
 
+/// Where the check offers to accept TiDB's own results, TiDB executes the ALTER with all values that the source takes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
+    dm_tests::require_tidb!();
+    let pair = Pair::start(Version::MYSQL_9_7, Version::TIDB, false).await?;
+    let (translator, mut lanes) = (translator(&pair).await?, tokio::task::JoinSet::new());
+    let types = || TYPES.lines().filter_map(|line| line.split_once('|'));
+    for (number, (from, values)) in types().enumerate() {
+        let (translator, mut conns) =
+            (translator.clone(), [pair.source.session().await?, pair.target.session().await?]);
+        lanes.spawn(async move {
+            let create = format!("CREATE TABLE t (id INT PRIMARY KEY, c {from}) COLLATE utf8mb4_general_ci");
+            let before = parse_create(&create, SqlMode::default())?.2;
+            let rows: Vec<String> = values.split('|').enumerate().map(|(id, it)| format!("({id}, {it})")).collect();
+            let fill = format!(
+                "DROP DATABASE IF EXISTS d{number}; CREATE DATABASE d{number}; USE d{number}; \
+                 SET sql_mode = 'ALLOW_INVALID_DATES'; {create}; INSERT INTO t VALUES {}",
+                rows.join(", ")
+            );
+            let mut results = Vec::new();
+            for ((to, _), sql_mode) in types().flat_map(|to| [(to, SqlMode::default()), (to, SqlMode::STRICT)]) {
+                let alter = format!("ALTER TABLE t MODIFY c {to}");
+                let piece =
+                    dm_ddl::pieces(&alter, &ParseContext { sql_mode, ..ParseContext::default() }, "d")?.remove(0);
+                let steps =
+                    translator.translate(&piece, Subject { before: Some(&before), ..Subject::default() })?.steps;
+                if !steps[0].if_unsupported.as_ref().is_some_and(|it| it.advice.contains("DIFFER")) {
+                    continue;
+                }
+                let sql =
+                    format!("{fill}; SET sql_mode = '{}'", if sql_mode.is_strict() { "STRICT_ALL_TABLES" } else { "" });
+                conns[0].query_drop(&sql).await?;
+                if conns[0].query_drop(&alter).await.is_ok() {
+                    conns[1].query_drop(&sql).await?;
+                    let refused = conns[1].query_drop(&alter).await.err();
+                    results.push(refused.map(|error| format!("{from} to {to}, {sql_mode:?}: {error}")));
+                }
+            }
+            anyhow::Ok(results)
+        });
+    }
+    let results = lanes.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    let refused: Vec<String> = results.iter().flatten().cloned().collect();
+    println!("{} offered ALTERs were executed", results.len());
+    ensure!(refused.is_empty() && results.len() > 50, "{}", refused.join("\n"));
+    Ok(())
+}
+
 /// What the check before the ALTER looks for.
 fn condition(translator: &Translator, create: &str, alter: &str) -> Result<String> {
     let before = parse_create(create, SqlMode::default())?.2;

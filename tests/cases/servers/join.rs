@@ -221,7 +221,8 @@ impl Target {
             let piece = pieces(sql, &context, "j")?.pop().context("a statement")?;
             let translation =
                 self.translator.translate(&piece, Subject { before: Some(&execution.from), ..Subject::default() })?;
-            self.run(translation.steps.iter().map(|step| step.piece.text().to_owned())).await?;
+            let steps = translation.steps.iter().filter(|step| step.n_fallbacks == 0);
+            self.run(steps.map(|step| step.piece.text().to_owned())).await?;
             self.n_statements += 1;
         }
         let (target, record) = (execution.target, Some(execution.record));

@@ -26,10 +26,18 @@ pub(crate) struct Group {
 impl Group {
     /// Each source gets `n_shards` tables of both groups. They are copied, and replication runs.
     pub(crate) async fn start(kind: ServerKind, mode: &'static str, n_shards: usize) -> Result<Self> {
+        let is_tidb = std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb");
+        Self::start_into(kind, if is_tidb { Version::TIDB } else { kind.into() }, mode, n_shards).await
+    }
+
+    pub(crate) async fn start_into(
+        kind: ServerKind,
+        target: Version,
+        mode: &'static str,
+        n_shards: usize,
+    ) -> Result<Self> {
         let start =
             |version: Version, id| Server::start(version, ServerOptions::default().with_gtid(true).with_server_id(id));
-        let is_tidb = std::env::var("DM_TARGET").is_ok_and(|name| name == "tidb");
-        let target = if is_tidb { Version::TIDB } else { kind.into() };
         let (one, two, target) = tokio::try_join!(start(kind.into(), 1), start(kind.into(), 2), start(target, 3))?;
         let mut group = Self { sources: [one, two], target, runs: Vec::new(), mode, n_shards, next: AtomicU64::new(1) };
         for source in &group.sources {

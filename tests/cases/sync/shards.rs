@@ -194,3 +194,24 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
     ensure!(bench.number_on_target("SELECT SUM(w) FROM app.t").await? == 110);
     run.drain().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()> {
+    dm_tests::require_tidb!();
+    let group = Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
+    let child = "CREATE TABLE test.child (v INT, FOREIGN KEY (v) REFERENCES app.orders (v))";
+    let jobs = "SELECT COUNT(*) FROM mysql.tidb_ddl_history WHERE job_meta LIKE '%ALTER TABLE `app`.`orders`%'";
+    for (clauses, n_jobs) in
+        [("ADD KEY k0 (v)", 1), ("DROP KEY k0, ADD KEY k1 (v, id)", 2), ("DROP KEY k1, ADD KEY k2 (v)", 5)]
+    {
+        if n_jobs == 5 {
+            group.target.execute(&[child]).await?;
+        }
+        for shard in group.shards() {
+            group.on(shard, &format!("ALTER TABLE orders_# {clauses}")).await?;
+        }
+        group.same().await?;
+        until_number(&group, jobs, n_jobs).await?;
+    }
+    group.finish().await
+}

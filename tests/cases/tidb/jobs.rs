@@ -73,3 +73,35 @@ async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()
     assert_eq!(n_finished(&pair.target, "UNIQUE by_v").await?, 3);
     run.drain().await
 }
+
+/// Only the target has the child, so nothing in the source tells whether TiDB will refuse the whole.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_key_goes_whole_or_in_steps_and_a_new_owner_knows_which() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    let run = pair.begin().await?;
+    pair.on_source(&["ALTER TABLE app.t ADD UNIQUE k0 (v)"]).await?;
+    pair.settle(&run).await?;
+    run.drain().await?;
+    for (old, new, first_job, n_jobs) in [("k0", "k1", "UNIQUE k1", 1), ("k1", "k2", "RENAME INDEX `k1`", 3)] {
+        let n_before = n_finished(&pair.target, "ALTER TABLE").await?;
+        let mut blocker = blocker(&pair.target).await?;
+        let run = pair.begin().await?;
+        pair.on_source(&[&format!("ALTER TABLE app.t DROP KEY {old}, ADD UNIQUE {new} (v)")]).await?;
+        job(&pair.target, first_job).await?;
+        run.abort().await;
+        if n_jobs == 3 {
+            // TiDB would not refuse the whole for this reason any more.
+            pair.on_target(&["DROP TABLE other.child"]).await?;
+        }
+        let run = pair.begin().await?;
+        shows(&run, first_job).await?;
+        blocker.query_drop("COMMIT").await?;
+        pair.settle_same(&run, &["app"]).await?;
+        run.drain().await?;
+        assert_eq!(n_finished(&pair.target, "ALTER TABLE").await? - n_before, n_jobs);
+        let child = "CREATE TABLE other.child (v INT, FOREIGN KEY (v) REFERENCES app.t (v))";
+        pair.on_target(&["CREATE DATABASE IF NOT EXISTS other", child]).await?;
+    }
+    Ok(())
+}

@@ -160,6 +160,8 @@ pub struct DdlCommand {
     pub ignorable: &'static [u16],
     /// What to report if the target answers that it does not support the piece.
     pub if_unsupported: Option<dm_ddl::translate::Unsupported>,
+    /// The next pieces do the same in steps, if the answer is [`FallBack`](crate::engine::DdlOutcome::FallBack).
+    pub has_fallback: bool,
     /// Those of the DDL's translation; only its first piece has them.
     pub warnings: Vec<String>,
     /// The progress in the transaction that marks the piece as done. Its `transactions` is empty except for the last
@@ -179,7 +181,7 @@ pub struct DdlCommand {
 pub struct SkipDdl {
     pub applier: u16,
     pub transaction: SequenceNumber,
-    /// Always 0.
+    /// 0, or the number behind the last piece if the remaining ones were not needed.
     pub piece: u32,
     pub origin_sql: String,
     /// Those of a translation that has left nothing to execute.

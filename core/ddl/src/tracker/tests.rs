@@ -51,6 +51,16 @@ fn columns_come_go_and_move() {
 }
 
 #[test]
+fn a_column_moves_behind_one_that_moves_later() {
+    let after = |sql: &str| {
+        let tracker = tracker(&format!("CREATE TABLE t (a INT, b INT, c INT, d INT);\n{sql}"));
+        tracker.table(&name("t")).map(|table| table.columns.iter().map(|it| it.name.as_str()).collect::<String>())
+    };
+    assert_eq!(after("ALTER TABLE t MODIFY a INT AFTER c, MODIFY c INT AFTER d").as_deref(), Some("badc"));
+    assert_eq!(after("ALTER TABLE t ADD e INT AFTER c, MODIFY c INT FIRST").as_deref(), Some("cabed"));
+}
+
+#[test]
 fn defaults_are_set_and_dropped() {
     check(
         T,

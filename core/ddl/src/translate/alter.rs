@@ -1,4 +1,4 @@
-//! Translates the clauses of an ALTER TABLE. For MySQL and MariaDB they stay one statement; TiDB gets them in steps.
+//! Translates the clauses of an ALTER TABLE. For MySQL and MariaDB they stay one statement; TiDB may get them in steps.
 
 use std::ops::Range;
 
@@ -28,14 +28,15 @@ struct Clauses {
 }
 
 impl<'a> Rewrite<'a> {
-    /// The statements for the target. `target`: the table's name there, if it has another one.
-    pub(super) fn alter_table(&mut self, target: Option<&TableName>) -> Result<Vec<String>, Refusal> {
+    /// The statements for the target, each with its [`n_fallbacks`](super::Step::n_fallbacks). `target`: the table's name
+    /// there, if it has another one.
+    pub(super) fn alter_table(&mut self, target: Option<&TableName>) -> Result<Vec<(String, u32)>, Refusal> {
         let Body::AlterTable(alter) = &self.piece.statement.body else { return Ok(Vec::new()) };
         let table = self.piece.table();
         let mut statements = Vec::new();
         let keeps_ignore = self.keeps_ignore();
         if alter.ignore && !keeps_ignore {
-            statements.extend(self.delete_duplicates(target.unwrap_or(&table)));
+            statements.extend(self.delete_duplicates(target.unwrap_or(&table)).map(|text| (text, 0)));
         }
         let ignore = if keeps_ignore { "IGNORE " } else { "" };
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
@@ -50,15 +51,17 @@ impl<'a> Rewrite<'a> {
             let clauses = if is_changed { &mut later } else { &mut main };
             clauses.insert(0, self.redefine(&column.name, column)?);
         }
-        let mut texts: Vec<String> = self.remove_auto_increment()?.into_iter().chain(earlier).collect();
+        let mut texts: Vec<_> =
+            self.remove_auto_increment()?.into_iter().chain(earlier).map(|text| (text, 0)).collect();
         match joined(&main) {
             text if text.is_empty() => {}
             text if self.servers.is_to_tidb() => {
                 texts.extend(self.steps(&self.piece.sibling(&format!("{head} {text}"))?)?)
             }
-            text => texts.push(text),
+            text => texts.push((text, 0)),
         }
-        statements.extend(texts.iter().chain(&later).map(|text| format!("{head} {text}")));
+        texts.extend(later.into_iter().map(|text| (text, 0)));
+        statements.extend(texts.into_iter().map(|(text, n_fallbacks)| (format!("{head} {text}"), n_fallbacks)));
         Ok(statements)
     }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::capabilities::Feature;
 use super::collation::{charset_of, describe};
 use super::rewrite::{Rewrite, charset_clause};
-use super::{expression::mentions, refusal::Refusal};
+use super::{editor::Editor, expression::mentions, refusal::Refusal};
 use crate::column::ColumnDef;
 use crate::table::{Column, DataType, Table, max_bytes_per_char, print};
 
@@ -109,16 +109,7 @@ impl Rewrite<'_> {
     }
 
     fn write_collation(&mut self, def: &ColumnDef, collation: &str) {
-        for run in &def.attribute_runs {
-            if self.editor.is(run.start, &["CHARACTER", "CHAR", "CHARSET", "COLLATE", "BINARY", "ASCII", "UNICODE"]) {
-                self.editor.remove(run.clone());
-            }
-        }
-        // These types take no CHARACTER SET.
-        if self.editor.is(def.type_run.start, &["NATIONAL", "NCHAR", "NVARCHAR"]) {
-            self.editor.replace(def.type_run.clone(), print::data_type(&self.type_in_target(self.after, &def.column)));
-        }
-        self.editor.append(def.type_run.end - 1, &charset_clause(collation));
+        self.editor.write_collation(def, &self.type_in_target(self.after, &def.column), collation);
     }
 
     fn attribute(&mut self, def: &ColumnDef, run: Range<usize>) -> Result<(), Refusal> {
@@ -194,6 +185,22 @@ impl Rewrite<'_> {
     /// The edited definition from its type on.
     pub(super) fn column_text(&self, def: &ColumnDef) -> String {
         self.editor.text(def.type_run.start..def.attribute_runs.last().unwrap_or(&def.type_run).end)
+    }
+}
+
+impl Editor<'_> {
+    /// Replaces all that the definition says of its charset. `data_type`: its type in the target.
+    pub(super) fn write_collation(&mut self, def: &ColumnDef, data_type: &DataType, collation: &str) {
+        for run in &def.attribute_runs {
+            if self.is(run.start, &["CHARACTER", "CHAR", "CHARSET", "COLLATE", "BINARY", "ASCII", "UNICODE"]) {
+                self.remove(run.clone());
+            }
+        }
+        // These types take no CHARACTER SET.
+        if self.is(def.type_run.start, &["NATIONAL", "NCHAR", "NVARCHAR"]) {
+            self.replace(def.type_run.clone(), print::data_type(data_type));
+        }
+        self.append(def.type_run.end - 1, &charset_clause(collation));
     }
 }
 

@@ -38,10 +38,10 @@ pub(super) fn advice(alter: &Piece) -> String {
 }
 
 /// Also offers the target's own results. `steps`: what it would execute.
-pub(super) fn advice_or_accept(alter: &Piece, steps: &[Piece]) -> String {
-    let alters = steps.iter().filter(|step| step.statement.written_table().is_none());
+pub(super) fn advice_or_accept<'a>(alter: &Piece, steps: impl Iterator<Item = &'a Piece>) -> String {
+    let alters = steps.filter(|step| step.statement.written_table().is_none());
     let texts: Vec<String> = alters.map(|step| step.text().to_owned()).collect();
-    if texts.is_empty() || alter.alter_changes().any(|it| matches!(it, Change::Partition(it) if it.removes_rows())) {
+    if texts.is_empty() {
         return advice(alter);
     }
     format!(

@@ -70,7 +70,7 @@ impl<'a> Rewrite<'a> {
     }
 
     /// Also those whose columns change.
-    fn new_unique_keys(&self) -> Vec<&'a Index> {
+    pub(super) fn new_unique_keys(&self) -> Vec<&'a Index> {
         let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
         let collations =
             |table, key| columns(table, key).into_iter().map(move |it| self.column_collation(Some(table), it));

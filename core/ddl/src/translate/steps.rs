@@ -5,7 +5,7 @@
 
 use dm_model::name::quote_identifier;
 
-use super::{editor::Editor, expression::mentions, refusal::Refusal, rewrite::Rewrite};
+use super::{editor::Editor, expression::mentions, multi_change::Taken, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
 use crate::alter::{Change, ColumnPosition, PartitionChange};
 use crate::index::Constraint;
@@ -45,12 +45,23 @@ struct StepPlan {
 }
 
 impl Rewrite<'_> {
-    /// The clauses of each step. `translated`: the whole ALTER, with clauses that TiDB understands.
-    pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
-        let editor = Editor::new(translated);
-        if let ([first, .., last] | [first @ last], true) = (translated.clauses(), self.tidb_takes_whole(translated)) {
-            return Ok(vec![editor.text(first.run.start..last.run.end)]);
+    /// The clauses of each step, with its [`n_fallbacks`](super::Step::n_fallbacks). `translated`: the whole ALTER, with
+    /// clauses that TiDB understands.
+    pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<(String, u32)>, Refusal> {
+        let completed = translated.with_new_collation()?;
+        let ([first, .., last] | [first @ last]) = completed.clauses() else { return Ok(Vec::new()) };
+        let whole = Editor::new(&completed).text(first.run.start..last.run.end);
+        let taken = self.tidb_takes_whole(&completed);
+        if taken == Taken::Yes {
+            return Ok(vec![(whole, 0)]);
         }
+        let steps = self.single_changes(&completed)?;
+        let attempt = (taken == Taken::Maybe && steps.len() > 1).then_some((whole, steps.len() as u32));
+        Ok(attempt.into_iter().chain(steps.into_iter().map(|text| (text, 0))).collect())
+    }
+
+    fn single_changes(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
+        let editor = Editor::new(translated);
         let mut plan = StepPlan::default();
         for clause in translated.clauses() {
             let mut text = editor.text(clause.run.clone());
@@ -205,7 +216,8 @@ impl Rewrite<'_> {
         let is_shorter = from.declared_length().zip(to.declared_length()).is_some_and(|(from, to)| to < from);
         let is_string = |it: &DataType| it.takes_prefix() || it.has_charset();
         let is_char = |it: &DataType| matches!(it, DataType::Char { .. } | DataType::Binary { .. });
-        (is_shorter || is_string(&from) != is_string(&to) || is_char(&from) != is_char(&to))
+        let is_long = to.is_blob() || to.max_text_bytes().is_some();
+        (is_shorter || is_string(&from) != is_string(&to) || (is_char(&from) != is_char(&to) && !is_long))
             && !collations.iter().flatten().any(|name| name.starts_with("gb"))
     }
 

@@ -213,7 +213,7 @@ fn an_alter_is_split_only_if_tidb_does_not_take_it_whole() {
         ("DROP b, ADD b INT", 2),
         ("MODIFY a BIGINT, ADD w INT", 1),
         ("DROP INDEX i, ADD INDEX i (b)", 3),
-        ("ADD UNIQUE (b), ADD INDEX b (c)", 2),
+        ("ADD INDEX b (c), ADD UNIQUE (b)", 1),
     ] {
         let translation = translate("(a INT, b INT, c INT, KEY i (a))", &format!("ALTER TABLE t {clauses}"));
         assert_eq!(translation.unwrap().steps.len(), n_steps, "{clauses}");
@@ -228,7 +228,32 @@ fn damaged_members_stop_an_empty_table_too() {
 }
 
 #[test]
-fn an_older_tidb_drops_a_foreign_key_alone() {
-    let columns = "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
-    assert_eq!(translate(columns, "ALTER TABLE t ADD w INT, DROP FOREIGN KEY f").unwrap().steps.len(), 2);
+fn the_whole_is_tried_where_only_tidb_knows_whether_it_takes_it() {
+    let child = "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
+    for (columns, clauses, wanted) in [
+        (child, "ADD w INT, DROP FOREIGN KEY f", &[2, 0, 0][..]),
+        ("(a INT, b INT, UNIQUE u (a))", "DROP KEY u, ADD UNIQUE v (a, b)", &[3, 0, 0, 0]),
+        ("(a INT, b INT, KEY u (a))", "DROP KEY u, ADD KEY v (a, b)", &[3, 0, 0, 0]),
+        ("", "ADD w INT, DROP b", &[2, 0, 0]),
+        ("", "ADD w INT", &[0]),
+        ("", "DROP b, ADD KEY (a)", &[0, 0]),
+    ] {
+        let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
+        assert_eq!(steps.iter().map(|step| step.n_fallbacks).collect::<Vec<_>>(), wanted, "{clauses}");
+    }
+}
+
+#[test]
+fn the_targets_own_results_are_offered_only_if_it_computes_them() {
+    for (columns, clauses, is_offered) in [
+        ("(s CHAR(3))", "MODIFY s INT", true),
+        ("(s CHAR(3)) CHARSET latin1", "MODIFY s BINARY(3)", false),
+        ("(s CHAR(3) PRIMARY KEY)", "MODIFY s INT", false),
+        ("(s CHAR(3) UNIQUE)", "MODIFY s INT", false),
+        ("(s CHAR(3))", "MODIFY s BIT(8)", false),
+    ] {
+        let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
+        let advice = &steps[0].if_unsupported.as_ref().unwrap().advice;
+        assert!(advice.contains("table copy") && advice.contains("DIFFER") == is_offered, "{clauses}: {advice}");
+    }
 }

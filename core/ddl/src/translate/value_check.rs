@@ -23,7 +23,7 @@ use crate::table::{Column, DataType, Table, max_bytes_per_char};
 
 /// Types whose values are converted by the same rules. The numbers are the digits of a second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TypeClass {
+pub(super) enum TypeClass {
     Integer,
     Decimal,
     Float,
@@ -48,7 +48,7 @@ enum EqualValues {
 }
 
 impl TypeClass {
-    fn of(column: &Column) -> Self {
+    pub(super) fn of(column: &Column) -> Self {
         use DataType as T;
         match column.data_type {
             T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt => Self::Integer,
@@ -93,7 +93,7 @@ impl Rewrite<'_> {
     }
 
     /// Existing columns, each with what finds its doubtful values.
-    fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
+    pub(super) fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
         let (may_copy, mut columns) = (self.may_copy_rows(self.before?, self.after?), Vec::new());
         for (old, new) in self.kept_columns().filter(|(_, new)| new.generated.is_none()) {
             // These have their own check.
@@ -293,7 +293,7 @@ impl Rewrite<'_> {
         source_rounds == (target.product != Product::MariaDb)
     }
 
-    fn is_strict(&self) -> bool {
+    pub(super) fn is_strict(&self) -> bool {
         self.sql_mode().is_strict() && !self.piece.is_alter_ignore()
     }
 

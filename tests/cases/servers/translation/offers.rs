@@ -1,8 +1,8 @@
 //! An ALTER that may give the target other rows stops the task, and each command that its error offers works.
 //!
-//! The forms take turns with the offered ways. `DM_WAYS=all` takes each way for each form.
+//! The forms take turns with the offered ways. Into TiDB, or with `DM_WAYS=all`, each form takes each way.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use dm_model::TableName;
 use dm_tests::{Pair, Version, contents, subtask::Run};
 use dm_worker::assignment::{Operator, OperatorKind, TableAction};
@@ -34,9 +34,11 @@ async fn try_all(source: Version, target: Version) -> Result<()> {
     let pair = Pair::start(source, target, true).await?;
     let mut run = pair.begin().await?;
     let (mut n_schemas, mut n_stopped, mut n_ways, mut failures) = (0, 0, 0, Vec::new());
-    let takes_all = std::env::var("DM_WAYS").is_ok_and(|it| it == "all");
+    let takes_all = target == Version::TIDB || std::env::var("DM_WAYS").is_ok_and(|it| it == "all");
     let lines = forms::parse(&[include_str!("doubts.txt")]).into_iter().map(|form| form.line);
-    for line in lines.filter(|line| source == Version::MARIADB_10_11 || !line.contains("IGNORE")) {
+    for line in
+        lines.filter(|line| source == Version::MARIADB_10_11 || !(line.contains("IGNORE") || line.contains("UUID()")))
+    {
         // The first error tells how many ways there are.
         let (form, mut n_taken, mut n_offered) = (Form::parse(line, "t"), 0, 1);
         while n_taken < n_offered && (takes_all || n_taken == 0) {
@@ -99,13 +101,12 @@ async fn go_through(pair: &Pair, run: Run, form: &Form, schema: &str, way: usize
             run.drain().await?;
         }
     }
-    let mut run = pair.spawn_with(operators.clone()).await?;
+    let run = pair.spawn_with(operators.clone()).await?;
     if words.contains("DIFFER") {
-        // The statements run, or the target refuses them. Either way a copy is still possible.
         if pair.settle(&run).await.is_err() {
-            println!("{}: the target has no results of its own: {}", form.line, run.failure().await?.report);
-            run = pair.spawn().await?;
+            bail!("the offered statements have failed: {}", run.failure().await?.report);
         }
+        // The rows may differ now. A copy is still possible.
         copies.push(table.to_owned());
     }
     for table in copies {

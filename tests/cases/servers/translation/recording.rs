@@ -62,7 +62,14 @@ fn print(translator: &Translator, source: Version, verdicts: &BTreeMap<&str, Str
         for translation in translate(translator, source, &Form::parse(line, "t"))?.into_iter().skip(is_ordinary.into())
         {
             let Translation { steps, warnings } = translation.unwrap_or_default();
-            steps.iter().try_for_each(|step| writeln!(text, "  {}", step.piece.rename(&Clone::clone)))?;
+            for step in steps {
+                let head = if step.n_fallbacks > 0 {
+                    format!("instead of the next {}: ", step.n_fallbacks)
+                } else {
+                    String::new()
+                };
+                writeln!(text, "  {head}{}", step.piece.rename(&Clone::clone))?;
+            }
             warnings.iter().try_for_each(|warning| writeln!(text, "  warning: {warning}"))?;
         }
     }

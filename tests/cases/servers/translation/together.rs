@@ -1,8 +1,9 @@
 //! TiDB gets an ALTER in steps only if it refuses the whole, or makes something else of it than the source.
 //!
 //! All pairs of the clauses in `clauses.txt` are tried, and some longer lists. `together.txt` has what a real TiDB did with
-//! each ALTER as a whole, and into how many statements it was translated. `DM_RECORD=1` tries those that the file lacks
-//! or has with another number, and writes it (empty it to try all, for ten minutes). Without that, every 25th is tried.
+//! each ALTER as a whole, and into how many statements it was translated: `1/3` is the whole with a fallback of three steps.
+//! The first figure is for a known structure, the second for an unknown one. `DM_RECORD=1` tries those that the file lacks
+//! or has with other figures, and writes it (empty it to try all, for ten minutes). Without that, every 25th is tried.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
@@ -10,8 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_ddl::{
     ParseContext, Piece, SqlMode, StatementKind,
     table::{Table, parse_create},
-    tracker::Tracker,
-    translate::{CollationPolicy, Subject, Translator},
+    translate::{CollationPolicy, Step, Subject, Translator},
 };
 use dm_tests::{Pair, Version};
 use mysql_async::{Conn, Row, prelude::Queryable};
@@ -28,10 +28,9 @@ fn an_alter_is_split_only_where_a_real_tidb_did_not_take_it() -> Result<()> {
     let translator = Translator { servers: recorded_servers(Version::MYSQL_9_7)?, policy: CollationPolicy::Loose };
     let (recorded, mut wrong) = (fs::read_to_string(RECORDING)?, Vec::new());
     for (table, [verdict, n_recorded, clauses]) in entries(&recorded) {
-        let n_today = translated(&translator, table, clauses)?.len();
-        if n_today.to_string() != n_recorded || (verdict == "same" && n_today > 1) {
-            wrong.push(format!("{verdict} {n_recorded} {clauses}: today {n_today} statements"));
-        }
+        let plans = Plans::of(&translator, table, clauses)?;
+        let fault = if plans.figures() == n_recorded { plans.fault(verdict, clauses) } else { Some("other figures") };
+        wrong.extend(fault.map(|it| format!("{verdict} {n_recorded} {clauses}: {it}, today {}", plans.figures())));
     }
     ensure!(wrong.is_empty() && recorded.lines().count() > 900, "{}", wrong.join("\n"));
     Ok(())
@@ -52,7 +51,7 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
         entries(&recorded).map(|(table, [verdict, n, clauses])| ((table, clauses), (verdict, n))).collect();
     for (number, (table, clauses)) in all {
         match known.get(&(table, clauses.as_str())).filter(|_| records) {
-            Some((verdict, n)) if *n == translated(&translator, table, &clauses)?.len().to_string() => {
+            Some((verdict, n)) if *n == Plans::of(&translator, table, &clauses)?.figures() => {
                 trials.push(Trial { number, table, line: format!("{verdict} {n} {clauses}"), fault: None });
             }
             Some(_) | None => open.push((number, (table, clauses))),
@@ -108,15 +107,20 @@ async fn try_cases(
     for (number, (table, clauses)) in cases {
         let whole = [format!("ALTER TABLE `t` {clauses}")];
         let Ok(wanted) = outcome(&mut source, table, &whole).await? else { continue };
-        let steps = translated(&translator, table, &clauses)?;
+        let plans = Plans::of(&translator, table, &clauses)?;
         // The translation may have written out a name or a collation.
-        let whole = if let [step] = steps.as_slice() { [step.clone()] } else { whole };
+        let whole = plans.known.whole().or(plans.unknown.whole()).map_or(whole, |sql| [sql.clone()]);
         let of_whole = outcome(&mut tidb, table, &whole).await?;
         let verdict = of_whole.as_ref().map_or("refused", |it| if *it == wanted { "same" } else { "other" });
-        // Only steps are safe if we cannot compute what the source has made of the table.
-        let verdict = if is_followed(table, &clauses)? { verdict } else { "unknown" };
-        let line = format!("{verdict} {} {clauses}", steps.len());
-        let ours = if steps == whole { of_whole } else { outcome(&mut tidb, table, &steps).await? };
+        let line = format!("{verdict} {} {clauses}", plans.figures());
+        let Plan { attempt, steps } = &plans.known;
+        let is_whole = *steps == whole || (attempt.is_some() && of_whole.is_ok());
+        let mut ours = if is_whole { of_whole } else { outcome(&mut tidb, table, steps).await? };
+        if let Some(sql) =
+            plans.unknown.attempt.as_ref().filter(|sql| **sql != whole[0] && ours.as_ref() == Ok(&wanted))
+        {
+            ours = outcome(&mut tidb, table, std::slice::from_ref(sql)).await?.or(ours);
+        }
         let only = |these: &[String], those: &[String]| -> Vec<String> {
             these.iter().filter(|it| !those.contains(it)).cloned().collect()
         };
@@ -125,7 +129,7 @@ async fn try_cases(
             Ok(ours) if ours != wanted => {
                 Some(format!("{line}: {:?} for {:?}", only(&ours, &wanted), only(&wanted, &ours)))
             }
-            Ok(_) => (verdict == "same" && steps.len() > 1).then(|| format!("{line}: needs no steps")),
+            Ok(_) => plans.fault(verdict, &clauses).map(|fault| format!("{line}: {fault}")),
         };
         trials.push(Trial { number, table, line, fault });
     }
@@ -171,20 +175,59 @@ fn parsed(table: &str, clauses: &str) -> Result<(Table, Piece)> {
     Ok((before, dm_ddl::pieces(&format!("ALTER TABLE t {clauses}"), &ParseContext::default(), "d")?.remove(0)))
 }
 
-fn is_followed(table: &str, clauses: &str) -> Result<bool> {
-    let ((before, piece), mut tracker) = (parsed(table, clauses)?, Tracker::new(true));
-    let name = piece.target().context("a table")?;
-    tracker.put(name.clone(), before);
-    tracker.apply(&piece);
-    Ok(tracker.table(&piece.renamed_to().unwrap_or(name)).is_some())
+/// The ALTERs that TiDB gets, without the name of the schema.
+struct Plan {
+    /// The steps follow if TiDB refuses it.
+    attempt: Option<String>,
+    steps: Vec<String>,
 }
 
-/// The ALTERs that TiDB gets, without the name of the schema.
-fn translated(translator: &Translator, table: &str, clauses: &str) -> Result<Vec<String>> {
-    let (before, piece) = parsed(table, clauses)?;
-    let steps = translator.translate(&piece, Subject { before: Some(&before), ..Subject::default() })?.steps;
-    let alters = steps.iter().filter(|step| step.piece.kind() == StatementKind::AlterTable);
-    Ok(alters.map(|step| step.piece.text().replace("`d`.", "")).collect())
+/// With and without the structure of the table.
+struct Plans {
+    known: Plan,
+    unknown: Plan,
+}
+
+impl Plan {
+    fn of(translator: &Translator, piece: &Piece, before: Option<&Table>) -> Result<Self> {
+        let mut steps = translator.translate(piece, Subject { before, ..Subject::default() })?.steps;
+        steps.retain(|step| step.piece.kind() == StatementKind::AlterTable);
+        let text = |step: &Step| step.piece.text().replace("`d`.", "");
+        let (attempts, steps): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.n_fallbacks > 0);
+        Ok(Self { attempt: attempts.into_iter().map(text).next(), steps: steps.into_iter().map(text).collect() })
+    }
+
+    fn whole(&self) -> Option<&String> {
+        self.attempt.as_ref().or(self.steps.first().filter(|_| self.steps.len() == 1))
+    }
+}
+
+impl Plans {
+    fn of(translator: &Translator, table: &str, clauses: &str) -> Result<Self> {
+        let (before, piece) = parsed(table, clauses)?;
+        Ok(Self { known: Plan::of(translator, &piece, Some(&before))?, unknown: Plan::of(translator, &piece, None)? })
+    }
+
+    fn figures(&self) -> String {
+        let figure = |plan: &Plan| format!("{}{}", plan.attempt.as_ref().map_or("", |_| "1/"), plan.steps.len());
+        format!("{},{}", figure(&self.known), figure(&self.unknown))
+    }
+
+    /// What is wrong with the plans, if TiDB has given the whole this verdict.
+    fn fault(&self, verdict: &str, clauses: &str) -> Option<&'static str> {
+        // These are the kinds that ADR 17 lists: for some tables, TiDB gives them other keys.
+        let has = |words: &[&str]| words.iter().any(|it| clauses.contains(it));
+        let has_unnamed_key = has(&["ADD KEY (", "ADD UNIQUE ("]);
+        let is_listed =
+            (has_unnamed_key && has(&["DROP", "RENAME KEY"])) || (has(&["ADD CONSTRAINT"]) && has(&["ADD PRIMARY"]));
+        match (verdict, self.known.whole(), self.unknown.whole()) {
+            ("same", None, _) => Some("needs no steps"),
+            ("same", _, None) if !is_listed => Some("needs no steps, even if the structure is not known"),
+            ("other", None, None) if !is_listed => Some("a new kind of statement with another meaning"),
+            ("other", Some(_), _) | ("other", _, Some(_)) => Some("is sent whole"),
+            _ => None,
+        }
+    }
 }
 
 /// Columns, keys, options and rows of a new table after the statements, or the error of one.
@@ -195,7 +238,7 @@ async fn outcome(conn: &mut Conn, table: &str, statements: &[String]) -> Result<
         "DROP TABLE IF EXISTS child, t, u; CREATE TABLE t {definition}; INSERT INTO t VALUES {rows}"
     ))
     .await?;
-    if definition.contains("UNIQUE u (u)") {
+    if definition.contains("COMMENT 'has a child'") {
         conn.query_drop("CREATE TABLE child (u INT, FOREIGN KEY (u) REFERENCES t (u))").await?;
     }
     for sql in statements {

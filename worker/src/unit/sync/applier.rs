@@ -13,12 +13,13 @@ use std::{
 };
 
 use dm_ddl::{Timestamps, ZoneUse};
-use dm_fence::{DdlRun, FenceUpdate, Intent, Progress, ProgressRow, SequenceNumber};
+use dm_fence::{DdlRun, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber};
 use dm_model::{
     BinlogPosition, Pauses, TableName,
     error::{Report, Retry, Scope},
 };
 use dm_mysql::{
+    error_number::may_work_in_steps,
     fence::{
         Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart, prepared_xa,
     },
@@ -36,7 +37,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 pub(super) use self::left_ddl::LeftDdl;
 use super::{
@@ -343,11 +344,16 @@ impl ApplierTask {
         log_translation(&command.warnings);
         // `binlog replace` numbers its statements from 0 again, also if some steps of the replaced DDL are done.
         let found = self.shared.intents.get(&(command.transaction, command.piece));
-        let found = found.filter(|it| it.state != dm_fence::IntentState::Done || it.statement == command.sql);
+        let found = found
+            .filter(|it| !matches!(it.state, IntentState::Done | IntentState::Skipped) || it.statement == command.sql);
+        let was_refused = command.has_fallback && found.is_some_and(|it| it.state == IntentState::Skipped);
         let mut run = DdlRun::new(found.cloned());
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
         let outcome = loop {
+            if was_refused {
+                break DdlOutcome::FallBack;
+            }
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
                 outcome if self.applier.ddl_waiting().is_left() => {
                     return Err(ApplierEnd::Failed { batch: None, report: report_of(&outcome) });
@@ -355,6 +361,10 @@ impl ApplierTask {
                 ApplierOutcome::Committed { batch_crc, .. } => {
                     self.row.apply(&update, Some(batch_crc));
                     break DdlOutcome::Committed;
+                }
+                ApplierOutcome::Data { number, .. } if command.has_fallback && may_work_in_steps(number) => {
+                    info!(table = %piece.target, error_number = number, "the target refused a whole ALTER: sending it in steps");
+                    break DdlOutcome::FallBack;
                 }
                 ApplierOutcome::Data { number, statement, error } => {
                     is_name_in_use = dm_mysql::error_number::may_be_name_in_use(number);
@@ -371,6 +381,9 @@ impl ApplierTask {
             }
         };
         self.shared.running_ddls.end(number);
+        if outcome == DdlOutcome::FallBack {
+            self.pass_over(&piece, None, &update, &also).await?;
+        }
         Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
     }
 
@@ -390,17 +403,25 @@ impl ApplierTask {
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;
+        self.pass_over(&piece, found, &update, &also).await?;
+        let (transaction, outcome) = (skip.transaction, DdlOutcome::Committed);
+        Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })
+    }
+
+    /// Completes a piece that is not executed.
+    async fn pass_over(
+        &mut self,
+        piece: &DdlPiece,
+        found: Option<&Intent>,
+        update: &FenceUpdate,
+        also: &[SqlWrite],
+    ) -> Result<(), ApplierEnd> {
         let mut retry = TransactionRetries::new(None);
         loop {
-            match self.applier.skip_ddl(&piece, found, &update, &also).await {
+            match self.applier.skip_ddl(piece, found, update, also).await {
                 ApplierOutcome::Committed { batch_crc, .. } => {
-                    self.row.apply(&update, Some(batch_crc));
-                    return Ok(ApplierAnswer::DdlDone {
-                        transaction: skip.transaction,
-                        piece: skip.piece,
-                        is_name_in_use: false,
-                        outcome: DdlOutcome::Committed,
-                    });
+                    self.row.apply(update, Some(batch_crc));
+                    return Ok(());
                 }
                 outcome => retry.after(outcome).await?,
             }

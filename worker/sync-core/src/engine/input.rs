@@ -72,6 +72,9 @@ pub enum DdlOutcome {
     /// The piece is completed in the target (executed now, found to be executed, or refused with an error that counts
     /// as success, see [`DdlCommand::ignores`](crate::batch::DdlCommand::ignores)).
     Committed,
+    /// The target has refused a piece that [has a fallback](crate::batch::DdlCommand::has_fallback), and its intent says
+    /// so to every later owner. The progress is committed as for `Committed`.
+    FallBack,
     /// The target refuses it permanently. Locations and the statement are added to the report's message.
     Refused(Report),
 }

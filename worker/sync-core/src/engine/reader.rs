@@ -156,6 +156,8 @@ pub(super) struct Part {
     pub(super) zone_use: ZoneUse,
     pub(super) ignorable: &'static [u16],
     pub(super) if_unsupported: Option<dm_ddl::translate::Unsupported>,
+    /// As in [`Step`](dm_ddl::translate::Step).
+    pub(super) n_fallbacks: u32,
 }
 
 /// Whether the source's log still comes from the same server.

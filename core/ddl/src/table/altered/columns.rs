@@ -1,5 +1,5 @@
-//! Columns of an altered table. Unchanged and changed columns keep their order; then added and moved columns are
-//! inserted in the order of the clauses.
+//! Columns of an altered table. Unchanged and changed columns keep their order; then columns are added and moved in
+//! the order of the clauses.
 
 use dm_model::Flavor;
 
@@ -55,15 +55,14 @@ pub(super) fn altered(
         }
         let was = Some(column.name.clone());
         match defined.iter().find(|definition| definition.old.is_some_and(is_own)) {
-            Some(definition) if *definition.place == ColumnPosition::Same => {
-                slots.push(Slot { column: resolve(definition)?, was });
-            }
-            Some(_) => {}
+            Some(definition) => slots.push(Slot { column: resolve(definition)?, was }),
             None => slots.push(Slot { column: kept(column, changes), was }),
         }
     }
     let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.place != ColumnPosition::Same;
     for definition in defined.iter().filter(moves) {
+        // Until its own clause, a column is at its old place, and others can be put behind it there.
+        slots.retain(|slot| !slot.was.as_deref().zip(definition.old).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b)));
         let at = match definition.place {
             ColumnPosition::Same => slots.len(),
             ColumnPosition::First => 0,

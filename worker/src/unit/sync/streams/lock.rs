@@ -17,7 +17,10 @@ use dm_model::{
     BinlogPosition, TableName,
     error::{Chain, Report, Retry},
 };
-use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
+use dm_mysql::{
+    error_number::may_work_in_steps,
+    fence::{DdlPiece, intent, merged_table, stream},
+};
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_sync_core::{
     coordinator::{MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
@@ -211,7 +214,8 @@ impl Streams {
         };
         applier::log_translation(&warnings);
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
-        let pieces: Vec<DdlPiece> = (0..)
+        let n_fallbacks: Vec<usize> = steps.iter().map(|step| step.n_fallbacks as usize).collect();
+        let pieces: Vec<(DdlPiece, usize)> = (0..)
             .zip(steps)
             .map(|(piece, step)| DdlPiece {
                 transaction,
@@ -223,6 +227,7 @@ impl Streams {
                 settings: applier::settings(&session, step.zone_use, &self.source_zone),
                 ignorable: step.ignorable,
             })
+            .zip(n_fallbacks)
             .collect();
         let mut conn = self.control.connect().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
@@ -262,25 +267,36 @@ impl Streams {
     }
 }
 
-/// Executes the pieces that are not done yet, in order.
+/// Executes the pieces that are not done yet, in order. Each comes with the number of its fallbacks.
 async fn run(
     writer: &mut Writer,
-    pieces: &[DdlPiece],
+    pieces: &[(DdlPiece, usize)],
     intents: &[Intent],
     shown: &DdlStatuses,
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
-    for piece in pieces {
+    let mut rest = pieces.iter();
+    while let Some((piece, n_fallbacks)) = rest.next() {
         let is_it = |it: &&Intent| {
             (it.transaction, it.piece, &it.statement) == (piece.transaction, piece.piece, &piece.statement)
         };
         let found = intents.iter().find(is_it);
         // A step that writes rows is done before any progress row shows it.
         if found.is_none_or(|intent| intent.state != IntentState::Done || as_row_step(&intent.statement).is_some()) {
+            // The intent of a later piece shows that the target has refused this one.
+            if *n_fallbacks > 0
+                && intents.iter().any(|it| it.transaction == piece.transaction && it.piece > piece.piece)
+            {
+                continue;
+            }
             let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
             shown.end(applier);
-            executed?;
+            match executed {
+                Err(WriteRefusal::Data { number, .. }) if *n_fallbacks > 0 && may_work_in_steps(number) => continue,
+                executed => executed?,
+            }
         }
+        rest.by_ref().take(*n_fallbacks).for_each(drop);
     }
     Ok(())
 }

@@ -79,12 +79,14 @@ impl Committer {
         if let DdlOutcome::Refused(report) = outcome {
             return Err(RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql).about(ddl.tables.clone()));
         }
-        let done = ddl.pieces.get(piece as usize).cloned();
+        let done = ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();
+        // Behind the last piece, a command without a statement commits the DDL.
+        let next = piece + 1 + done.as_ref().map_or(0, |part| part.n_fallbacks);
         let is_last = piece as usize + 1 >= ddl.pieces.len();
         self.counters.n_target_transactions += 1;
         match &done {
             Some(_) => self.counters.n_ddls_executed += 1,
-            None => self.counters.n_ddls_skipped += 1,
+            None => self.counters.n_ddls_skipped += u64::from(ddl.pieces.is_empty()),
         }
         self.finish(applier);
         if is_last {
@@ -92,7 +94,7 @@ impl Committer {
             self.watermark.commit(transaction);
             self.graph.commit(transaction);
         } else {
-            self.start_piece(applier, transaction, piece + 1);
+            self.start_piece(applier, transaction, next);
         }
         Ok(Some(PieceResult { executed: done, is_last }))
     }

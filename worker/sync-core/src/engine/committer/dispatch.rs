@@ -101,6 +101,7 @@ impl Committer {
         let obsolete = self.take_obsolete(done.low_watermark);
         self.stored.send(applier, &structures);
         let Some(ddl) = self.ddls.get(&transaction) else { return };
+        let warnings = if piece == 0 { ddl.warnings.clone() } else { Vec::new() };
         let command = match ddl.pieces.get(piece as usize) {
             Some(part) => Command::Ddl(Box::new(DdlCommand {
                 applier,
@@ -116,7 +117,8 @@ impl Committer {
                 effect: part.effect,
                 ignorable: part.ignorable,
                 if_unsupported: part.if_unsupported.clone(),
-                warnings: if piece == 0 { ddl.warnings.clone() } else { Vec::new() },
+                has_fallback: part.n_fallbacks > 0,
+                warnings,
                 done,
                 structures,
                 obsolete,
@@ -129,7 +131,7 @@ impl Committer {
                 transaction,
                 piece,
                 origin_sql: ddl.origin_sql.clone(),
-                warnings: ddl.warnings.clone(),
+                warnings,
                 done,
                 structures,
                 obsolete,

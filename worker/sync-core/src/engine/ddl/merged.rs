@@ -29,6 +29,8 @@ pub struct MergedStep {
     pub effect: DdlEffect,
     pub zone_use: ZoneUse,
     pub ignorable: &'static [u16],
+    /// As in [`Step`](dm_ddl::translate::Step).
+    pub n_fallbacks: u32,
 }
 
 /// Translates what the lock has decided. Also returns the warnings of the translation.
@@ -50,6 +52,7 @@ pub fn merged_steps(config: &Config, execution: &Execution) -> Result<(Vec<Merge
                 effect: effect(&step.piece),
                 zone_use: step.piece.zone_use(),
                 ignorable: ignorable(&step.piece),
+                n_fallbacks: step.n_fallbacks,
             }));
             tracker.apply(&piece);
         }
@@ -158,6 +161,7 @@ impl Judge<'_> {
             zone_use: ZoneUse::Nothing,
             ignorable: &[],
             if_unsupported: None,
+            n_fallbacks: 0,
         }]
     }
 

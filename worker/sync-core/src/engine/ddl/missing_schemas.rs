@@ -28,6 +28,7 @@ impl Judge<'_> {
                     // The applier does not send it if the schema exists.
                     ignorable: &[1007],
                     if_unsupported: None,
+                    n_fallbacks: 0,
                 });
             }
         }

@@ -131,6 +131,7 @@ impl Judge<'_> {
                 zone_use: piece.zone_use(),
                 ignorable: ignorable(piece),
                 if_unsupported: None,
+                n_fallbacks: 0,
             });
         }
         let mut names = std::collections::BTreeMap::new();
@@ -156,6 +157,7 @@ impl Judge<'_> {
             zone_use: piece.zone_use(),
             ignorable: ignorable(piece),
             if_unsupported: None,
+            n_fallbacks: 0,
         })
     }
 

@@ -35,7 +35,11 @@ impl Judge<'_> {
         let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
         warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
         let part = |step: Step| {
-            let mut part = Part { if_unsupported: step.if_unsupported, ..self.routed(&step.piece)? };
+            let mut part = Part {
+                if_unsupported: step.if_unsupported,
+                n_fallbacks: step.n_fallbacks,
+                ..self.routed(&step.piece)?
+            };
             if step.piece.statement().queried_table().is_some() {
                 // If the column was renamed already, the check of its values fails as the ALTER does.
                 part.ignorable = ignorable(piece);

@@ -54,3 +54,25 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
         assert_eq!((n_statements, n_rows), (vec![1; 16], 1 + 15 * 100), "{create}");
     }
 }
+
+#[test]
+fn steps_follow_a_whole_alter_only_if_the_target_refuses_it() {
+    use dm_ddl::translate::Product;
+    for (outcome, wanted) in [(DdlOutcome::Committed, &[][..]), (DdlOutcome::FallBack, &[1, 2, 3])] {
+        let mut config = config(Shape::MariaDb);
+        std::sync::Arc::make_mut(&mut config.translator).servers.target.product = Product::TiDb;
+        let mut binlog = Binlog::new(Shape::MariaDb);
+        binlog.statement("s", "CREATE TABLE p (id INT, v INT, UNIQUE u (v))");
+        binlog.statement("s", "ALTER TABLE p DROP KEY u, ADD UNIQUE w (v, id)");
+        let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
+        script.held = Some(Vec::new());
+        script.run(&binlog).unwrap();
+        let mut steps = Vec::new();
+        while let Some(Input::DdlDone { transaction, piece, .. }) = script.held.as_mut().and_then(Vec::pop) {
+            steps.extend(Some(piece).filter(|piece| *piece > 0));
+            let outcome = if (transaction.0, piece) == (2, 0) { outcome.clone() } else { DdlOutcome::Committed };
+            script.input(Input::DdlDone { transaction, piece, outcome }).unwrap();
+        }
+        assert!(steps == wanted && script.log.ends_with("drained\n"), "{}", script.log);
+    }
+}
