@@ -1,6 +1,6 @@
 //! `list-member` and `offline-member`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dm_model::{MasterName, WorkerName};
 use dm_proto::pb::{self, master_client::MasterClient, members::Member};
@@ -10,7 +10,7 @@ use dm_state::{
     command::{RetireMaster, RetireWorker},
     state::WorkerStage,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::{StateView, marked, placement};
@@ -136,7 +136,7 @@ async fn offline_master(context: &Context, leading: &LeaderState, name: &str) ->
         return Err(dm_state::Rejection::MasterUnknown { name }.into());
     }
     if let Some(node) = member {
-        let rest = Rest::of(leading, node);
+        let rest = Rest::ask(leading, node).await;
         if rest.n_voters == 0 {
             return Err(dm_state::Rejection::MasterIsLast { name }.into());
         }
@@ -162,9 +162,24 @@ struct Rest {
 }
 
 impl Rest {
-    fn of(leading: &LeaderState, removed: u64) -> Self {
+    const POLL: Duration = Duration::from_millis(20);
+
+    /// Waits until a majority of them has answered a heartbeat, or for half the timeout. Earlier answers do not count: the
+    /// master may have died since.
+    async fn ask(leading: &LeaderState, removed: u64) -> Self {
+        let asked = Instant::now();
+        loop {
+            let rest = Self::heard_within(asked.elapsed(), leading, removed);
+            if rest.n_voters == 0 || rest.has_majority() || asked.elapsed() > leading.cluster.node().timeout() / 2 {
+                return rest;
+            }
+            sleep(Self::POLL).await;
+        }
+    }
+
+    fn heard_within(limit: Duration, leading: &LeaderState, removed: u64) -> Self {
         let node = leading.cluster.node();
-        let (figures, limit) = (node.figures(), node.timeout() / 2);
+        let figures = node.figures();
         let is_alive = |voter: u64| {
             voter == figures.node || figures.heard.get(&voter).copied().flatten().is_some_and(|ago| ago < limit)
         };

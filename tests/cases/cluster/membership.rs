@@ -189,6 +189,8 @@ async fn wiped(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
     // after the old member was removed, the new store is accepted
     bench.dmctl().ok(&["offline-member", "--master", "-n", &name]).await?;
     seen.forget(&name);
+    // The gauge is renewed only now and then. Its old value must not be taken for the new master's vote.
+    wait_gauge(bench, &leader, "dm_raft_voters", &(names.len() - 1).to_string()).await?;
     bench.cluster.join_master(&name)?;
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     seen.expect(bench, &all).await?;
@@ -201,11 +203,7 @@ async fn no_majority(bench: &mut Bench) -> Result<()> {
     let followers: Vec<String> = names.into_iter().filter(|name| *name != leader).collect();
     bench.cluster.process(&followers[0])?.kill()?;
     let dmctl = bench.dmctl();
-    wait::until("the dead one to be seen", SOON, || async {
-        let answer = dmctl.json(&["list-member", "-m", "-n", &followers[0]]).await?;
-        Ok((answer["members"][0]["master"]["masters"][0]["alive"] == false).then_some(()))
-    })
-    .await?;
+    // The leader heard the dead master a moment ago.
     refused(&dmctl.json(&["offline-member", "--master", "-n", &followers[1]]).await?, 60312)?;
     refused(&dmctl.json(&["offline-member", "--master", "-n", &leader]).await?, 60312)?;
     bench.cluster.join_master(&followers[0])?;
