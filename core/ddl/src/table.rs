@@ -20,7 +20,7 @@ mod tests;
 
 pub(crate) use altered::Setting;
 pub use build::Unknown;
-pub use charset::{max_bytes_per_char, of_collation};
+pub use charset::{is_no_pad, max_bytes_per_char, of_collation};
 pub use checks::Checks;
 pub use difference::AmbiguousColumns;
 pub use normalize::{DefaultValue, plain_words};

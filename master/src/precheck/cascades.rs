@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_ddl::{
-    table::{ForeignKey, IndexOn, ReferentialAction, Table},
+    table::{DataType, ForeignKey, IndexOn, ReferentialAction, Table, is_no_pad},
     translate::Translator,
 };
 use dm_model::TableName;
@@ -30,6 +30,9 @@ const STRICTER: &str = "a column of its foreign key with CASCADE or SET NULL has
 const NO_COLLATED_INDEX: &str = "a column of its foreign key with CASCADE or SET NULL has a binary collation in the target. Children are \
     found with the collation that is nearest to the source's, so each change of a parent reads the whole table. If it is large, create it \
     and its parent in the target yourself, with that collation";
+const PADDED: &str = "a CHAR column of its foreign key with CASCADE or SET NULL refers to a VARCHAR column, with a NO PAD collation. \
+    The source then overlooks children whose value is shorter than the CHAR. The task changes them, so the tables will DIFFER. \
+    Make the child's column a VARCHAR in the source";
 const REPLAY: &str = "its foreign keys with CASCADE or SET NULL cannot be applied twice. If the target has newer rows than the position at \
     which the task begins, and a parent's key was used again in between, WRONG rows change. Begin exactly where the target's rows are from";
 
@@ -125,6 +128,9 @@ impl CascadeSource<'_> {
             };
             let texts: BTreeSet<_> = keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
             problems.extend(texts.into_iter().map(|text| (name.clone(), text)));
+            if keys().any(|key| self.overlooks_children(name, structure, key)) {
+                problems.push((name.clone(), PADDED));
+            }
             // A row that is deleted by mistake is written again by the replay, but its children are not.
             let only_deletes = |key: &ForeignKey| {
                 (key.on_delete, key.on_update) == (ReferentialAction::Cascade, ReferentialAction::Restrict)
@@ -134,6 +140,20 @@ impl CascadeSource<'_> {
             }
         }
         problems
+    }
+
+    /// InnoDB stores a CHAR with spaces at its end, and a NO PAD collation counts them. Seen in MySQL 8.0 and MariaDB 10.11.
+    fn overlooks_children(&self, child: &TableName, structure: &Table, key: &ForeignKey) -> bool {
+        let parent = key.parent(child).to_string().to_lowercase();
+        let parent = self.tables.iter().find(|table| table.name.to_string().to_lowercase() == parent);
+        let Some(Ok(parent)) = parent.map(|table| &table.structure) else { return false };
+        key.columns.iter().zip(&key.parent_columns).any(|(own, referred)| {
+            let (Some((idx, own)), Some((_, referred))) = (structure.column(own), parent.column(referred)) else {
+                return false;
+            };
+            matches!((&own.data_type, &referred.data_type), (DataType::Char { .. }, DataType::VarChar { .. }))
+                && structure.column_collation(idx).is_some_and(is_no_pad)
+        })
     }
 
     /// The tables whose changes change other rows.
@@ -190,8 +210,10 @@ mod tests {
                     "p CHAR(3) COLLATE latin1_swedish_ci REFERENCES p (id) ON DELETE CASCADE"
                 } else if name.ends_with('g') {
                     "c INT REFERENCES c (id) ON DELETE CASCADE"
+                } else if name.ends_with('n') {
+                    "v CHAR(3) COLLATE utf8mb4_0900_bin REFERENCES p (v) ON DELETE CASCADE"
                 } else {
-                    "id INT"
+                    "id INT, v VARCHAR(3)"
                 }),
             };
             let view = CascadeSource {
@@ -218,5 +240,6 @@ mod tests {
         assert!(check("a.p a.c", false, false, "p CHAR(3) COLLATE latin1_swedish_ci, KEY (p)").is_empty());
         assert_eq!(check("a.p a.c", false, false, "p CHAR(3) COLLATE utf8mb4_bin, KEY (p)"), [STRICTER]);
         assert_eq!(check("a.p a.c a.g", false, false, "p INT, KEY (p)"), [REPLAY]);
+        assert_eq!(check("a.p a.n", false, false, "p INT"), [PADDED]);
     }
 }

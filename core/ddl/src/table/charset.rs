@@ -13,6 +13,11 @@ pub fn of_collation(collation: &str) -> Option<&str> {
     }
 }
 
+/// Whether a collation takes `'a'` and `'a '` as different.
+pub fn is_no_pad(collation: &str) -> bool {
+    collation.contains("nopad") || collation.contains("0900")
+}
+
 /// Bytes that the longest character of a charset takes; `None` for a charset that is not known.
 pub fn max_bytes_per_char(charset: &str) -> Option<u8> {
     match charset {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::capabilities::{Capabilities, Product, Servers};
-use crate::table::{Table, of_collation};
+use crate::table::{Table, is_no_pad, of_collation};
 
 /// The task's `collation_compatible`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,10 +121,6 @@ pub(super) fn describe(from: &str, to: &str) -> String {
 pub(super) fn is_similar(from: &str, to: &str) -> bool {
     let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else { return from == to };
     from == to || (UNICODE.contains(&own) && similar(rules).iter().any(|it| it == other))
-}
-
-fn is_no_pad(name: &str) -> bool {
-    name.contains("nopad") || name.contains("0900")
 }
 
 /// The rules of a Unicode collation (its name without the charset), and those that are like them, nearest first.
