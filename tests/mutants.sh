@@ -12,9 +12,11 @@ passed=
 status=0
 
 # run FAULT KIND NAME. `regression` plays a script of the differential run, and `random` its random histories.
+# `large` plays a script with a binlog file of more than 4 GiB, for which TMPDIR needs 10 GB.
 run() {
     case $2 in
     regression) DM_FAULT=$1 DM_REGRESSION=$3 $RUN differential -- regressions:: ;;
+    large) DM_FAULT=$1 DM_REGRESSION=$3 DM_BINLOG_MB=4200 $RUN differential -- regressions:: ;;
     random)
         DM_FAULT=$1 DM_ONLY=$3 DM_SHRINK=0 DM_PAIR='mariadb-10.11 to mariadb-10.11' $RUN differential -- after_random_histories
         ;;
@@ -57,8 +59,10 @@ finds SequencesLeftOut regression sequence
 finds AlwaysStrict regression lenient
 finds KeysAsBytes regression equal_keys
 finds NoSecondTry regression refused_batch
+finds NonLatinKeysConflict regression non_latin_keys
 finds UnfencedDdl regression late_truncate
 finds SwapRepeated regression swap_without_answer
+finds DdlBegunAnew regression adopted_ddl
 finds LostCommitsIgnored regression restored_target
 finds HighestGtid regression gtid_goes_back
 finds RollbackIgnored regression rolled_back
@@ -67,6 +71,7 @@ finds RouteMeansShared regression two_sources
 finds OtherSourcesIgnored regression two_sources
 finds LikeItself regression two_sources
 finds BinaryAsHex regression large_binary
+finds OffsetCut large large_file
 finds EngineKept regression myisam
 finds OutdatedTableKept regression altered_during_copy
 finds TriggersIgnored regression trigger_in_target
@@ -74,6 +79,7 @@ finds ProgressReplicated regression other_progress
 finds StartsAtNewestFile regression without_meta
 finds StartTimeUsedUp regression start_time_again
 finds EmptyMetaRefused regression start_time_again
+finds SameAdvice regression advice
 finds NoCascade random foreign_keys
 finds OneLevel random foreign_keys
 finds IgnoresSession random foreign_keys

@@ -13,6 +13,7 @@
 //! | the same rows on both sides | [`contents`]; [`rows`] for tables larger than memory |
 //! | the proof from binlogs that each change took effect once | [`binlog_text`] |
 //! | a copy that stands still in its middle | [`gate`] |
+//! | a binlog file beyond 4 GiB | [`large_binlog`] |
 //! | something that comes true sooner or later | [`wait`] |
 //!
 //! The cases are in `cases/`. Everything started here ends with the value that stands for it.
@@ -26,6 +27,7 @@ pub mod gate;
 pub mod http;
 #[cfg(debug_assertions)]
 mod known_fault;
+pub mod large_binlog;
 pub mod mount;
 pub mod pair;
 pub mod probe;

@@ -51,10 +51,14 @@ known_faults! {
     KeysAsBytes,
     /// A refused batch is not tried row by row.
     NoSecondTry,
+    /// All keys with other than Latin letters conflict with each other.
+    NonLatinKeysConflict,
     /// A DDL runs whatever its fence has answered.
     UnfencedDdl,
     /// A swap of tables whose answer is lost runs again.
     SwapRepeated,
+    /// A new owner ends a running DDL and begins it anew.
+    DdlBegunAnew,
     /// An applier that reconnects does not compare the progress rows.
     LostCommitsIgnored,
     /// A MariaDB domain's position is its highest sequence number.
@@ -71,6 +75,8 @@ known_faults! {
     LikeItself,
     /// Binary values take twice their size.
     BinaryAsHex,
+    /// The offset at which a task begins is cut to 32 bits.
+    OffsetCut,
     /// MyISAM tables are created as such.
     EngineKept,
     /// The copy keeps a target table that it made before an ALTER.
@@ -85,6 +91,8 @@ known_faults! {
     StartTimeUsedUp,
     /// An empty `meta` is refused although a start time is given.
     EmptyMetaRefused,
+    /// An error gives the same advice whatever the server has answered.
+    SameAdvice,
     /// Children do not follow their parents.
     NoCascade,
     /// Grandchildren do not follow.

@@ -1,9 +1,12 @@
 //! Executes a history on a pair of servers and returns the result.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result};
-use dm_tests::{Pair, Server, Version, gate::Gate, pair::end_of_log, progress_rows, wait};
+use dm_tests::{Pair, Server, Version, gate::Gate, large_binlog, pair::end_of_log, progress_rows, wait};
 use dm_worker::{assignment::OperatorKind, unit::Failure};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -75,6 +78,8 @@ struct Play<'a> {
     /// The error that the history expected.
     stop: Option<Failure>,
     takes_offers: bool,
+    /// What the target has counted between the last two comparisons.
+    counted: BTreeMap<String, u64>,
 }
 
 /// Executes a history on servers that may have executed others before.
@@ -97,6 +102,7 @@ pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
         workers: Workers::new(task, &pair.source, end_of_log(&pair.source).await?.position),
         stop: None,
         takes_offers: history.steps.contains(&Step::TakeOffers),
+        counted: BTreeMap::new(),
     };
     let mut outcome = Ok(Outcome::Same);
     for step in history.steps.iter().chain([&Step::Compare]) {
@@ -138,6 +144,12 @@ impl Play<'_> {
             Step::Start(start) => self.workers.start(*start, &self.target).await?,
             Step::CopyPartly => self.copy_partly().await?,
             Step::Dump => return self.dump().await,
+            Step::DumpAtLargeOffset => {
+                let end = large_binlog::write_transaction(&self.pair.source, "DO 0", "DO 0").await?;
+                let outcome = self.dump().await;
+                self.workers.place = end;
+                return outcome;
+            }
             Step::Kill | Step::Move if !self.workers.are_running() => {}
             Step::Kill => {
                 if let Some(refused) = self.supervise().await? {
@@ -151,6 +163,24 @@ impl Play<'_> {
             Step::Freeze => self.target.freeze_next_ddl(),
             Step::Thaw if self.target.thaw().await? => {}
             Step::Thaw => return Ok(Outcome::Stuck("no worker is frozen".to_owned())),
+            Step::Hold(sql) => self.target.hold(sql).await?,
+            Step::Release => self.target.release().await?,
+            Step::AwaitDdl => {
+                wait::until("a running DDL", LIMIT, || async { Ok(self.workers.show_a_running_ddl().then_some(())) })
+                    .await?;
+            }
+            Step::AtMost(limit, counter) => {
+                let n = self.counted.get(counter).with_context(|| format!("find the counter {counter}"))?;
+                if n > limit {
+                    return Ok(Outcome::Differs(format!("the target has counted {n} {counter}")));
+                }
+            }
+            Step::Advises(text) => {
+                let advice = &self.stop.as_ref().context("the task has not stopped")?.report.workaround;
+                if !advice.contains(text) {
+                    return Ok(Outcome::Differs(format!("the error advises: {advice}")));
+                }
+            }
             Step::BackUp => self.target.back_up(self.task).await?,
             Step::Restore => return self.restore().await,
             Step::Stops(wanted) => {
@@ -165,6 +195,7 @@ impl Play<'_> {
             Step::Compare if !self.workers.are_running() => {}
             Step::Compare => {
                 let outcome = self.catch_up().await?;
+                self.counted = self.target.count().await?;
                 return Ok(if outcome == Outcome::Same { self.same().await } else { outcome });
             }
         }

@@ -22,6 +22,8 @@ pub(crate) enum Step {
     CopyPartly,
     /// Another tool copies the present rows. A later [`Start::Follow`] begins at this place.
     Dump,
+    /// The same, at the end of a very large binlog file.
+    DumpAtLargeOffset,
     /// The workers die, and the next ones continue.
     Kill,
     /// The next workers take over while the former ones do not know it yet.
@@ -33,12 +35,22 @@ pub(crate) enum Step {
     Freeze,
     /// The DDL of the frozen worker reaches the target.
     Thaw,
+    /// Somebody begins a transaction in the target with this statement, and keeps its locks.
+    Hold(String),
+    /// That transaction ends.
+    Release,
+    /// Waits until the present owner says that the target executes a DDL.
+    AwaitDdl,
+    /// Between the last two comparisons, this status variable of the target has grown by at most this number.
+    AtMost(u64, String),
     /// The target's rows are saved, with those of the meta tables.
     BackUp,
     /// The target has the saved rows again, and its connections end. It is not restarted.
     Restore,
     /// The task must stop with this code.
     Stops(u32),
+    /// The advice of that error must contain this text.
+    Advises(String),
     /// `resume-task`.
     Resume,
     /// `binlog skip`.
@@ -73,6 +85,9 @@ const FIXED: &[(&str, Step)] = &[
     ("follow from a start time, with an empty meta", Step::Start(Start::AtTime)),
     ("copy all tables but `late`, and die", Step::CopyPartly),
     ("dump", Step::Dump),
+    ("dump at the end of a large binlog file", Step::DumpAtLargeOffset),
+    ("end the transaction on the target", Step::Release),
+    ("wait until the DDL runs", Step::AwaitDdl),
     ("kill the worker", Step::Kill),
     ("move to another worker", Step::Move),
     ("lose the answer to the next DDL", Step::LoseAnswer),
@@ -93,6 +108,9 @@ impl fmt::Display for Step {
             Self::OnTarget(sql) => write!(f, "-- on the target: {sql}"),
             Self::Route(route) => write!(f, "-- route: {route}"),
             Self::Stops(code) => write!(f, "-- the task stops: {code}"),
+            Self::Hold(sql) => write!(f, "-- begin a transaction on the target: {sql}"),
+            Self::AtMost(n, counter) => write!(f, "-- the target has counted at most: {n} {counter}"),
+            Self::Advises(text) => write!(f, "-- the error advises: {text}"),
             Self::Replace(sql) => write!(f, "-- replace the DDL: {sql}"),
             fixed => write!(f, "-- {}", FIXED.iter().find(|(_, step)| step == fixed).ok_or(fmt::Error)?.0),
         }
@@ -109,6 +127,12 @@ impl Step {
             Some(("on the target", sql)) => Self::OnTarget(sql.to_owned()),
             Some(("route", route)) => Self::Route(Route::parse(route)?),
             Some(("the task stops", code)) => Self::Stops(code.parse().context("read an error code")?),
+            Some(("begin a transaction on the target", sql)) => Self::Hold(sql.to_owned()),
+            Some(("the target has counted at most", count)) => {
+                let (n, counter) = count.split_once(' ').context("read a count, as `1 Com_insert`")?;
+                Self::AtMost(n.parse().context("read a number")?, counter.to_owned())
+            }
+            Some(("the error advises", text)) => Self::Advises(text.to_owned()),
             Some(("replace the DDL", sql)) => Self::Replace(sql.to_owned()),
             Some(_) | None => bail!("no step is called `{line}`"),
         })

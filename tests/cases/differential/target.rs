@@ -1,6 +1,8 @@
 //! The way of the workers to the target, on which answers get lost and packets arrive late; and a target that loses commits.
 
-use anyhow::Result;
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
 use dm_model::TableName;
 use dm_tests::{
     Server, config_text,
@@ -8,7 +10,7 @@ use dm_tests::{
     subtask::LIMIT,
     wait,
 };
-use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, prelude::Queryable};
 
 use super::{compare, step::Step, task::Task};
 
@@ -22,13 +24,35 @@ pub(crate) struct Target<'a> {
     /// Holds the packet of the frozen worker.
     frozen: Option<LossyProxy>,
     saved: Vec<TableName>,
+    /// Has an open transaction.
+    holder: Option<Conn>,
+    /// The counters of statements at the last comparison, in histories that ask for them.
+    counted: Option<BTreeMap<String, u64>>,
 }
 
 impl<'a> Target<'a> {
     pub(crate) async fn new(server: &'a Server, steps: &[Step]) -> Result<Self> {
         let needs_proxy = steps.contains(&Step::LoseAnswer) || steps.contains(&Step::Freeze);
         let proxy = if needs_proxy { Some(LossyProxy::start(server.port()).await?) } else { None };
-        Ok(Self { server, proxy, frozen: None, saved: Vec::new() })
+        let counted = steps.iter().any(|step| matches!(step, Step::AtMost(..))).then(BTreeMap::new);
+        Ok(Self { server, proxy, frozen: None, saved: Vec::new(), holder: None, counted })
+    }
+
+    pub(crate) async fn hold(&mut self, sql: &str) -> Result<()> {
+        Ok(self.holder.insert(self.server.root().await?).query_drop(format!("BEGIN; {sql}")).await?)
+    }
+
+    pub(crate) async fn release(&mut self) -> Result<()> {
+        Ok(self.holder.take().context("no transaction is open")?.disconnect().await?)
+    }
+
+    /// Returns by how much each counter of statements has grown since the last call.
+    pub(crate) async fn count(&mut self) -> Result<BTreeMap<String, u64>> {
+        let Some(counted) = &mut self.counted else { return Ok(BTreeMap::new()) };
+        let mut root = self.server.root().await?;
+        let now: Vec<(String, u64)> = root.query(r"SHOW GLOBAL STATUS LIKE 'Com\_%'").await?;
+        root.disconnect().await?;
+        Ok(now.into_iter().map(|(name, n)| (name.clone(), n - counted.insert(name, n).unwrap_or(0))).collect())
     }
 
     /// `target-database` for the next worker.

@@ -127,6 +127,12 @@ impl<'a> Workers<'a> {
         })
     }
 
+    pub(crate) fn show_a_running_ddl(&self) -> bool {
+        self.runs
+            .iter()
+            .any(|run| matches!(run.view().unit_view, UnitView::Sync(view) if !view.running_ddls.is_empty()))
+    }
+
     /// How far each has replicated.
     pub(crate) fn places(&self) -> Vec<Option<BinlogPosition>> {
         let place = |run: &Run| match run.view().unit_view {

@@ -75,6 +75,9 @@ pub fn fold_of_collation(collation: &str, charset: Option<&str>, dialect: Dialec
 pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
     #[cfg(test)]
     let fold = if crate::mutants::is(crate::mutants::Mutant::KeysAsBytes) { Fold::Bytes } else { fold };
+    if KnownFault::NonLatinKeysConflict.is_back() && !text.is_ascii() {
+        return;
+    }
     if KnownFault::KeysAsBytes.is_back() { Fold::Bytes } else { fold }.push(text, out);
 }
 
