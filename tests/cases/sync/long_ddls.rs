@@ -244,6 +244,34 @@ on_pairs!(a_dropped_schema_waits_alone_with_its_tables:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
+/// Tables that have one target one after the other do not share it, however late the DROP runs.
+async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -> Result<()> {
+    bench.syncer = "worker-count: 1".to_owned();
+    bench.sections =
+        "routes: {r: {schema-pattern: '*', table-pattern: 'out*', target-schema: far, target-table: t}}".to_owned();
+    bench.instance = "route-rules: [r]".to_owned();
+    let run = bench.begin().await?;
+    script(&bench, "CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
+    let drops = ["DROP DATABASE app", "DROP DATABASE app", "DROP TABLE out1"];
+    for (n, (drop, new)) in (1..).zip(drops.into_iter().zip(["more.out2", "app.out2", "app.out2"])) {
+        script(&bench, "CREATE TABLE out1 (v INT); INSERT INTO out1 VALUES (1), (2)").await?;
+        bench.settle(&run).await?;
+        let mut reader = reader(&bench, "far.t").await?;
+        script(&bench, &format!("ALTER TABLE out1 ADD w INT; INSERT INTO more.t VALUES (1); {drop}")).await?;
+        script(&bench, &format!("CREATE TABLE {new} (v INT); INSERT INTO {new} VALUES (3)")).await?;
+        script(&bench, "INSERT INTO more.t VALUES (2)").await?;
+        until_rows(&bench.target, "more.t", 2 * n).await?;
+        reader.query_drop("ROLLBACK").await?;
+        bench.settle(&run).await?;
+        let sum = bench.number_on_target("SELECT SUM(v) FROM far.t").await?;
+        ensure!(sum == 3, "after {drop} and {new}, the sum is {sum}");
+        script(&bench, &format!("DROP TABLE {new}")).await?;
+    }
+    run.drain().await
+}
+
+on_pairs!(a_new_table_does_not_find_the_rows_of_a_dropped_one: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
 /// MariaDB lets the ALTER DATABASE wait for the blocked DDL, and it occupies the only applier. MySQL must not get it
 /// yet, because it would lock the whole schema.
 async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {

@@ -37,7 +37,8 @@ impl Reader {
 
     /// A table that has no rows in this run still shares its target, and is dropped with its schema.
     pub(in crate::engine) fn route_known_tables(&mut self) {
-        for table in self.structures.tables().map(|(name, _)| name).chain(self.away.tables()) {
+        let away = self.away.in_other_streams(self.intake.current());
+        for table in self.structures.tables().map(|(name, _)| name).chain(away) {
             // A table without a route stops the run at its first change.
             let _route = self.catalog.route(&self.config, table);
         }

@@ -75,6 +75,13 @@ impl AwayTables {
         self.rows.keys()
     }
 
+    /// The tables of other streams that have left by this transaction. Any other row may be that of a table that does not
+    /// exist here: one that this stream has dropped, or one that the source creates later.
+    pub(in crate::engine) fn in_other_streams(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
+        let has_left = move |row: &&TableStream| row.stream() != Some(self.stream) && row.progress.since <= transaction;
+        self.rows.values().filter(has_left).map(|row| &row.table)
+    }
+
     /// The tables that a stream applies, or that only wait for one.
     pub(in crate::engine) fn catching_up(&self) -> impl Iterator<Item = &TableName> {
         self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
