@@ -32,7 +32,7 @@ pub struct OtherProgress {
 impl SourcePosition {
     pub fn of_stream(resume: Resume) -> Self {
         let Resume { source_uuid, location, committed_above_gtid, .. } = resume;
-        let gtids = location.gtid.map(|set| [vec![set.to_position()], committed_above_gtid].concat());
+        let gtids = location.gtid.map(|set| [vec![set], committed_above_gtid].concat());
         Self { server: source_uuid, gtids: gtids.unwrap_or_default() }
     }
 

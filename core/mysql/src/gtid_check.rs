@@ -25,15 +25,15 @@ pub const MISSING: Code = Code::new(
 );
 /// Refuses a source that lacks transactions of `known`.
 ///
+/// The first of `known` is the place from which the source is read. The others may be ahead of it.
+///
 /// # Errors
 /// 60032. Another try may help when the server is only behind.
 pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> Result<(), Report> {
-    let (mut of_mysql, mut of_mariadb) = (mysql::Set::default(), BTreeSet::new());
+    let (mut of_mysql, of_mariadb) = (mysql::Set::default(), wanted_of_mariadb(known));
     for set in known {
-        match set {
-            GtidSet::MySql(set) => of_mysql.union(set),
-            // The highest sequence number does not stand for the others: numbers can go back.
-            GtidSet::MariaDb(set) => of_mariadb.extend(set.known()),
+        if let GtidSet::MySql(set) = set {
+            of_mysql.union(set);
         }
     }
     let verdict = match found.flavor {
@@ -96,6 +96,15 @@ fn judge_mysql(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> 
     }
     let is_own = missing.iter().any(|(sid, _, _)| sid.uuid.eq_ignore_ascii_case(server_uuid));
     if is_own { GtidComparison::Other(missing.to_string()) } else { GtidComparison::Behind(missing.to_string()) }
+}
+
+/// The place, and the last transaction of each server id after it: the highest number does not stand for the others.
+/// Older server ids are left out, because a server that was made from a backup does not know them.
+fn wanted_of_mariadb(known: &[GtidSet]) -> BTreeSet<mariadb::Gtid> {
+    let mut sets = known.iter().filter_map(|set| if let GtidSet::MariaDb(set) = set { Some(set) } else { None });
+    let Some(place) = sets.next() else { return BTreeSet::new() };
+    let ahead = sets.flat_map(mariadb::Set::known).filter(|gtid| !place.contains(gtid));
+    ahead.chain(place.iter().copied()).collect()
 }
 
 /// `has` holds the last transaction of each pair of domain and server.
@@ -168,6 +177,17 @@ mod tests {
         assert_eq!(judge("0-1-5", "5-1-50"), GtidComparison::Behind("0-1-5".into()));
         assert_eq!(judge("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"), GtidComparison::Other("0-1-5".into()));
         assert_eq!(judge("0-1-5", "0-2-5"), GtidComparison::Other("0-1-5".into()));
+    }
+
+    #[test]
+    fn a_mariadb_from_a_backup_need_not_know_servers_before_the_place() {
+        let judge = |above: &str, has: &str| {
+            let known = ["0-2-90;0-1-50", above].map(|text| GtidSet::MariaDb(mariadb::Set::parse(text).unwrap()));
+            judge_mariadb(wanted_of_mariadb(&known).iter(), &last_of_each(has).unwrap())
+        };
+        assert_eq!(judge("0-2-95;0-1-50", "0-2-99"), GtidComparison::Has);
+        assert_eq!(judge("0-2-95;0-1-50", "0-2-94"), GtidComparison::Behind("0-2-95".into()));
+        assert_eq!(judge("0-2-95;0-1-51", "0-2-99"), GtidComparison::Other("0-1-51".into()));
     }
 
     #[test]

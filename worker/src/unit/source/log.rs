@@ -148,8 +148,7 @@ async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
     let found = facts(&mut conn).await.map_err(of_ours)?;
     let by_gtid = request.by_gtid && request.location.gtid.is_some();
     if let Some(read) = request.location.gtid.as_ref().filter(|_| by_gtid) {
-        let ahead = request.above.iter().filter(|set| !read.contains_set(set)).cloned();
-        let known: Vec<GtidSet> = ahead.chain([read.to_position()]).collect();
+        let known: Vec<GtidSet> = [read].into_iter().chain(&request.above).cloned().collect();
         gtid_check::check(&mut conn, &found, &known).await?;
     }
     let asked = identity(&mut conn, found.flavor).await.map_err(|error| of_library(&error))?;
