@@ -157,6 +157,22 @@ async fn an_interrupted_copy_and_killed_owners_are_proven(source: ServerKind, ta
     Ok(())
 }
 
+/// MySQL has no ALTER IGNORE, so a DELETE comes first. It commits without a fence.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_that_writes_rows_is_proven() -> Result<()> {
+    let pair = start(ServerKind::MariaDb, ServerKind::MySql).await?;
+    let schema = "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+    pair.on_source(&[schema, "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)"]).await?;
+    let run = pair.begin().await?;
+    let (before, after) = ("INSERT INTO app.t VALUES (1, 0), (2, 0), (3, 0)", "INSERT INTO app.t VALUES (2, 2)");
+    pair.on_source(&[before, "ALTER IGNORE TABLE app.t ADD UNIQUE (v)", after]).await?;
+    pair.settle(&run).await?;
+    run.drain().await?;
+    let verdict = prove(&pair).await?;
+    ensure!(verdict.is_proven() && verdict.n_ddls == 2, "{verdict:#?}");
+    Ok(())
+}
+
 macro_rules! on_pairs {
     ($case:ident: $($name:ident = ($source:ident, $target:ident)),+ $(,)?) => {
         mod $case {

@@ -164,13 +164,15 @@ impl Checker {
             self.verdict.violation(|| format!("{at}: {task}/{source}: a table changes its stream without a fence"));
         }
         if sorted.fences.is_empty() {
+            // A step of a DDL that writes rows commits with its intent, and not with a fence.
+            let is_row_step = matches!(sorted.intents.as_slice(), [intent] if intent.is_done_row_step());
             for step in &sorted.steps {
-                if !sorted.is_others {
+                if !sorted.is_others && !is_row_step {
                     self.unfenced.entry(step.table).or_insert_with(|| at.clone());
                 }
                 self.rows.follow(step, 0);
             }
-            for intent in sorted.intents.iter().filter(|intent| intent.state != IntentState::Open) {
+            for intent in sorted.intents.iter().filter(|intent| intent.state != IntentState::Open && !is_row_step) {
                 let name = format!("{}/{}", intent.task, intent.source);
                 self.verdict.violation(|| format!("{at}: {name}: a DDL intent is completed without a fence"));
             }

@@ -68,7 +68,16 @@ impl Ddls {
                 });
             }
             // The DDL commits this state before it runs.
-            IntentState::Sent => {}
+            IntentState::Sent => {
+                self.open.entry(key).and_modify(|open| open.intent.state = IntentState::Sent);
+            }
+            // The log has its rows, and not its text.
+            IntentState::Done if intent.is_done_row_step() => {
+                verdict.n_ddls += 1;
+                if self.open.remove(&key).is_none_or(|open| open.intent.state != IntentState::Sent) {
+                    verdict.violation(|| format!("{at}: {:?} commits, but its intent is not sent", intent.statement));
+                }
+            }
             IntentState::Skipped => {
                 self.open.remove(&key);
             }

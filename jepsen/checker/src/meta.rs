@@ -67,6 +67,12 @@ pub(crate) struct IntentImage {
     pub(crate) hash: String,
 }
 
+impl IntentImage {
+    pub(crate) fn is_done_row_step(&self) -> bool {
+        self.state == IntentState::Done && dm_fence::as_row_step(&self.statement).is_some()
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IntentState {
     Open,

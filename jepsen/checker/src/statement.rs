@@ -25,7 +25,9 @@ pub(crate) fn effect(sql: &str) -> Effect {
     }
     let rest = sql.to_ascii_uppercase().replace("RENAME COLUMN ", "");
     let renames = first.eq_ignore_ascii_case("ALTER") && (names(&rest, "RENAME") || names(sql, "PARTITION"));
-    if renames || !["ALTER", "CREATE"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
+    // The log does not have the rows that ALTER IGNORE deletes.
+    let deletes = second_word(sql).eq_ignore_ascii_case("IGNORE");
+    if renames || deletes || !["ALTER", "CREATE"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
         let is_index = second_word(sql).eq_ignore_ascii_case("INDEX");
         return if is_index { Effect::Structure } else { Effect::Rows };
     }
