@@ -1,13 +1,21 @@
 //! Tables that leave their stream by themselves while a DDL is blocked in the target, and return afterwards.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
+use dm_model::{BinlogPosition, TableName};
+use dm_shard::Unlock;
 use dm_tests::{Server, ServerKind, Version, require_tidb, subtask::LIMIT, wait};
 use dm_worker::{
     assignment::{Operator, OperatorKind, TableAction},
     status::{AwayState, AwayTable},
 };
 use mysql_async::{Conn, prelude::Queryable};
-use tokio::time::timeout;
+use tokio::{
+    io,
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
 
 use crate::{
     fixture::{Bench, Run},
@@ -441,14 +449,151 @@ on_pairs!(a_blocked_truncate_of_a_shard_stops_only_its_table:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The copy is slow while somebody holds a user lock. A second copy would double the rows.
-async fn a_slow_rebuild_stops_only_its_table(bench: Bench) -> Result<()> {
+/// Ways to leave a TRUNCATE while the target still executes its DELETE.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum WayOut {
+    Skip,
+    Filter,
+    StartTime,
+    Copy,
+}
+
+/// A port that leads to the server. The server does not hear that a client has gone, as if that were frozen.
+async fn port_without_goodbye(server: &Server) -> Result<u16> {
+    let (listener, port) = (TcpListener::bind("127.0.0.1:0").await?, server.port());
+    let own = listener.local_addr()?.port();
+    tokio::spawn(async move {
+        while let (Ok((mut client, _)), Ok(mut server)) =
+            (listener.accept().await, TcpStream::connect(("127.0.0.1", port)).await)
+        {
+            tokio::spawn(async move {
+                let _fast = (client.set_nodelay(true), server.set_nodelay(true));
+                let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+                    (client.split(), server.split());
+                tokio::select! {
+                    _ = io::copy(&mut from_server, &mut to_client) => {}
+                    _ = io::copy(&mut from_client, &mut to_server) => drop(io::copy(&mut from_server, &mut io::sink()).await),
+                }
+            });
+        }
+    });
+    Ok(own)
+}
+
+/// The DELETE waits at a row. If it went on afterwards, it would take the later rows of its shard along.
+async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Result<()> {
+    with_shards(&mut bench).await?;
+    let (instance, sections) = (bench.instance.clone(), bench.sections.clone());
+    bench.target_port = Some(port_without_goodbye(&bench.target).await?);
+    let mut lost = Vec::new();
+    for (n, way) in (1..).zip([WayOut::Skip, WayOut::Filter, WayOut::Copy, WayOut::StartTime]) {
+        let (locked, later) = (10 * n, 1000 + n);
+        (bench.instance, bench.sections) = (instance.clone(), sections.clone());
+        let mut run = bench.begin().await?;
+        script(&bench, &format!("INSERT INTO t_a VALUES ({locked}, 0)")).await?;
+        bench.settle(&run).await?;
+        let mut locker = locker(&bench, &format!("app.t WHERE id = {locked}")).await?;
+        let position = bench.source_end().await?.position;
+        bench.on_source(&["TRUNCATE app.t_a"]).await?;
+        run.until("the step is blocked", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+        let mut operators = Vec::new();
+        match way {
+            WayOut::Skip => operators.push(Operator { id: 1, kind: OperatorKind::Skip, position }),
+            WayOut::Filter => {
+                bench.instance += ", filter-rules: [f]";
+                bench.sections += "\nfilters: {f: {schema-pattern: app, events: [truncate table], action: Ignore}}";
+            }
+            WayOut::StartTime => {
+                tokio::time::sleep(Duration::from_millis(1100)).await;
+                bench.start_time = bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
+            }
+            WayOut::Copy => crate::suspended::command(&run, "t_a", TableAction::Copy).await?,
+        }
+        script(&bench, &format!("INSERT INTO t_a VALUES ({later}, 0)")).await?;
+        let row = format!("app.t WHERE id = {later}");
+        if way != WayOut::Copy {
+            run.abort().await;
+            run = bench.begin_with(operators).await?;
+            until_rows(&bench.target, &row, 1).await.with_context(|| format!("{way:?}"))?;
+        }
+        locker.query_drop("ROLLBACK").await?;
+        until_rows(&bench.target, "information_schema.processlist WHERE info LIKE '/* dm:%'", 0).await?;
+        bench.settle(&run).await?;
+        let n_rows = bench.number_on_target(&format!("SELECT COUNT(*) FROM {row} FOR UPDATE")).await?;
+        lost.extend((n_rows != 1).then_some(way));
+        run.drain().await?;
+    }
+    ensure!(lost.is_empty(), "{lost:?}");
+    Ok(())
+}
+
+on_pairs!(a_step_that_is_given_up_deletes_no_later_row:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// MySQL has no ALTER IGNORE, so a DELETE comes first.
+async fn rows_that_fill_the_memory_wait_alone_for_a_step(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     script(&bench, "ALTER DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin").await?;
-    script(&bench, "CREATE TABLE a (v INT); CREATE TABLE other (id INT); INSERT INTO a VALUES (1)").await?;
+    script(&bench, "CREATE TABLE a (id INT PRIMARY KEY, v INT, big LONGBLOB); CREATE TABLE other (id INT)").await?;
+    script(&bench, "INSERT INTO a (id, v) VALUES (-2, 0), (-1, 0)").await?;
+    bench.settle(&run).await?;
+    let mut locker = locker(&bench, "app.a WHERE id = -1").await?;
+    script(&bench, "ALTER IGNORE TABLE a ADD UNIQUE (v)").await?;
+    let first = step_id(&bench).await?;
+    let insert = |id| {
+        format!(
+            "BEGIN; INSERT INTO a VALUES ({id}, {id}, REPEAT('x', 1 << 20)); INSERT INTO other VALUES ({id}); COMMIT"
+        )
+    };
+    script(&bench, &(1..=50).map(insert).collect::<Vec<_>>().join("; ")).await?;
+    until_rows(&bench.target, "app.other", 50).await?;
+    until_waiting(&run, &["a"], "ADD UNIQUE (v)").await?;
+    ensure!(step_id(&bench).await? == first, "the step was begun again");
+    locker.query_drop("ROLLBACK").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(rows_that_fill_the_memory_wait_alone_for_a_step:
+    mariadb_to_mysql = (MariaDb, MySql, true),
+);
+
+/// The second shard waits for its new parent, the parent for the first shard, and that for the lock.
+async fn a_lock_that_waits_for_a_swapped_parent_says_so(mut bench: Bench) -> Result<()> {
+    with_shards(&mut bench).await?;
+    let run = bench.begin().await?;
+    let key = |shard| format!("ALTER TABLE {shard} ADD CONSTRAINT FOREIGN KEY (v) REFERENCES p (id)");
+    let create = "CREATE TABLE p (id INT PRIMARY KEY)";
+    script(&bench, &[create, &key("t_a"), "RENAME TABLE p TO old", create, &key("t_b")].join("; ")).await?;
+    run.until("the status names the way out", |view| {
+        view.away.iter().any(|it| it.table.table == "t_b" && it.reason.contains("only an unlock ends the wait"))
+    })
+    .await?;
+    script(&bench, "INSERT INTO p VALUES (1); INSERT INTO t_a VALUES (1, NULL); INSERT INTO t_b VALUES (2, 1)").await?;
+    let unlock =
+        || run.leader.with(|locks| locks.unlock(&TableName::new("app", "t"), &Unlock::Execute { member: None }));
+    wait::until("the unlock", LIMIT, || async { Ok(unlock().ok()) }).await?;
+    run.until("only the shard is away", |view| matches!(&view.away[..], [it] if it.state == AwayState::SetAside))
+        .await?;
+    crate::suspended::command(&run, "t_b", TableAction::Copy).await?;
+    bench.settle(&run).await?;
+    until_rows(&bench.target, "app.t, app.p", 2).await?;
+    run.drain().await
+}
+
+on_pairs!(a_lock_that_waits_for_a_swapped_parent_says_so:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// The copy of `app.a` is slow while the connection holds its user lock. Also returns the position of the replaced DDL.
+async fn slow_rebuild(bench: &Bench) -> Result<(Run, Conn, BinlogPosition)> {
+    let run = bench.begin().await?;
+    script(bench, "ALTER DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin").await?;
+    script(bench, "CREATE TABLE a (v INT); CREATE TABLE other (id INT); INSERT INTO a VALUES (1)").await?;
     bench.settle(&run).await?;
     bench.on_target(&["ALTER TABLE app.a RENAME COLUMN v TO old"]).await?;
-    script(&bench, "ALTER TABLE a ADD w INT AFTER v").await?;
+    script(bench, "ALTER TABLE a ADD w INT AFTER v").await?;
     let position = run.failure().await?.ddl_at.context("the statement's position")?;
     let mut brake = bench.target.root().await?;
     brake.query_drop("DO GET_LOCK('brake', 0)").await?;
@@ -459,7 +604,31 @@ async fn a_slow_rebuild_stops_only_its_table(bench: Bench) -> Result<()> {
         "RENAME TABLE app._dm_rebuild_a TO app.a",
     ];
     let kind = OperatorKind::Replace(steps.map(str::to_owned).into());
-    let run = bench.begin_with(vec![Operator { id: 1, kind, position }]).await?;
+    let run = bench.begin_with(vec![Operator { id: 1, kind, position: position.clone() }]).await?;
+    Ok((run, brake, position))
+}
+
+/// The copy would keep the table locked against the new statement.
+async fn a_rebuild_that_is_replaced_is_ended(mut bench: Bench) -> Result<()> {
+    bench.target_port = Some(port_without_goodbye(&bench.target).await?);
+    let (run, _brake, position) = slow_rebuild(&bench).await?;
+    step_id(&bench).await?;
+    run.abort().await;
+    let kind = OperatorKind::Replace(vec!["ALTER TABLE app.a CHANGE old v INT, ADD w INT".to_owned()]);
+    let run = bench.begin_with(vec![Operator { id: 2, kind, position }]).await?;
+    script(&bench, "INSERT INTO a VALUES (2, 2)").await?;
+    until_rows(&bench.target, "app.a WHERE w = 2 OR v = 1", 2).await?;
+    until_rows(&bench.target, "dm_meta.dm_ddl_intent WHERE state = 'sent'", 0).await?;
+    run.drain().await
+}
+
+on_pairs!(a_rebuild_that_is_replaced_is_ended:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// A second copy would double the rows.
+async fn a_slow_rebuild_stops_only_its_table(bench: Bench) -> Result<()> {
+    let (run, mut brake, _) = slow_rebuild(&bench).await?;
     let first = step_id(&bench).await?;
     script(&bench, "BEGIN; INSERT INTO a VALUES (2, 2); INSERT INTO other VALUES (1); COMMIT").await?;
     until_rows(&bench.target, "app.other", 1).await?;
@@ -524,6 +693,8 @@ mod into_tidb {
 
     cases!(
         a_blocked_truncate_of_a_shard_stops_only_its_table,
+        a_step_that_is_given_up_deletes_no_later_row,
+        rows_that_fill_the_memory_wait_alone_for_a_step,
         a_slow_rebuild_stops_only_its_table,
         with_shards_a_new_key_follows_the_renames_of_its_parent
     );

@@ -170,6 +170,8 @@ pub struct StreamRole {
     /// Everything that can be read goes into one batch, so that an insert and the later delete of its row cancel out.
     pub combines: bool,
     pub before_copy: Option<BeforeCopy>,
+    /// Transactions with a statement that an earlier stream has sent, and that the target may still execute.
+    pub sent_ddls: BTreeSet<SequenceNumber>,
 }
 
 /// A stream that reads up to the snapshot of a table's copy. It executes no DDL, and of its tables only the keys count.

@@ -180,6 +180,15 @@ impl Applier {
         self.execute(finish, &statements).await
     }
 
+    /// Ends a statement that nobody wants any more, and removes its intent. `finish` is the owner's next update of the row.
+    ///
+    /// # Errors
+    /// The statement still runs, or the intent is not removed. The call may be repeated.
+    pub async fn give_up_ddl(&mut self, sent: &Intent, finish: &FenceUpdate) -> Result<(), ApplierOutcome> {
+        self.end_ddl(sent).await?;
+        self.note(intent::withdraw_sql(&self.target, sent.transaction, sent.piece), finish).await
+    }
+
     async fn end_ddl(&mut self, sent: &Intent) -> Result<(), ApplierOutcome> {
         self.open().await?;
         let ended = match &mut self.connected {

@@ -343,9 +343,12 @@ impl ApplierTask {
         let tell = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
         // `binlog replace` numbers its statements from 0 again, also if some steps of the replaced DDL are done.
-        let found = self.shared.intents.get(&(command.transaction, command.piece));
+        let found = shared.intents.get(&(command.transaction, command.piece));
         let found = found
             .filter(|it| !matches!(it.state, IntentState::Done | IntentState::Skipped) || it.statement == command.sql);
+        if found.is_none_or(|it| it.statement != command.sql) || command.piece + 1 >= command.n_pieces {
+            self.give_up_later_pieces(&piece, &update).await?;
+        }
         let was_refused = command.has_fallback && found.is_some_and(|it| it.state == IntentState::Skipped);
         let mut run = DdlRun::new(found.cloned());
         let mut retry = TransactionRetries::new(None);
@@ -387,6 +390,19 @@ impl ApplierTask {
         Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
     }
 
+    /// An operator has changed the pieces of a DDL. A later one of the former pieces must not take effect after them.
+    async fn give_up_later_pieces(&mut self, piece: &DdlPiece, update: &FenceUpdate) -> Result<(), ApplierEnd> {
+        let shared = Arc::clone(&self.shared);
+        let later = shared.intents.range((piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX));
+        for (_, sent) in later.filter(|(_, it)| it.state == IntentState::Sent) {
+            let mut retry = TransactionRetries::new(None);
+            while let Err(outcome) = self.applier.give_up_ddl(sent, update).await {
+                retry.after(outcome).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
         log_translation(&skip.warnings);
         let piece = DdlPiece {
@@ -403,6 +419,7 @@ impl ApplierTask {
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;
+        self.give_up_later_pieces(&piece, &update).await?;
         self.pass_over(&piece, found, &update, &also).await?;
         let (transaction, outcome) = (skip.transaction, DdlOutcome::Committed);
         Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })

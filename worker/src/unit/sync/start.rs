@@ -391,6 +391,10 @@ async fn persist(
                     statements.push(prepared_xa::clear(&ownership.target));
                     statements.push(table_stream::clear(&ownership.target));
                     statements.extend(forgets_structures.then(|| structure::clear(&ownership.target)));
+                    // The DDL of a step that still runs may be before the new place. Then nobody would wait for it.
+                    let intents = ownership.takeover.taken.intents.iter();
+                    let sent = intents.filter(|it| it.state == dm_fence::IntentState::Sent);
+                    statements.extend(sent.map(|it| stream::revoke_steps(&ownership.target, &it.target)));
                 }
                 let progress = Progress {
                     low_watermark: highest,

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use dm_fence::StreamId;
+use dm_fence::{IntentState, StreamId};
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -263,7 +263,9 @@ impl Streams {
         if config.merges.is_sharded {
             config.merges.targets = self.core.merged_targets();
         }
-        let (stream, role) = (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), ..role });
+        let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
+        let (stream, role) =
+            (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), sent_ddls, ..role });
         let start = Start {
             resume,
             rows,

@@ -108,7 +108,9 @@ impl Reader {
             }
         }
         let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
-        let runs_nothing = decision.parts.is_empty() && decision.warnings.is_empty();
+        // An operator or a new filter may leave out a statement that runs. An applier ends it before later rows come.
+        let may_run = self.away.sent_ddls.contains(&transaction) && !named.tables.is_empty() && leaving.is_empty();
+        let runs_nothing = decision.parts.is_empty() && decision.warnings.is_empty() && !may_run;
         if has_streams && !(runs_nothing && structures.is_empty()) {
             // A table is only suspended after all DDLs that name it.
             let tables = named.tables.iter().chain(structures.iter().map(|entry| &entry.table));

@@ -121,6 +121,7 @@ impl CopyJob {
                 tables,
                 combines: self.order.n_failures % 2 == 1,
                 before_copy: Some(limit),
+                ..StreamRole::default()
             },
         };
         // It executes no DDL.

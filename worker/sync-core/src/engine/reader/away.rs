@@ -36,6 +36,8 @@ pub(in crate::engine) struct AwayTables {
     pub(in crate::engine) behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
     pub(in crate::engine) has_foreign_keys: bool,
+    /// [`StreamRole::sent_ddls`].
+    pub(in crate::engine) sent_ddls: BTreeSet<SequenceNumber>,
 }
 
 impl AwayTables {
@@ -50,6 +52,7 @@ impl AwayTables {
             main_watermark: None,
             behind: Vec::new(),
             has_foreign_keys,
+            sent_ddls: role.sent_ddls,
         }
     }
 
