@@ -151,7 +151,9 @@ async fn a_restart_on_another_server_finds_the_copy_when_numbers_go_back() -> Re
     bench.on_target(&["INSERT INTO app.cold VALUES (3, 1)"]).await?;
     bench.source_port = Some(replica.port());
     let report = bench.spawn().await?.failure().await?.report;
-    let n_there = "SELECT COUNT(*) FROM dm_meta.dm_applier_progress WHERE low_watermark_gtid LIKE '0-77-900000%'";
+    // The ALTER may fail before a progress row has the INSERT below its watermark.
+    let n_there = "SELECT COUNT(*) FROM dm_meta.dm_applier_progress \
+                   WHERE low_watermark_gtid LIKE '0-77-900000%' OR committed_above_gtid LIKE '0-77-900000%'";
     ensure!(bench.number_on_target(n_there).await? > 0, "replication stands between the snapshots: {report:?}");
     bench.on_target(&["DELETE FROM app.cold WHERE id = 3"]).await?;
     bench.source_port = None;
