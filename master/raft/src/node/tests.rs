@@ -249,7 +249,8 @@ async fn a_follower_that_lags_far_gets_a_snapshot() {
     let node = &cluster.nodes[&follower];
     applied(node, last.unwrap().revision).await;
     assert_eq!(value(&node.state(), "k9").as_deref(), Some("299"));
-    assert!(node.figures().snapshot.is_some());
+    // Raft reports the snapshot a moment after the state has it.
+    node.shared.raft.wait(Some(LIMIT)).metrics(|it| it.snapshot.is_some(), "a snapshot").await.unwrap();
     assert_eq!(node.read().await.unwrap(), cluster.leader().await.read().await.unwrap());
 
     // What came by a snapshot is there after a restart.
