@@ -105,6 +105,28 @@ impl Intent {
     }
 }
 
+/// What a piece does with the intent that a former owner has left under its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Continuation<'a> {
+    /// The intent to go on with. `binlog replace` numbers its statements from 0 again, so a finished intent with another
+    /// statement does not count.
+    pub intent: Option<&'a Intent>,
+    /// Later pieces that were sent may belong to a former form of the DDL, and must be ended.
+    pub gives_up_later_pieces: bool,
+    /// If the piece has a fallback, the target has refused it.
+    pub was_skipped: bool,
+}
+
+impl<'a> Continuation<'a> {
+    /// `n_later`: how many pieces the DDL has after this one.
+    pub fn of(found: Option<&'a Intent>, statement: &str, n_later: u32) -> Self {
+        let is_same = found.is_some_and(|it| it.statement == statement);
+        let intent = found.filter(|it| is_same || matches!(it.state, IntentState::Open | IntentState::Sent));
+        let was_skipped = intent.is_some_and(|it| it.state == IntentState::Skipped);
+        Self { intent, gives_up_later_pieces: !is_same || n_later == 0, was_skipped }
+    }
+}
+
 /// The statement without its `; COMMIT`, if it is a step that writes rows. Such a step commits together with `done`.
 pub fn as_row_step(statement: &str) -> Option<&str> {
     statement.strip_suffix("; COMMIT").filter(|sql| !sql.starts_with("SELECT"))
@@ -201,5 +223,41 @@ mod tests {
     fn names_are_read_as_they_are_written() {
         assert!(DdlEffect::ALL.iter().all(|effect| DdlEffect::parse(effect.as_str()) == Some(*effect)));
         assert!(IntentState::ALL.iter().all(|state| IntentState::parse(state.as_str()) == Some(*state)));
+    }
+
+    #[test]
+    fn a_piece_goes_on_with_its_own_intent_and_with_any_that_is_unfinished() {
+        use IntentState::{Done, Open, Sent, Skipped};
+        let nothing = Continuation::of(None, "own", 1);
+        assert_eq!(nothing, Continuation { intent: None, gives_up_later_pieces: true, was_skipped: false });
+        for (state, statement, goes_on, was_skipped) in [
+            (Open, "own", true, false),
+            (Sent, "own", true, false),
+            (Done, "own", true, false),
+            (Skipped, "own", true, true),
+            (Open, "other", true, false),
+            (Sent, "other", true, false),
+            (Done, "other", false, false),
+            (Skipped, "other", false, false),
+        ] {
+            let found = Intent {
+                transaction: SequenceNumber(1),
+                piece: 0,
+                stream: StreamId::MAIN,
+                epoch: Epoch(1),
+                uuid: String::new(),
+                state,
+                statement: statement.to_owned(),
+                target: TableName::new("d", "t"),
+                effect: DdlEffect::Structure,
+                before: Observed::default(),
+                job_floor: 0,
+                position: BinlogPosition::default(),
+            };
+            let (first, last) = (Continuation::of(Some(&found), "own", 1), Continuation::of(Some(&found), "own", 0));
+            assert_eq!((first.intent.is_some(), first.was_skipped), (goes_on, was_skipped), "{state:?} {statement}");
+            assert_eq!(first.gives_up_later_pieces, statement == "other");
+            assert_eq!(last, Continuation { gives_up_later_pieces: true, ..first });
+        }
     }
 }

@@ -23,7 +23,7 @@ pub use acknowledged::{Acknowledged, ComparisonMark, LostCommit};
 pub use chunk::{ChunkRow, ChunkState};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
-pub use intent::{DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
+pub use intent::{Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
 pub use job::{DdlJob, JobState, JobVerdict, judge_jobs};
 pub use progress_row::{
     AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume, Slicing, resume,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use dm_ddl::{Timestamps, ZoneUse};
-use dm_fence::{DdlRun, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber};
+use dm_fence::{Continuation, DdlRun, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber};
 use dm_model::{
     BinlogPosition, Pauses, TableName,
     error::{Report, Retry, Scope},
@@ -342,15 +342,13 @@ impl ApplierTask {
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
         let tell = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
-        // `binlog replace` numbers its statements from 0 again, also if some steps of the replaced DDL are done.
         let found = shared.intents.get(&(command.transaction, command.piece));
-        let found = found
-            .filter(|it| !matches!(it.state, IntentState::Done | IntentState::Skipped) || it.statement == command.sql);
-        if found.is_none_or(|it| it.statement != command.sql) || command.piece + 1 >= command.n_pieces {
+        let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
+        if continuation.gives_up_later_pieces {
             self.give_up_later_pieces(&piece, &update).await?;
         }
-        let was_refused = command.has_fallback && found.is_some_and(|it| it.state == IntentState::Skipped);
-        let mut run = DdlRun::new(found.cloned());
+        let was_refused = command.has_fallback && continuation.was_skipped;
+        let mut run = DdlRun::new(continuation.intent.cloned());
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
         let outcome = loop {
