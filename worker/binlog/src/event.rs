@@ -113,7 +113,9 @@ impl<'a> Body<'a> {
             EventType::QUERY => Self::Query(Query::read(cursor)?),
             EventType::QUERY_COMPRESSED => Self::Query(Query::read_compressed(cursor, context.limits.unpacked_bytes)?),
             EventType::XID => Self::Xid(XidEvent(cursor.u64("the transaction number of an XID event")?)),
-            EventType::TABLE_MAP => Self::TableMap(TableMap::read(cursor, context.table_map_short_ids)?),
+            EventType::TABLE_MAP => {
+                Self::TableMap(TableMap::read(cursor, context.table_map_short_ids, context.flavor)?)
+            }
             EventType::WRITE_ROWS_V1
             | EventType::UPDATE_ROWS_V1
             | EventType::DELETE_ROWS_V1

@@ -25,6 +25,7 @@ pub struct TableMap<'a> {
     type_metadata: &'a [u8],
     nullable: &'a [u8],
     optional: &'a [u8],
+    flavor: dm_model::Flavor,
     /// Everything behind table id and flags: equal bytes mean equal maps.
     pub(crate) content: &'a [u8],
 }
@@ -33,7 +34,7 @@ impl<'a> TableMap<'a> {
     /// More columns than any server allows (MySQL 4096, MariaDB 4096 with hidden ones counted apart).
     const MAX_COLUMNS: usize = 1 << 16;
 
-    pub(crate) fn read(mut cursor: Cursor<'a>, short_id: bool) -> Result<Self, Error> {
+    pub(crate) fn read(mut cursor: Cursor<'a>, short_id: bool, flavor: dm_model::Flavor) -> Result<Self, Error> {
         let what = "a table map event";
         let table_id = cursor.uint_le(if short_id { 4 } else { 6 }, what)?;
         let flags = cursor.u16(what)?;
@@ -48,7 +49,7 @@ impl<'a> TableMap<'a> {
         let type_metadata = cursor.packed_bytes(what)?;
         let nullable = cursor.take(n_columns.div_ceil(8), what)?;
         let optional = cursor.take_rest();
-        Ok(Self { table_id, flags, schema, table, types, type_metadata, nullable, optional, content })
+        Ok(Self { table_id, flags, schema, table, types, type_metadata, nullable, optional, flavor, content })
     }
 
     pub fn n_columns(&self) -> usize {
@@ -81,7 +82,7 @@ impl<'a> TableMap<'a> {
 
     /// What the server adds by `binlog_row_metadata` (MySQL 8, MariaDB 10.5); all absent for older servers.
     pub fn metadata(&self, columns: &[ColumnType]) -> Result<OptionalMetadata, Error> {
-        OptionalMetadata::read(self.optional, columns)
+        OptionalMetadata::read(self.optional, columns, self.flavor)
     }
 
     fn column_label(&self, index: usize) -> String {

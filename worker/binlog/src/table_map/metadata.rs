@@ -1,5 +1,7 @@
 //! The optional part of a table map: signedness, collations, names, members, keys, visibility.
 
+use dm_model::Flavor;
+
 use super::ColumnType;
 use crate::{
     Error,
@@ -12,8 +14,8 @@ use crate::{
 pub struct OptionalMetadata {
     /// `Some(true)`: UNSIGNED.
     pub unsigned: Option<Vec<Option<bool>>>,
-    /// The source's numbers of collations, for CHAR, VARCHAR, TEXT and their binary kinds. Columns after a geometry or
-    /// a vector have none, because servers differ in whether their lists count these types.
+    /// The source's numbers of collations, for CHAR, VARCHAR, TEXT and their binary kinds. Columns after MySQL's
+    /// vector have none, because we have not seen whether its lists count this type.
     pub collations: Option<Vec<Option<u64>>>,
     pub names: Option<Vec<String>>,
     /// Member texts of ENUM and SET columns, in the column's character set.
@@ -36,7 +38,7 @@ const WHAT: &str = "the optional metadata of a table map event";
 const NAMES: u8 = 4;
 
 impl OptionalMetadata {
-    pub(crate) fn read(optional: &[u8], columns: &[ColumnType]) -> Result<Self, Error> {
+    pub(crate) fn read(optional: &[u8], columns: &[ColumnType], flavor: Flavor) -> Result<Self, Error> {
         let mut metadata = Self::default();
         let mut cursor = Cursor::new(optional);
         while !cursor.is_empty() {
@@ -58,11 +60,11 @@ impl OptionalMetadata {
                     let (common, others) = list.split_first().ok_or(Error::Truncated { what: WHAT })?;
                     let other =
                         |at: usize| others.chunks_exact(2).find(|pair| pair[0] == at as u64).map(|pair| pair[1]);
-                    metadata.collations = Some(by_column(columns, |at| other(at).or(Some(*common))));
+                    metadata.collations = Some(by_column(columns, flavor, |at| other(at).or(Some(*common))));
                 }
                 3 => {
                     let list = read_list(&mut value)?;
-                    metadata.collations = Some(by_column(columns, |at| list.get(at).copied()));
+                    metadata.collations = Some(by_column(columns, flavor, |at| list.get(at).copied()));
                 }
                 NAMES => metadata.names = Some(read_names(&mut value)?),
                 5 => read_members(&mut value, columns, |c| matches!(c, ColumnType::Set { .. }), &mut metadata.members)?,
@@ -108,16 +110,16 @@ pub(super) fn names(optional: &[u8]) -> Result<Option<Vec<String>>, Error> {
     Ok(None)
 }
 
-/// `listed` gives the collation at a place in the list of columns that have one.
-fn by_column(columns: &[ColumnType], listed: impl Fn(usize) -> Option<u64>) -> Vec<Option<u64>> {
+/// `listed` gives the collation at a place in the list of columns that have one. Only MariaDB counts a geometry.
+fn by_column(columns: &[ColumnType], flavor: Flavor, listed: impl Fn(usize) -> Option<u64>) -> Vec<Option<u64>> {
     use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Geometry, String, Varchar, Vector};
     let mut collations = vec![None; columns.len()];
-    let certain = columns.iter().take_while(|column| !matches!(column, Geometry { .. } | Vector { .. }));
+    let certain = columns.iter().take_while(|column| !matches!(column, Vector { .. }));
     let texts = collations.iter_mut().zip(certain).filter(|(_, column)| {
         matches!(
             column,
             String { .. } | Varchar { .. } | Blob { .. } | CompressedVarchar { .. } | CompressedBlob { .. }
-        )
+        ) || (matches!(column, Geometry { .. }) && flavor == Flavor::MariaDb)
     });
     for (at, (collation, _)) in texts.enumerate() {
         *collation = listed(at);
@@ -183,7 +185,9 @@ mod tests {
     #[test]
     fn a_year_has_a_sign_bit_and_a_bit_column_has_none() {
         let int = ColumnType::Int { width: 4 };
-        let signs = |bits: u8, first| OptionalMetadata::read(&[1, 1, bits], &[first, int]).unwrap().unsigned.unwrap();
+        let signs = |bits: u8, first| {
+            OptionalMetadata::read(&[1, 1, bits], &[first, int], Flavor::MySql).unwrap().unsigned.unwrap()
+        };
         assert_eq!(signs(0x80, ColumnType::Year), [None, Some(false)]);
         assert_eq!(signs(0x00, ColumnType::Bit { bits: 1 }), [None, Some(false)]);
         assert_eq!(signs(0x40, int), [Some(false), Some(true)]);
@@ -194,7 +198,7 @@ mod tests {
         let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
         let columns = [text, ColumnType::Enum { width: 1 }, ColumnType::Json { prefix: 4 }, text, text];
         for list in [[2, 3, 45, 1, 8], [3, 3, 45, 8, 45]] {
-            let found = OptionalMetadata::read(&list, &columns).unwrap().collations.unwrap();
+            let found = OptionalMetadata::read(&list, &columns, Flavor::MySql).unwrap().collations.unwrap();
             assert_eq!(found, [Some(45), None, None, Some(8), Some(45)]);
         }
     }
@@ -203,17 +207,19 @@ mod tests {
     /// MariaDB 10.11 writes it with MINIMAL and FULL. It counts the point among the columns with a character set, so
     /// `raw` is the sixth.
     #[test]
-    fn columns_after_a_geometry_have_no_collation() {
+    fn only_mariadb_counts_a_geometry_among_the_strings() {
         const MINIMAL: &[u8] = b"\x01\x01\x00\x02\x05\x2d\x00\x3f\x05\x3f\x07\x01\x01";
         const MORE: &[u8] = b"\x04\x13\x02id\x03pos\x01a\x01b\x01c\x01d\x03raw\x08\x01\x00";
         let text = ColumnType::Varchar { max_bytes: 36, prefix: 1 };
         let (int, point, blob) =
             (ColumnType::Int { width: 4 }, ColumnType::Geometry { prefix: 4 }, ColumnType::Blob { prefix: 2 });
         let columns = [int, point, text, text, text, text, blob];
-        let minimal = OptionalMetadata::read(MINIMAL, &columns).unwrap();
-        assert_eq!(minimal.collations.unwrap(), [None; 7]);
+        let minimal = OptionalMetadata::read(MINIMAL, &columns, Flavor::MariaDb).unwrap();
+        assert_eq!(minimal.collations.unwrap(), [None, Some(63), Some(45), Some(45), Some(45), Some(45), Some(63)]);
+        let of_mysql = OptionalMetadata::read(b"\x02\x03\x2d\x04\x3f", &columns, Flavor::MySql).unwrap();
+        assert_eq!(of_mysql.collations.unwrap(), [None, None, Some(45), Some(45), Some(45), Some(45), Some(63)]);
         assert_eq!((minimal.unsigned.unwrap()[0], minimal.geometry_types), (Some(false), Some(vec![1])));
-        let full = OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns).unwrap();
+        let full = OptionalMetadata::read(&[MINIMAL, MORE].concat(), &columns, Flavor::MariaDb).unwrap();
         assert_eq!(full.names.unwrap(), ["id", "pos", "a", "b", "c", "d", "raw"]);
     }
 }
