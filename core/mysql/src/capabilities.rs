@@ -25,17 +25,17 @@ pub fn translator(source: Capabilities, target: Capabilities, collation: Collati
     Translator { servers: Servers { source, target }, policy }
 }
 
-/// The kind of a source and the default collations of its charsets. A translation needs no more of it.
+/// The kind of a source, its charsets and its collations. These tell what a substitute in the target may stand for.
 pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     Ok(Capabilities {
         charsets: collations(conn, CHARSETS).await?.into_iter().collect(),
+        collations: collations(conn, COLLATIONS).await?.into_iter().map(|(_, collation)| collation).collect(),
         ..Capabilities::new(facts.product())
     })
 }
 
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     let mut found = of_source(conn, facts).await?;
-    found.collations = collations(conn, COLLATIONS).await?.into_iter().map(|(_, collation)| collation).collect();
     for (feature, clause) in Feature::PROBES {
         if parses(conn, clause).await? {
             found.features.insert(feature);
