@@ -38,6 +38,8 @@ mod switches;
 mod target;
 #[path = "differential/task.rs"]
 mod task;
+#[path = "differential/undecided.rs"]
+mod undecided;
 #[path = "differential/versions.rs"]
 mod versions;
 #[path = "differential/workers.rs"]

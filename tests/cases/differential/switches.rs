@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 
-use super::{ddl, history::History, step::Step, world::Servers};
+use super::{ddl, history::History, step::Step, undecided, world::Servers};
 
 /// The name of histories about foreign keys, beside those of [`ddl::KINDS`].
 pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
@@ -24,16 +24,6 @@ const REFUSED: &[(&str, Between, &str)] = &[
         "the default of its schema was changed later",
         |_| true,
         "a task began before a CREATE TABLE, and both the schema and the table have got other charsets since",
-    ),
-    (
-        "the source does not show any more which charset column `j",
-        |servers| servers.source.kind == ServerKind::MariaDb,
-        "a task began before MariaDB's JSON got another definition, and in the target it looks like a substitute",
-    ),
-    (
-        "the source does not show any more which charset",
-        |servers| servers.target == Version::TIDB || servers.source.kind != servers.target.kind,
-        "a task began before a column was redefined, and the target's collation is also the substitute for another charset",
     ),
     (
         "Error 1178",
@@ -95,6 +85,9 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
         let (columns, _) = rest.split_once(" as the source")?;
         let is_doubtful = columns.split(" or ").any(|column| may_be_converted(column.trim_matches('`'), history));
         return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
+    }
+    if let Some(why) = undecided::why(error, history) {
+        return Some(why);
     }
     REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
 }

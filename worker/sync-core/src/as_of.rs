@@ -1,9 +1,9 @@
 //! Which structure the rows of a place in the source's binlog have, when only the newest one can be read.
 //!
 //! The newest structure counts for older rows if no DDL in between changed their columns. Otherwise the target's may be the older one: it
-//! is, if the DDL in between leads from it to what the source has now. Some DDL can also be undone. A DDL that would leave a candidate as it is tells nothing
-//! by itself (`MODIFY a INT AFTER b`, when `a` is there already), unless the table map of the rows rules out what else there could have
-//! been. Where nothing decides, the run stops: values in wrong columns would be worse.
+//! is, if the DDL in between leads from it to what the source has now. Some DDL can also be undone. A candidate that may be the result of a DDL
+//! tells nothing of what that DDL has replaced (`MODIFY a INT AFTER b`, when `a` is there already); only the table map of the rows can.
+//! Where nothing decides, the run stops: values in wrong columns would be worse.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use std::{
 
 use dm_ddl::{
     Piece, StatementKind,
-    alter::{Change, ColumnPosition, PartitionChange},
+    alter::{Change, PartitionChange},
     statement::{Body, TableRole},
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
@@ -20,17 +20,19 @@ use dm_ddl::{
 };
 use dm_model::{BinlogPosition, Flavor, KnownFault, TableName};
 
-use self::lineage::Lineage;
+use self::{applied::converts, lineage::Lineage};
 use crate::{
     changed_tables::changed_tables,
     table_map_check::{fits, misfit},
 };
 
+mod applied;
 mod checks;
 pub(crate) mod foreign_keys;
 mod from_target;
 pub(crate) mod lineage;
 mod redefined;
+mod substitutes;
 #[cfg(test)]
 mod tests;
 mod undone;
@@ -88,6 +90,8 @@ pub(crate) struct TableFacts<'a> {
     pub(crate) servers: &'a Servers,
     /// The source's collations by their numbers.
     pub(crate) collations: &'a BTreeMap<u16, String>,
+    /// The task may leave out a DROP of the table or of a column, so that the target keeps the values.
+    pub(crate) may_keep_dropped: bool,
 }
 
 impl<'a> TableFacts<'a> {
@@ -104,21 +108,29 @@ impl<'a> TableFacts<'a> {
         self.rows.is_none_or(|(map, flavor)| fits(structure, map, flavor))
     }
 
+    /// Whether the rows go with their table later, whatever they are read as.
+    fn drops_rows(&self) -> bool {
+        self.lineage.is_dropped && !self.may_keep_dropped
+    }
+
     /// The target's table with the source's types and charsets.
     fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
-        let Some(mut target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
-        // MariaDB shows a JSON column as LONGTEXT.
-        for (column, logged) in target.columns.iter_mut().zip(self.logged_columns()) {
-            if column.data_type == DataType::LongText && matches!(logged, dm_binlog::table_map::ColumnType::Json { .. })
-            {
-                (column.data_type, column.charset, column.collation) = (DataType::Json, None, None);
-            }
-        }
-        let table = if KnownFault::TargetCharsets.is_back() {
+        let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
+        let mut table = if KnownFault::TargetCharsets.is_back() {
             target
         } else {
-            self.lineage.in_source_terms(&target, self.servers)?
+            self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?
         };
+        for (column, logged) in table.columns.iter_mut().zip(self.logged_columns()) {
+            if let Some(own) = substitutes::type_behind(&column.data_type, *logged, self.servers)
+                && self.lineage.kept(column).is_none()
+            {
+                if !own.has_charset() {
+                    (column.charset, column.collation) = (None, None);
+                }
+                column.data_type = own;
+            }
+        }
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
 
@@ -196,11 +208,18 @@ impl Since {
         let now = known.now.filter(|it| known.fits(it));
         // The column names in the binlog tell everything but charsets.
         let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
-        let of_now = now.map_or(Evidence::Unsure, |now| self.judge(now, known));
+        let pieces = self.before_drop(known);
+        let is_told = |now: &&Table| known.check_columns(now, pieces).is_ok();
+        let of_now = now.filter(is_told).map_or(Evidence::Unsure, |now| self.judge(now, known));
         // Without rows, only the target can show what a column was before it got a new definition.
-        let is_same = of_now == Evidence::Same && known.rows.is_some();
+        let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
+        // It also shows the default charset before a conversion.
+        let is_converted = pieces.iter().any(converts);
         if let Some(now) = now.filter(|_| !known.needs_older_default())
-            && (is_named || matches!(self, Self::Unchanged) || is_same || KnownFault::NewestStructure.is_back())
+            && (is_named
+                || matches!(self, Self::Unchanged)
+                || (is_same && !is_converted)
+                || KnownFault::NewestStructure.is_back())
         {
             return Ok(now.clone());
         }
@@ -208,16 +227,27 @@ impl Since {
         if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
             return Ok(undone);
         }
-        let target = known.target_in_source_terms().map(|it| it.map(|target| self.as_its_copy_shows(target, known)));
-        if let Ok(Some(target)) = &target
-            && (is_named || self.judge(target, known) != Evidence::Unsure)
-        {
-            return Ok(target.clone());
+        let target = known.target_in_source_terms().and_then(|target| match target {
+            Some(target) if is_named => Ok(Some(self.as_its_copy_shows(target, known))),
+            Some(target) => self.if_older(self.as_its_copy_shows(target, known), known),
+            None => Ok(None),
+        });
+        if let Ok(Some(target)) = target {
+            return Ok(target);
         }
-        if let (Some(now), Evidence::Dropped, Some(_)) = (now, of_now, known.rows) {
+        let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && !known.may_keep_dropped;
+        if let Some(now) = now.filter(|now| is_dropped || (is_same && has_plain_members(now))) {
             return Ok(now.clone());
         }
         self.undone(known).ok_or_else(|| target.err().unwrap_or_else(|| self.why(known)))
+    }
+
+    /// The target's table, if the later statements lead from it to today's. The error says that it may be newer all the same.
+    fn if_older(&self, target: Table, known: TableFacts<'_>) -> Result<Option<Table>, String> {
+        if self.judge(&target, known) == Evidence::Unsure {
+            return Ok(None);
+        }
+        known.check_columns(&target, self.maybe_applied(known)).map(|()| Some(target))
     }
 
     /// The structure at a DDL, keys included; `None` when there was no such table.
@@ -255,7 +285,6 @@ impl Since {
         let mut is_older = false;
         for piece in pieces {
             let subject = piece.target().unwrap_or_else(|| known.table.clone());
-            let before = tracker.table(&subject).cloned();
             tracker.apply(piece);
             match tracker.get(known.table) {
                 // An unknown table takes the name, and the source still has the old one to compare with.
@@ -270,10 +299,6 @@ impl Since {
                 Tracked::Unknown if !is_older && drops(piece) => return Evidence::Dropped,
                 Tracked::Unknown => continue,
                 Tracked::Known(after) => is_older = is_older || traits(after) != traits(then),
-            }
-            let left_as_it_was = before.filter(|before| tracker.table(&subject).map(traits) == Some(traits(before)));
-            if !is_older && left_as_it_was.is_some_and(|table| !is_told(piece, &table, known)) {
-                return Evidence::Unsure;
             }
         }
         let leads_to_now = match (tracker.table(known.table), known.now) {
@@ -365,57 +390,20 @@ fn traits(table: &Table) -> Vec<ColumnTraits> {
     table.columns.iter().enumerate().map(column).collect()
 }
 
-/// Whether rows before the piece had the columns of `table`, given that the piece leaves `table` as it is.
-fn is_told(piece: &Piece, table: &Table, known: TableFacts<'_>) -> bool {
-    // A table that is there is not created, and one that is renamed keeps its columns.
-    let Body::AlterTable(alter) = &piece.statement().body else { return true };
-    alter.clauses.iter().all(|clause| match &clause.change {
-        Change::ModifyColumn { def, place, .. } | Change::ChangeColumn { def, place, .. } => {
-            let Some((idx, column)) = table.column(&def.column.name) else { return false };
-            let says_charset = def.column.charset.is_some() || def.column.collation.is_some();
-            (*place == ColumnPosition::Same || has_one_place(table, idx, known))
-                && (!says_charset || shows_charset(column, idx, known))
-                && (!has_members(column) || known.map().is_some_and(|map| map.metadata.members.is_some()))
-        }
-        Change::ConvertCharset { .. } => {
-            let mut texts = table.columns.iter().enumerate().filter(|(_, column)| column.data_type.has_charset());
-            texts.all(|(idx, column)| shows_charset(column, idx, known))
-        }
-        Change::NotModelled => false,
-        // Only a table map tells how many columns there were.
-        Change::AddColumn { .. } | Change::AddList { .. } | Change::DropColumn { .. } => known.rows.is_some(),
-        _ => true,
-    })
-}
-
-/// Whether the rows fit with the column at its place only.
-fn has_one_place(table: &Table, idx: usize, known: TableFacts<'_>) -> bool {
-    (0..table.columns.len()).filter(|other| *other != idx).all(|other| {
-        let mut moved = table.clone();
-        let column = moved.columns.remove(idx);
-        moved.columns.insert(other, column);
-        !known.fits(&moved)
-    })
+fn is_integer(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
 }
 
 fn has_members(column: &Column) -> bool {
     matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. })
 }
 
-/// Whether the table map has the column's collation, or four bytes for each character. Few charsets have four.
-fn shows_charset(column: &Column, idx: usize, known: TableFacts<'_>) -> bool {
-    use dm_binlog::table_map::ColumnType::{String, Varchar};
-    if known.logged_collation(idx).is_some() {
-        return true;
-    }
-    let n_bytes = match known.logged_columns().get(idx) {
-        Some(Varchar { max_bytes, .. } | String { max_bytes, .. }) => u32::from(*max_bytes),
-        _ => return false,
-    };
-    match column.data_type {
-        DataType::Char { n_chars } | DataType::VarChar { n_chars } => n_chars > 0 && n_bytes == n_chars * 4,
-        _ => false,
-    }
+/// CONVERT TO damages other members in some servers.
+fn has_plain_members(table: &Table) -> bool {
+    table.columns.iter().all(|column| match &column.data_type {
+        DataType::Enum { members } | DataType::Set { members } => members.iter().all(|member| member.is_ascii()),
+        _ => true,
+    })
 }
 
 /// Enough to find the statement by.

@@ -124,7 +124,17 @@ impl SourceStructure {
 
     fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, config: &'a Config) -> TableFacts<'a> {
         let (servers, collations) = (&config.translator.servers, &config.charsets.collations);
-        TableFacts { table, rows: None, lineage: &self.lineage, now: self.now.as_ref(), target, servers, collations }
+        let may_keep_dropped = config.merges.is_sharded || !config.event_filter.is_empty();
+        TableFacts {
+            table,
+            rows: None,
+            lineage: &self.lineage,
+            now: self.now.as_ref(),
+            target,
+            servers,
+            collations,
+            may_keep_dropped,
+        }
     }
 }
 

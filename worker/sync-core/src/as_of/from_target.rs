@@ -18,8 +18,9 @@ use super::lineage::{ColumnFate, Lineage};
 
 impl Lineage {
     /// Columns that were redefined later keep the target's type. The error says that nothing tells the default charset.
-    pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers) -> Result<Table, String> {
-        let mut table = target.clone();
+    pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers, drops_rows: bool) -> Result<Table, String> {
+        let with_default = self.with_default_then(target);
+        let mut table = with_default.clone().unwrap_or_else(|| target.clone());
         for (idx, column) in target.columns.iter().enumerate() {
             let inherits = is_same(target.column_charset(idx), target.default_charset())
                 && target.column_collation(idx) == target.collation.as_deref();
@@ -29,15 +30,22 @@ impl Lineage {
                 (table.columns[idx].charset, table.columns[idx].collation) = (None, None);
             }
         }
-        if let Some(last) = self.with_same_default() {
-            (table.charset, table.collation) = (last.charset.clone(), last.collation.clone());
-        } else if let Some(charset) = target.default_charset().filter(|_| self.uses_default() && !self.is_dropped) {
+        if let Some(charset) =
+            target.default_charset().filter(|_| with_default.is_none() && self.uses_default() && !drops_rows)
+        {
             let possible = self.possible_charsets(target, charset, target.collation.as_deref(), servers);
             if only_charset(&possible).is_none() {
                 return Err(unknown("the table", &possible));
             }
         }
         Ok(table)
+    }
+
+    /// `table` with the default charset of the place, if the source still shows it.
+    pub(super) fn with_default_then(&self, table: &Table) -> Option<Table> {
+        let same = self.with_same_default().map(|last| (last.charset.clone(), last.collation.clone()));
+        let (charset, collation) = same.or_else(|| self.heir_of_default().map(|it| (it.charset, it.collation)))?;
+        Some(Table { charset, collation, ..table.clone() })
     }
 
     /// The charsets that the source may have had where `target` has this charset and collation.

@@ -128,30 +128,51 @@ impl Lineage {
         })
     }
 
+    /// Today's definition of a later column that has got the default charset of the place, and kept it.
+    pub(super) fn heir_of_default(&self) -> Option<Column> {
+        let mut before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default)).zip(1..);
+        before.find_map(|(piece, n)| {
+            let (first_name, last_name) = (self.first_name.clone(), self.last_name.clone());
+            let rest =
+                Self { first_name, last_name, pieces: self.pieces[n..].to_vec(), last: self.last.clone(), ..*self };
+            piece.alter_changes().find_map(|change| match change {
+                Change::AddColumn { def, if_not_exists: false, .. }
+                | Change::ModifyColumn { def, if_exists: false, .. }
+                | Change::ChangeColumn { def, if_exists: false, .. }
+                    if inherits_charset(&def.column) && !def.binary_collation =>
+                {
+                    rest.kept(&def.column).filter(|today| today.charset.is_some())
+                }
+                _ => None,
+            })
+        })
+    }
+
     pub(super) fn fate(&self, column: &Column) -> ColumnFate {
-        // A MariaDB target shows it as text.
-        let is_json = |name: &str| {
-            self.last
-                .as_deref()
-                .and_then(|last| last.column(name))
-                .is_some_and(|(_, it)| it.data_type == DataType::Json)
-        };
-        let (mut name, mut is_redefined) = (column.name.as_str(), false);
+        let (mut name, mut is_redefined, mut is_converted) = (column.name.as_str(), false, false);
         for piece in &self.pieces {
             let is_it = move |other: &str| other.eq_ignore_ascii_case(name);
             for change in piece.alter_changes() {
+                is_converted |= matches!(change, Change::ConvertCharset { .. });
                 is_redefined |= match change {
                     Change::DropColumn { name, .. } if is_it(name) => return ColumnFate::Dropped,
                     Change::ModifyColumn { def, .. } => is_it(&def.column.name),
                     Change::ChangeColumn { old, .. } => is_it(old),
-                    Change::ConvertCharset { .. } => column.data_type.has_charset() && !is_json(name),
                     Change::NotModelled => true,
                     _ => false,
                 };
             }
             name = piece.renamed_columns().find(|(old, _)| is_it(old)).map_or(name, |(_, new)| new);
         }
-        if is_redefined { ColumnFate::Redefined } else { ColumnFate::Kept(name.to_owned()) }
+        // The target may show these as text, but a conversion leaves them alone.
+        let today = self.last.as_deref().and_then(|last| last.column(name)).map(|(_, it)| &it.data_type);
+        let is_text = column.data_type.has_charset()
+            && !matches!(today, Some(DataType::Json | DataType::Uuid | DataType::Inet4 | DataType::Inet6));
+        if is_redefined || (is_converted && is_text) {
+            ColumnFate::Redefined
+        } else {
+            ColumnFate::Kept(name.to_owned())
+        }
     }
 
     /// True when the later statements would make other columns of `then` than the source has today.

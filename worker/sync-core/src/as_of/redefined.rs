@@ -1,46 +1,57 @@
 //! Finds the sign and the charset that a column had before a later statement redefined or dropped it.
 //!
 //! The statement does not say what the column was, and the source shows only what it is today. The table map of the rows
-//! decides if it has signs and collations. Otherwise the target's column does, but only if it can have come from one
-//! charset alone. A likely charset is never enough to decode rows.
+//! decides if it has signs and collations. Otherwise the target's column does, but only if it is older than the statement
+//! and can have come from one charset alone. A likely charset is never enough to decode rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
     Piece,
-    alter::Change,
     table::{Column, DataType, Table, max_bytes_per_char, of_collation},
     tracker::Tracker,
-    translate::standard_name,
+    translate::{Product, standard_name},
 };
 
 use super::{
     Since, TableFacts,
+    applied::{converts, replaces},
     from_target::{columns, is_same, only_charset, unknown},
-    has_members,
+    has_members, is_integer,
     lineage::{ColumnFate, sets_default},
+    substitutes::{TEXTS, address_behind, type_behind},
 };
 
+/// Why nothing tells what a column was.
+struct Unknown {
+    why: String,
+    /// The charsets that the target's column allows; empty if it shows nothing.
+    charsets: BTreeSet<String>,
+}
+
 impl Since {
-    /// Without rows, a column whose charset stays unknown is marked as a guess. With rows, it is an error.
+    /// Without rows, a column whose sign or charset stays unknown is marked as a guess. With rows, it is an error.
     pub(super) fn with_redefined_columns(&self, mut table: Table, known: TableFacts<'_>) -> Result<Table, String> {
-        if known.lineage.is_dropped {
-            return Ok(table);
-        }
-        let in_copy = self.columns_in_copy(&table, known);
+        let (in_copy, applied) = (self.columns_in_copy(&table, known), self.maybe_applied(known));
         for idx in 0..table.columns.len() {
             let column = &table.columns[idx];
             if known.lineage.kept(column).is_some() || in_copy.contains_key(&column.name) {
                 continue;
             }
-            let is_dropped = known.lineage.fate(column) == ColumnFate::Dropped;
-            match known.column_then(&table, idx) {
+            let is_dropped = known.lineage.fate(column) == ColumnFate::Dropped
+                && !known.may_keep_dropped
+                && !finds_rows(known.target.unwrap_or(&table), column);
+            match known.column_then(&table, idx, applied) {
                 Ok(then) => table.columns[idx] = then,
-                // Its values go with it.
-                Err(_) if is_dropped && !finds_rows(known.target.unwrap_or(&table), column) => {}
                 Err(_) if known.rows.is_none() => table.columns[idx].charset_guessed = true,
-                Err(why) => return Err(why),
+                // Its values go with it, so the target only has to take them. In latin1 every byte is a character.
+                Err(Unknown { charsets, .. }) if is_dropped || known.drops_rows() => {
+                    if charsets.contains("latin1") {
+                        (table.columns[idx].charset, table.columns[idx].collation) = (Some("latin1".to_owned()), None);
+                    }
+                }
+                Err(Unknown { why, .. }) => return Err(why),
             }
         }
         Ok(table)
@@ -66,8 +77,7 @@ impl Since {
         let (Self::Changed(pieces, _), Some(now), None) = (self, known.now, &known.lineage.last) else {
             return BTreeMap::new();
         };
-        let converts = |change: &Change| matches!(change, Change::ConvertCharset { .. } | Change::NotModelled);
-        if pieces.iter().flat_map(Piece::alter_changes).any(converts) {
+        if pieces.iter().any(converts) {
             return BTreeMap::new();
         }
         // A new definition removes the comment, and a new name does not.
@@ -88,59 +98,103 @@ impl Since {
 }
 
 impl TableFacts<'_> {
-    fn column_then(&self, table: &Table, idx: usize) -> Result<Column, String> {
-        let column = &table.columns[idx];
+    /// `applied`: the pieces that the target's table may have had already.
+    fn column_then(&self, table: &Table, idx: usize, applied: &[Piece]) -> Result<Column, Unknown> {
+        let (column, name) = (&table.columns[idx], &table.columns[idx].name);
         let logged = self.logged_columns().get(idx).copied();
         let has_signs = self.map().is_some_and(|map| map.metadata.unsigned.is_some());
         let needs_sign = is_integer(&column.data_type) && !has_signs;
         if !needs_sign && !is_string(column) {
             return Ok(column.clone());
         }
+        let with_charset = |data_type: &DataType, charset: &str, collation: Option<&str>| {
+            let data_type = match (data_type, logged, max_bytes_per_char(charset)) {
+                (DataType::VarChar { .. }, Some(ColumnType::Varchar { max_bytes, .. }), Some(width)) => {
+                    DataType::VarChar { n_chars: u32::from(max_bytes) / u32::from(width) }
+                }
+                (DataType::Char { .. }, Some(ColumnType::String { max_bytes, .. }), Some(width)) => {
+                    DataType::Char { n_chars: u32::from(max_bytes) / u32::from(width) }
+                }
+                _ => data_type.clone(),
+            };
+            let (charset, collation) = (Some(charset.to_owned()), collation.map(str::to_owned));
+            Column { data_type, charset, collation, ..column.clone() }
+        };
+        let without_charset = |data_type| Column { data_type, charset: None, collation: None, ..column.clone() };
+        let logged_collation = self.logged_collation(idx);
+        match (logged_collation, logged.and_then(text_type)) {
+            // MariaDB logs a UUID or an address as a BINARY.
+            (Some("binary"), Some(DataType::Char { n_chars: 4 | 16 }))
+                if self.servers.source.product == Product::MariaDb => {}
+            (Some("binary"), Some(text)) => return Ok(without_charset(text.as_binary())),
+            (Some(collation), Some(text)) => {
+                if let Some(charset) = of_collation(collation) {
+                    let data_type = if column.data_type.has_charset() { &column.data_type } else { &text };
+                    return Ok(with_charset(data_type, charset, Some(collation)));
+                }
+            }
+            (None, _) | (_, None) => {}
+        }
+        let fails = |why: String| Err(Unknown { why, charsets: BTreeSet::new() });
         let Some(target) = self.target else {
-            return Err(format!("column `{}` was changed later, and the target has no such table", column.name));
+            return fails(format!("column `{name}` was changed later, and the target has no such table"));
         };
         // Its values are not written.
-        let Some((at, there)) = target.column(&column.name) else { return Ok(column.clone()) };
+        let Some((at, there)) = target.column(name) else { return Ok(column.clone()) };
+        let charset = target.column_charset(at);
+        // Bytes that go into a column of bytes stay what they are.
+        let is_bytes = !needs_sign
+            && is_string(there)
+            && !there.data_type.has_charset()
+            && !is_address(&there.data_type)
+            && !applied.iter().any(Piece::may_change_charsets);
+        let may_be_newer = applied.iter().flat_map(Piece::alter_changes).any(|change| replaces(change, name))
+            || (there.data_type.has_charset() && applied.iter().any(converts) && logged_collation.is_none());
+        if may_be_newer && !is_bytes {
+            let what = if needs_sign { "sign" } else { "charset" };
+            return fails(format!(
+                "the source does not show any more which {what} column `{name}` had; the target's column may be from after a later statement"
+            ));
+        }
         if needs_sign && there.data_type == column.data_type {
             return Ok(Column { unsigned: there.unsigned, zerofill: there.zerofill, ..column.clone() });
         }
         if needs_sign || !is_string(there) {
             return Ok(column.clone());
         }
-        let without_charset = |data_type| Column { data_type, charset: None, collation: None, ..column.clone() };
-        let Some(charset) = target.column_charset(at) else {
+        let behind = logged.and_then(|logged| type_behind(&there.data_type, logged, self.servers));
+        let Some(charset) = charset else {
             return Ok(if there.data_type.has_charset() {
                 column.clone()
             } else {
-                without_charset(there.data_type.clone())
+                without_charset(behind.unwrap_or_else(|| there.data_type.clone()))
             });
         };
-        if let Some(address) = logged.and_then(|logged| address_type(&there.data_type, logged)) {
-            return Ok(without_charset(address));
-        }
-        let data_type = if column.data_type.has_charset() { &column.data_type } else { &there.data_type };
-        let (charset, collation) = match self.logged_collation(idx) {
-            Some("binary") => return Ok(without_charset(data_type.as_binary())),
-            Some(collation) => (of_collation(collation).unwrap_or(charset).to_owned(), Some(collation)),
-            None => {
-                let collation = target.column_collation(at);
-                let mut possible = self.lineage.possible_charsets(target, charset, collation, self.servers);
-                if let Some(width) = logged.and_then(|logged| width(&there.data_type, logged)) {
-                    possible.retain(|charset| max_bytes_per_char(charset) == Some(width));
-                }
-                let only =
-                    only_charset(&possible).ok_or_else(|| unknown(&format!("column `{}`", column.name), &possible))?;
-                if is_same(Some(only), table.column_charset(idx)) {
-                    return Ok(column.clone());
-                }
-                (only.to_owned(), collation.filter(|_| only == standard_name(charset)))
-            }
+        let data_type = match &behind {
+            Some(address) if is_address(address) => return Ok(without_charset(address.clone())),
+            _ if column.data_type.has_charset() => &column.data_type,
+            _ => behind.as_ref().unwrap_or(&there.data_type),
         };
-        let collation = collation.map(str::to_owned);
-        Ok(Column { data_type: data_type.clone(), charset: Some(charset), collation, ..column.clone() })
+        if logged_collation == Some("binary") {
+            return Ok(without_charset(data_type.as_binary()));
+        }
+        if logged.is_none() && address_behind(&there.data_type, self.servers).is_some() {
+            return fails(format!("column `{name}` may have been a UUID or an address"));
+        }
+        let collation = target.column_collation(at);
+        let mut possible = self.lineage.possible_charsets(target, charset, collation, self.servers);
+        if let Some(width) = logged.and_then(|logged| width(&there.data_type, logged)) {
+            possible.retain(|charset| max_bytes_per_char(charset) == Some(width));
+        }
+        match only_charset(&possible) {
+            Some(only) if only == standard_name(charset) => Ok(with_charset(data_type, only, collation)),
+            Some(only) if is_same(Some(only), table.column_charset(idx)) => Ok(column.clone()),
+            Some(only) => Ok(with_charset(data_type, only, None)),
+            None => Err(Unknown { why: unknown(&format!("column `{name}`"), &possible), charsets: possible }),
+        }
     }
 
-    pub(super) fn logged_collation(&self, idx: usize) -> Option<&str> {
+    fn logged_collation(&self, idx: usize) -> Option<&str> {
         let number = (*self.map()?.metadata.collations.as_ref()?.get(idx)?)?;
         self.collations.get(&u16::try_from(number).ok()?).map(String::as_str)
     }
@@ -154,14 +208,22 @@ fn finds_rows(table: &Table, column: &Column) -> bool {
     !has_key || table.unique_keys().flat_map(columns).any(|name| name.eq_ignore_ascii_case(&column.name))
 }
 
-/// The type for which the target has a text, if the binlog has its length.
-fn address_type(there: &DataType, logged: ColumnType) -> Option<DataType> {
-    match (there, logged) {
-        (DataType::Char { n_chars: 36 }, ColumnType::String { max_bytes: 16, .. }) => Some(DataType::Uuid),
-        (DataType::VarChar { n_chars: 39 }, ColumnType::String { max_bytes: 16, .. }) => Some(DataType::Inet6),
-        (DataType::VarChar { n_chars: 15 }, ColumnType::String { max_bytes: 4, .. }) => Some(DataType::Inet4),
+/// The type of a logged string if it is a text. Its length is in bytes.
+fn text_type(logged: ColumnType) -> Option<DataType> {
+    match logged {
+        ColumnType::String { max_bytes, .. } => Some(DataType::Char { n_chars: max_bytes.into() }),
+        ColumnType::Varchar { max_bytes, .. } | ColumnType::CompressedVarchar { max_bytes, .. } => {
+            Some(DataType::VarChar { n_chars: max_bytes.into() })
+        }
+        ColumnType::Blob { prefix } | ColumnType::CompressedBlob { prefix } => {
+            TEXTS.get(usize::from(prefix).checked_sub(1)?).cloned()
+        }
         _ => None,
     }
+}
+
+fn is_address(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6)
 }
 
 /// How many bytes a character may have, if the binlog's length in bytes tells it.
@@ -169,10 +231,6 @@ fn width(there: &DataType, logged: ColumnType) -> Option<u8> {
     let (ColumnType::Varchar { max_bytes, .. } | ColumnType::String { max_bytes, .. }) = logged else { return None };
     let (DataType::Char { n_chars } | DataType::VarChar { n_chars }) = *there else { return None };
     (1..=4_u8).find(|width| n_chars > 0 && n_chars * u32::from(*width) == u32::from(max_bytes))
-}
-
-fn is_integer(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
 }
 
 /// Rows have bytes for these types, and do not say what the bytes mean. For an ENUM or SET they have numbers.

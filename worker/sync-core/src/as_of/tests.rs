@@ -4,7 +4,7 @@ use dm_binlog::{Body, Decoder, EventType, Header, Tables};
 use dm_ddl::{
     ParseContext, SqlMode, pieces,
     table::parse_create,
-    translate::{Capabilities, Product},
+    translate::{Capabilities, CollationPolicy, Product, Translator},
 };
 use dm_model::BinlogPosition;
 
@@ -40,19 +40,21 @@ fn map_with(columns: &[(u8, &[u8])], optional_metadata: &[u8]) -> Arc<dm_binlog:
 }
 
 /// By their numbers. The first collation of each charset is its default.
-const COLLATIONS: [(u16, &str); 9] = [
+const COLLATIONS: [(u16, &str); 11] = [
     (45, "utf8mb4_general_ci"),
     (46, "utf8mb4_bin"),
     (255, "utf8mb4_0900_ai_ci"),
     (33, "utf8mb3_general_ci"),
+    (83, "utf8mb3_bin"),
     (63, "binary"),
     (8, "latin1_swedish_ci"),
     (51, "cp1251_general_ci"),
     (54, "utf16_general_ci"),
     (35, "ucs2_general_ci"),
+    (12, "ujis_japanese_ci"),
 ];
 
-/// TiDB has only the first five collations.
+/// TiDB has only the first six collations.
 fn servers(target: Product) -> Servers {
     let server = |product, n: usize| {
         let names = COLLATIONS[..n].iter().map(|(_, name)| (*name).to_owned());
@@ -62,7 +64,7 @@ fn servers(target: Product) -> Servers {
     let n_all = COLLATIONS.len();
     Servers {
         source: server(Product::MariaDb, n_all),
-        target: server(target, if target == Product::TiDb { 5 } else { n_all }),
+        target: server(target, if target == Product::TiDb { 6 } else { n_all }),
     }
 }
 
@@ -94,7 +96,8 @@ fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Optio
         now: Some(&now),
         target: target.as_ref(),
         servers: &servers(Product::MariaDb),
-        collations: &BTreeMap::new(),
+        collations: &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into(),
+        may_keep_dropped: false,
     };
     let found = since(changes).structure(known)?;
     Ok(found.columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>().join(" "))
@@ -154,15 +157,19 @@ fn utf8_and_utf8mb3_are_one_charset() {
 fn ddl_that_changed_nothing_stops_nobody_where_the_table_map_tells() {
     let all = ["id INT, v VARCHAR(20), w BIGINT"; 2];
     let three = map(&[INT, VARCHAR_80_BYTES, BIGINT]);
-    for sql in [
-        "CREATE TABLE IF NOT EXISTS t (w INT, v INT, id INT)",
-        "ALTER TABLE t MODIFY v VARCHAR(20)",
-        "ALTER TABLE t MODIFY v VARCHAR(20) CHARACTER SET utf8mb4 AFTER id",
-        "ALTER TABLE t CONVERT TO CHARACTER SET utf8mb4",
-        "ALTER TABLE t ADD COLUMN IF NOT EXISTS w BIGINT",
-        "ALTER TABLE t DROP COLUMN IF EXISTS x",
+    // The collation of `v`, as MySQL 8.0 logs it.
+    let with_collation = map_with(&[INT, VARCHAR_80_BYTES, BIGINT], &[3, 1, 45]);
+    for (sql, keeps_charset) in [
+        ("CREATE TABLE IF NOT EXISTS t (w INT, v INT, id INT)", true),
+        ("ALTER TABLE t ADD COLUMN IF NOT EXISTS w BIGINT", true),
+        ("ALTER TABLE t DROP COLUMN IF EXISTS x", true),
+        // It may have been utf16.
+        ("ALTER TABLE t MODIFY v VARCHAR(20)", false),
+        ("ALTER TABLE t MODIFY v VARCHAR(20) CHARACTER SET utf8mb4 AFTER id", false),
+        ("ALTER TABLE t CONVERT TO CHARACTER SET utf8mb4", false),
     ] {
-        assert_eq!(read(&[sql], &three, all[0], Some(all[1])).as_deref(), Ok("id v w"), "{sql}");
+        assert_eq!(read(&[sql], &with_collation, all[0], Some(all[1])).as_deref(), Ok("id v w"), "{sql}");
+        assert_eq!(read(&[sql], &three, all[0], Some(all[1])).is_ok(), keeps_charset, "{sql}");
     }
     // It may have been latin1: 80 characters.
     let sql = "ALTER TABLE t MODIFY v VARCHAR(80) CHARACTER SET utf8mb4";
@@ -230,15 +237,29 @@ fn find(
     [last, target]: [&str; 2],
     to: Product,
 ) -> Result<Option<Table>, String> {
-    let table = |text: &str| parse_create(&format!("CREATE TABLE t {text}"), SqlMode::default()).unwrap().2;
-    let (name, last, target) = (TableName::new("d", "t"), table(last), table(target));
+    find_in(changes, map, [table(last), table(target)], to, false)
+}
+
+fn table(text: &str) -> Table {
+    parse_create(&format!("CREATE TABLE t {text}"), SqlMode::default()).unwrap().2
+}
+
+fn find_in(
+    changes: &str,
+    map: Option<&dm_binlog::MappedTable>,
+    [last, target]: [Table; 2],
+    to: Product,
+    may_keep_dropped: bool,
+) -> Result<Option<Table>, String> {
+    let name = TableName::new("d", "t");
     let mut later = later(&changes.split("; ").collect::<Vec<_>>());
     let is_dropped = changes.contains("DROP TABLE");
     let now = Some(&last).filter(|_| is_dropped || Whereabouts::of(&name, &later).name == name);
     later.last_mut().unwrap().renamed_table = Some(Arc::new(last.clone()));
     let (lineage, rows) = (&Lineage::of(&name, now, &later), map.map(|map| (map, Flavor::MariaDb)));
     let (servers, collations) = (&servers(to), &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into());
-    let known = TableFacts { table: &name, rows, lineage, now, target: Some(&target), servers, collations };
+    let known =
+        TableFacts { table: &name, rows, lineage, now, target: Some(&target), servers, collations, may_keep_dropped };
     Since::of(&name, &later).structure_with_keys(known)
 }
 
@@ -262,6 +283,10 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
             "RENAME TABLE t TO u; ALTER TABLE u RENAME COLUMN v TO w, ADD x TEXT",
             "(w VARCHAR(80), x TEXT) CHARSET latin1",
         ),
+        (
+            "ALTER TABLE t ADD x TEXT; ALTER TABLE t CHARSET utf8mb4",
+            "(v VARCHAR(80) CHARSET latin1, x TEXT CHARSET latin1) CHARSET utf8mb4",
+        ),
     ] {
         assert_eq!(then(changes, Some(&map), last, target).as_deref(), Ok("v:latin1 latin1"), "{changes}");
     }
@@ -269,41 +294,205 @@ fn charsets_are_the_sources_although_the_target_has_substitutes() {
         ("ALTER TABLE t MODIFY v TEXT", "(v TEXT) CHARSET latin1"),
         ("RENAME TABLE t TO u; ALTER TABLE u CONVERT TO CHARSET utf8mb4", "(v VARCHAR(80)) CHARSET utf8mb4"),
         (
-            "ALTER TABLE t ADD x TEXT; ALTER TABLE t CHARSET utf8mb4",
-            "(v VARCHAR(80) CHARSET latin1, x TEXT CHARSET latin1) CHARSET utf8mb4",
+            "ALTER TABLE t ADD x TEXT; ALTER TABLE t CHARSET utf8mb4, MODIFY x TEXT",
+            "(v VARCHAR(80) CHARSET latin1, x TEXT) CHARSET utf8mb4",
         ),
     ] {
         assert!(then(changes, Some(&map), last, target).unwrap_err().contains("which charset"), "{changes}");
     }
 }
 
-/// Every charset before a MODIFY, every charset after it, both kinds of target, with and without collations in the binlog.
+/// What a source logs of a table with strings and INTs. `has_metadata`: with signs and collations.
+fn map_of(table: &Table, has_metadata: bool) -> Arc<dm_binlog::MappedTable> {
+    let (mut types, mut collations, mut signs) = (Vec::new(), Vec::new(), Vec::new());
+    for (idx, column) in table.columns.iter().enumerate() {
+        let width = table.column_charset(idx).map_or(1, |it| dm_ddl::table::max_bytes_per_char(it).unwrap());
+        let varchar = |n: u32| (0x0f, ((n * u32::from(width)) as u16).to_le_bytes().to_vec());
+        let logged = match &column.data_type {
+            DataType::Int => (3, vec![]),
+            DataType::VarChar { n_chars: n } | DataType::VarBinary { n_bytes: n } => varchar(*n),
+            DataType::Char { n_chars: n } | DataType::Binary { n_bytes: n } => (0xfe, vec![0xfe, *n as u8 * width]),
+            DataType::Uuid | DataType::Inet6 => (0xfe, vec![0xfe, 16]),
+            DataType::Inet4 => (0xfe, vec![0xfe, 4]),
+            DataType::Geometry { .. } => (0xff, vec![4]),
+            DataType::TinyText | DataType::TinyBlob => (0xfc, vec![1]),
+            DataType::Text | DataType::Blob => (0xfc, vec![2]),
+            DataType::MediumText | DataType::MediumBlob => (0xfc, vec![3]),
+            DataType::LongText | DataType::LongBlob => (0xfc, vec![4]),
+            other => panic!("{other:?}"),
+        };
+        types.push(logged);
+        if column.data_type == DataType::Int {
+            signs.push(column.unsigned);
+            continue;
+        }
+        let is_it = |name: &str| match (table.column_collation(idx), table.column_charset(idx)) {
+            (Some(collation), _) => name == collation,
+            (None, charset) => name.starts_with(charset.unwrap_or("binary")),
+        };
+        collations.extend([0xfc, COLLATIONS.iter().find(|(_, name)| is_it(name)).unwrap().0 as u8, 0]);
+    }
+    let mut metadata = Vec::new();
+    if has_metadata && !signs.is_empty() {
+        metadata.extend([1, 1, signs.iter().zip(0..).map(|(unsigned, n)| u8::from(*unsigned) << (7 - n)).sum()]);
+    }
+    if has_metadata && !collations.is_empty() {
+        metadata.extend([3, collations.len() as u8].into_iter().chain(collations));
+    }
+    map_with(&types.iter().map(|(number, bytes)| (*number, &bytes[..])).collect::<Vec<_>>(), &metadata)
+}
+
+/// What the bytes of each column mean.
+fn meaning(table: &Table) -> Vec<String> {
+    let column = |(idx, column): (usize, &Column)| match &column.data_type {
+        it @ (DataType::Uuid | DataType::Inet4 | DataType::Inet6) => format!("{} {it:?}", column.name),
+        DataType::Geometry { .. } => format!("{} geometry", column.name),
+        _ => format!("{} {:?} {}", column.name, table.column_charset(idx), column.unsigned),
+    };
+    table.columns.iter().enumerate().map(column).collect()
+}
+
+/// The source's table after the changes.
+fn changed(table: &Table, changes: &str) -> Table {
+    let (name, mut tracker) = (TableName::new("d", "t"), Tracker::new(true));
+    tracker.put(name.clone(), table.clone());
+    for piece in foreign_keys::pieces(&later(&changes.split("; ").collect::<Vec<_>>())) {
+        tracker.apply(piece);
+    }
+    tracker.table(&name).unwrap().clone()
+}
+
+fn translated(table: &Table, to: Product) -> Table {
+    Translator { servers: servers(to), policy: CollationPolicy::Loose }.structure(table).unwrap()
+}
+
+/// Each type that has a substitute, and some that look like these.
+fn definitions() -> Vec<String> {
+    let collations = ["utf8mb4_general_ci", "utf8mb4_bin", "utf8mb3_general_ci", "utf8mb3_bin"].into_iter().chain([
+        "latin1_swedish_ci",
+        "utf16_general_ci",
+        "ujis_japanese_ci",
+    ]);
+    let texts =
+        collations.flat_map(|it| ["VARCHAR(15)", "TINYTEXT", "TEXT"].map(|text| format!("{text} COLLATE {it}")));
+    let others = ["VARCHAR(20000) CHARSET latin1", "TEXT", "CHAR(36)", "UUID", "INET4", "INET6", "POINT", "BINARY(16)"];
+    texts.chain(others.into_iter().chain(["LONGBLOB", "INT", "INT UNSIGNED"]).map(str::to_owned)).collect()
+}
+
+/// Every definition before and after a statement, both kinds of target, with and without metadata in the binlog. The
+/// target has the table of the place, or today's.
 #[test]
-fn rows_of_a_redefined_column_get_its_old_charset_or_none() {
-    let texts = || COLLATIONS.into_iter().filter(|(_, name)| *name != "binary");
-    let charset = |collation: &str| collation.split('_').next().unwrap().to_owned();
-    let mut n_stops = 0;
-    for ((number, old), (_, new)) in texts().flat_map(|old| texts().map(move |new| (old, new))) {
-        let n_bytes = [10 * dm_ddl::table::max_bytes_per_char(&charset(old)).unwrap(), 0];
-        let types = [("VARCHAR(10)", (0x0f, &n_bytes[..])), ("TEXT", (0xfc, &[2][..]))];
-        for ((before, logged), to) in types.into_iter().flat_map(|it| [(it, Product::TiDb), (it, Product::MariaDb)]) {
-            let there = |collation| servers(to).target.nearest_collation(collation).unwrap();
-            for (after, is_logged) in [(before, false), (before, true), ("LONGTEXT", false), ("LONGTEXT", true)] {
-                let last = format!("(v {after}) COLLATE {new}");
-                let target = format!("(v {before} COLLATE {}) COLLATE {}", there(old), there(new));
-                let map = map_with(&[logged], &[3, 3, 0xfc, number as u8, 0][..if is_logged { 5 } else { 0 }]);
-                let case = format!("{old} {before} becomes {new} {after} in {to}, logged: {is_logged}");
-                match find(&format!("ALTER TABLE t MODIFY v {after}"), Some(&map), [&last, &target], to) {
-                    Ok(found) => assert_eq!(found.unwrap().column_charset(0), Some(&*charset(old)), "{case}"),
+fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
+    for (old, to) in definitions().iter().flat_map(|old| [(old, Product::TiDb), (old, Product::MariaDb)]) {
+        let then = table(&format!("(a {old}, b {old}) COLLATE utf8mb4_general_ci"));
+        let (older, maps) = (translated(&then, to), [false, true].map(|it| map_of(&then, it)));
+        let redefine = |new: String| [format!("MODIFY a {new}"), format!("CHANGE a a {new} AFTER b")];
+        let clauses = definitions().into_iter().flat_map(redefine);
+        for clause in clauses.chain(["latin1", "utf8mb4"].map(|it| format!("CONVERT TO CHARSET {it}"))) {
+            let change = format!("ALTER TABLE t {clause}");
+            let now = changed(&then, &change);
+            let newer = translated(&now, to);
+            for (has_metadata, map) in [false, true].into_iter().zip(&maps) {
+                let case = format!("{old}, then {clause}, in {to}, with metadata: {has_metadata}");
+                let read = |target: &Table| {
+                    find_in(&change, Some(map), [now.clone(), target.clone()], to, false)
+                        .map(|it| meaning(&it.unwrap()))
+                };
+                match read(&older) {
+                    Ok(found) => assert_eq!(found, meaning(&then), "{case}"),
                     Err(why) => {
-                        assert!(to == Product::TiDb && !is_logged && why.contains("which charset"), "{case}: {why}");
-                        n_stops += 1;
+                        let is_unlogged =
+                            !has_metadata || why.contains("after a later") && !then.columns[0].data_type.has_charset();
+                        let is_substitute = to == Product::TiDb && why.contains("it may have been");
+                        let may_be_newer = why.contains("after a later") && !clause.contains("AFTER");
+                        assert!(is_unlogged && (is_substitute || may_be_newer), "{case}: {why}");
                     }
+                }
+                // Bytes that stay bytes arrive whatever they mean.
+                let keeps_bytes = !clause.contains("AFTER") && (clause.contains("BLOB") || clause.contains("BINARY"));
+                if let Some(found) = read(&newer).ok().filter(|_| !keeps_bytes) {
+                    assert_eq!(found, meaning(&then), "{case}, into today's table");
                 }
             }
         }
     }
-    assert!(n_stops > 0);
+}
+
+/// The older table in the target differs from the result in one thing. That shows its age, and so its charset counts.
+#[test]
+fn any_sure_difference_shows_that_the_target_is_older() {
+    for (old, new) in [
+        ("VARCHAR(20) COLLATE utf8mb3_general_ci", "VARCHAR(20) COLLATE utf8mb3_bin"),
+        ("VARCHAR(20) COLLATE utf8mb3_bin", "VARCHAR(20) COLLATE utf8mb3_general_ci"),
+        ("TEXT COLLATE utf8mb3_bin", "TEXT COLLATE utf8mb3_general_ci"),
+        ("TEXT", "TINYTEXT"),
+        ("TEXT", "TEXT NOT NULL"),
+        ("TEXT", "TEXT COMMENT 'the name'"),
+        ("VARCHAR(20)", "VARCHAR(21)"),
+        ("VARCHAR(20)", "VARCHAR(20) DEFAULT ''"),
+        ("INT DEFAULT 1", "INT DEFAULT '2'"),
+        ("INT", "INT UNSIGNED"),
+    ] {
+        for to in [Product::TiDb, Product::MariaDb] {
+            let then = table(&format!("(v {old}) COLLATE utf8mb3_general_ci"));
+            let change = format!("ALTER TABLE t MODIFY v {new}");
+            let (now, map) = (changed(&then, &change), map_of(&then, false));
+            let found = find_in(&change, Some(&map), [now.clone(), translated(&then, to)], to, false);
+            let found = found.unwrap_or_else(|why| panic!("{old} becomes {new} in {to}: {why}")).unwrap();
+            assert_eq!((meaning(&found), found.column_collation(0)), (meaning(&then), then.column_collation(0)));
+            assert!(find_in(&change, Some(&map), [now.clone(), translated(&now, to)], to, false).is_err(), "{new}");
+        }
+    }
+}
+
+/// In each case the statements seem to change the target's table, or seem to leave the order no choice.
+#[test]
+fn todays_table_in_the_target_is_not_taken_for_an_older_one() {
+    let (ints, texts) = ("(a INT, b INT) CHARSET utf8mb4", "(a VARCHAR(9), b VARCHAR(9)) COLLATE utf8mb4_general_ci");
+    for (then, changes, by_hand) in [
+        (ints, "MODIFY a INT NOT NULL AFTER b; MODIFY a INT", None),
+        (ints, "MODIFY a INT AFTER b; ALTER a SET DEFAULT 3", None),
+        (ints, "MODIFY a INT AFTER b; ADD PRIMARY KEY (a)", None),
+        (ints, "MODIFY a INT DEFAULT TRUE AFTER b", Some("(b INT, a INT DEFAULT '1') CHARSET utf8mb4")),
+        (ints, "DROP a, ADD a INT", None),
+        (ints, "DROP IF EXISTS a, ADD IF NOT EXISTS c INT FIRST", None),
+        ("(c INT, b TEXT, a INT) CHARSET utf8mb4", "MODIFY a INT FIRST, MODIFY c INT AFTER b", None),
+        ("(a INT, b TEXT) CHARSET utf8mb4", "MODIFY a TEXT AFTER b, MODIFY b INT", None),
+        // A dump that names no collation, and a table that somebody has converted.
+        (texts, "MODIFY a VARCHAR(9) AFTER b", Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_bin")),
+        (texts, "MODIFY a VARCHAR(9) AFTER b", Some("(b VARCHAR(9), a VARCHAR(9)) COLLATE utf8mb4_0900_ai_ci")),
+    ] {
+        let (then, changes) = (table(then), format!("ALTER TABLE t {}", changes.replace("; ", "; ALTER TABLE t ")));
+        let now = changed(&then, &changes);
+        let target = by_hand.map_or_else(|| translated(&now, Product::TiDb), table);
+        let found = find_in(&changes, Some(&map_of(&then, true)), [now, target], Product::TiDb, false);
+        assert!(found.as_ref().is_err_and(|why| why.contains("before or after")), "{changes}: {found:?}");
+    }
+}
+
+#[test]
+fn a_dropped_column_needs_its_charset_only_if_the_target_may_keep_it() {
+    for old in definitions() {
+        let then = table(&format!("(id INT PRIMARY KEY, v {old}) COLLATE utf8mb4_general_ci"));
+        for change in ["ALTER TABLE t DROP v", "DROP TABLE t; CREATE TABLE t (id INT)"] {
+            let read = |has_metadata, may_keep| {
+                let tables = [changed(&then, change), translated(&then, Product::TiDb)];
+                let found = find_in(change, Some(&map_of(&then, has_metadata)), tables, Product::TiDb, may_keep);
+                found.map(|it| meaning(&it.unwrap()))
+            };
+            assert!(read(false, false).is_ok(), "{old}, {change}");
+            assert_eq!(read(true, false), Ok(meaning(&then)), "{change}");
+            assert_eq!(read(true, true), Ok(meaning(&then)), "{change}");
+            assert!(read(false, true).ok().is_none_or(|found| found == meaning(&then)), "{old}, {change}");
+        }
+    }
+}
+
+#[test]
+fn without_rows_a_text_that_may_be_a_uuid_is_a_guess() {
+    let tables = ["(n INT) CHARSET utf8mb4", "(v CHAR(36) COLLATE utf8mb4_0900_ai_ci) CHARSET utf8mb4"];
+    let found = find("ALTER TABLE t ADD n INT; ALTER TABLE t DROP v", None, tables, Product::TiDb).unwrap().unwrap();
+    assert!(found.columns[0].charset_guessed);
 }
 
 #[test]
@@ -333,7 +522,7 @@ fn a_new_definition_that_fits_the_old_rows_does_not_give_them_their_meaning() {
         (blob, "BLOB", "BLOB", "TEXT"),
         (blob, "TEXT CHARSET utf8mb3", "TEXT CHARSET utf8mb3", "BLOB"),
         (bytes_16, "UUID", "CHAR(36)", "BINARY(16)"),
-        (bytes_16, "UUID", "CHAR(36)", "CHAR(36)"),
+        (bytes_16, "UUID", "CHAR(36)", "CHAR(40)"),
         (bytes_16, "INET6", "VARCHAR(39)", "BINARY(16)"),
         (bytes_16, "BINARY(16)", "BINARY(16)", "UUID"),
     ] {
@@ -385,7 +574,8 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
         let lineage = &Lineage::of(&name, Some(&now), &later);
         let (servers, collations) = (&servers(Product::TiDb), &BTreeMap::new());
         let (now, target) = (Some(&now), Some(&target));
-        let known = TableFacts { table: &name, rows: None, lineage, now, target, servers, collations };
+        let known =
+            TableFacts { table: &name, rows: None, lineage, now, target, servers, collations, may_keep_dropped: false };
         assert_eq!(Since::of(&name, &later).structure(known).unwrap().checks, checks, "{changes:?}");
     }
 }

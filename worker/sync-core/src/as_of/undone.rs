@@ -103,7 +103,8 @@ fn is_told(column: &Column, known: TableFacts<'_>) -> bool {
         _ if has_members(column) => metadata.members.is_some(),
         DataType::Other { .. } => false,
         DataType::Date | DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => true,
-        other if other.has_charset() => column.charset.is_none() && column.collation.is_none(),
+        // Its charset is found later.
+        other if other.has_charset() => true,
         _ => metadata.unsigned.is_some(),
     }
 }

@@ -1,0 +1,12 @@
+-- mariadb-10.11 to mysql-8.0
+CREATE DATABASE app
+USE app
+CREATE TABLE t (id INT PRIMARY KEY, a INET6, b INET4, c UUID) CHARSET utf8mb4
+CREATE TABLE u (c UUID, v VARCHAR(9)) CHARSET utf8mb4
+-- dump
+INSERT INTO t VALUES (1, '::1', '10.0.0.1', '6ccd780c-baba-1026-9564-5b8c656024db')
+ALTER TABLE t MODIFY a VARCHAR(50), DROP COLUMN b
+ALTER TABLE u ADD n INT
+INSERT INTO u VALUES ('6ccd780c-baba-1026-9564-5b8c656024db', 'ü', 1)
+ALTER TABLE u MODIFY c VARCHAR(40)
+-- follow from the dump or the beginning

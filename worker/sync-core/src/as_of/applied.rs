@@ -1,0 +1,139 @@
+//! Which later statements the target's table may have had already, and what it then cannot show.
+//!
+//! The target should be as the source was at the place. But it may be newer: after `--start-time`, or if it was made from a
+//! later dump. If it looks like the result of a statement, it says nothing of what that statement or an earlier one has
+//! replaced: the place of a column, its members, its sign, its charset.
+
+use dm_ddl::{
+    Piece,
+    alter::{Change, ColumnPosition},
+    table::{DataType, Table},
+    tracker::{Tracked, Tracker},
+};
+
+use super::{Since, TableFacts, changed_tables, drops, has_members, shorten, substitutes::type_behind};
+
+impl Since {
+    /// The pieces up to the last one whose result the target's table may be.
+    pub(super) fn maybe_applied(&self, known: TableFacts<'_>) -> &[Piece] {
+        let Some(target) = known.target.filter(|_| !known.drops_rows()) else { return &[] };
+        let (pieces, target) = (self.before_drop(known), known.lineage.without_extra_columns(target));
+        let mut start = known.lineage.with_default_then(&target).unwrap_or_else(|| target.clone());
+        start.columns = (0..target.columns.len()).map(|idx| target.written_out(idx)).collect();
+        let may_be = |table: &Table| {
+            table.columns.len() == start.columns.len()
+                && start.columns.iter().enumerate().all(|(idx, there)| {
+                    let own = table.written_out(idx);
+                    own.name.to_lowercase() == there.name.to_lowercase()
+                        && (known.lineage.kept(there).is_some() || known.may_be_copy(&target, there, &own))
+                })
+        };
+        if known.now.is_some_and(may_be) && !known.lineage.is_dropped {
+            return pieces;
+        }
+        let (mut tracker, mut n_applied) = (Tracker::new(true), 0);
+        tracker.put(known.table.clone(), start.clone());
+        for (n, piece) in (1..).zip(pieces) {
+            tracker.apply(piece);
+            match tracker.get(known.table) {
+                _ if !changed_tables(piece).contains(known.table) => {}
+                Tracked::Known(after) if may_be(after) => n_applied = n,
+                // It adds a column that is there already, for example.
+                Tracked::Stale if piece.target().as_ref() == Some(known.table) => {
+                    n_applied = n;
+                    tracker.put(known.table.clone(), start.clone());
+                }
+                Tracked::Known(_) | Tracked::Stale | Tracked::Unknown => {}
+            }
+        }
+        &pieces[..n_applied]
+    }
+
+    /// The pieces before the one that drops the table under its first name.
+    pub(super) fn before_drop(&self, known: TableFacts<'_>) -> &[Piece] {
+        let Self::Changed(pieces, _) = self else { return &[] };
+        let is_end = |piece: &Piece| {
+            known.lineage.is_dropped && drops(piece) && piece.target().is_none_or(|name| name == *known.table)
+        };
+        &pieces[..pieces.iter().position(is_end).unwrap_or(pieces.len())]
+    }
+}
+
+impl TableFacts<'_> {
+    /// Fails unless the rows had the columns and members of `table`, even if that is the result of these pieces.
+    pub(super) fn check_columns(&self, table: &Table, applied: &[Piece]) -> Result<(), String> {
+        let metadata = self.map().map(|map| &map.metadata);
+        let (has_names, logs_members) =
+            metadata.map_or((false, false), |it| (it.names.is_some(), it.members.is_some()));
+        let added: Vec<&str> = applied.iter().flat_map(Piece::added_columns).collect();
+        let is_added = |name: &str| added.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let may_have_gained = table.columns.iter().any(|column| is_added(&column.name));
+        let mut moved = None;
+        // If two columns get new places and new types, they may have had each other's.
+        let mut has_one_place =
+            |idx: usize| has_names || (*moved.get_or_insert(idx) == idx && !self.fits_elsewhere(table, idx, applied));
+        for piece in applied {
+            let is_told = piece.alter_changes().all(|change| match change {
+                Change::ModifyColumn { def, place, .. } | Change::ChangeColumn { def, place, .. } => {
+                    let stays = *place == ColumnPosition::Same;
+                    match table.column(&def.column.name) {
+                        Some((idx, column)) => (stays || has_one_place(idx)) && (logs_members || !has_members(column)),
+                        None => has_names || is_added(&def.column.name) || (stays && !has_members(&def.column)),
+                    }
+                }
+                Change::DropColumn { name, .. } => match table.column(name) {
+                    Some((idx, column)) => has_one_place(idx) && (logs_members || !has_members(column)),
+                    // Only a table map tells how many columns there were.
+                    None => has_names || is_added(name) || (self.rows.is_some() && !may_have_gained),
+                },
+                Change::AddColumn { .. } | Change::AddList { .. } => self.rows.is_some() || !may_have_gained,
+                Change::NotModelled => false,
+                _ => true,
+            });
+            if !is_told {
+                let sql = shorten(piece.text());
+                return Err(format!("the target's table may be from before or after a later statement ({sql})"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the rows also fit with the column at another place, whatever types the redefined columns had.
+    fn fits_elsewhere(&self, table: &Table, idx: usize, applied: &[Piece]) -> bool {
+        let signs = self.map().and_then(|map| map.metadata.unsigned.as_ref());
+        (0..table.columns.len()).filter(|other| *other != idx).any(|other| {
+            let mut moved = table.clone();
+            let column = moved.columns.remove(idx);
+            moved.columns.insert(other, column);
+            for (at, column) in moved.columns.iter_mut().enumerate() {
+                if applied.iter().flat_map(Piece::alter_changes).any(|change| replaces(change, &column.name)) {
+                    column.data_type = DataType::Other { text: String::new() };
+                    (column.unsigned, column.zerofill) = (signs.and_then(|it| *it.get(at)?) == Some(true), false);
+                } else if column.data_type.has_charset() && applied.iter().any(converts) {
+                    // A conversion may have made a TEXT larger.
+                    let logged = self.logged_columns().get(at);
+                    let before = logged.and_then(|it| type_behind(&column.data_type, *it, self.servers));
+                    column.data_type = before.unwrap_or_else(|| column.data_type.clone());
+                }
+            }
+            self.fits(&moved)
+        })
+    }
+}
+
+/// Whether the change gives the column a new definition, or drops it.
+pub(super) fn replaces(change: &Change, column: &str) -> bool {
+    match change {
+        Change::ModifyColumn { def, .. } => def.column.name.eq_ignore_ascii_case(column),
+        Change::ChangeColumn { old, def, .. } => {
+            [old, &def.column.name].iter().any(|it| it.eq_ignore_ascii_case(column))
+        }
+        Change::DropColumn { name, .. } => name.eq_ignore_ascii_case(column),
+        Change::NotModelled => true,
+        _ => false,
+    }
+}
+
+pub(super) fn converts(piece: &Piece) -> bool {
+    piece.alter_changes().any(|change| matches!(change, Change::ConvertCharset { .. } | Change::NotModelled))
+}

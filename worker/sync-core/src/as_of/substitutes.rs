@@ -1,0 +1,163 @@
+//! What a column of the source may look like in the target, and the way back.
+//!
+//! The target may have a substitute for a type or a collation. So a difference between the two shows a change only if no
+//! translation and no dump explains it. In doubt, these rules say that a column may be the other's copy.
+
+use dm_binlog::table_map::ColumnType;
+use dm_ddl::{
+    table::{Column, DataType, Table, of_collation},
+    translate::{Capabilities, Feature, Product, Servers, standard_name},
+};
+
+use super::{TableFacts, from_target::is_same, has_members, is_integer};
+
+/// By the bytes of their length.
+pub(super) const TEXTS: [DataType; 4] = [DataType::TinyText, DataType::Text, DataType::MediumText, DataType::LongText];
+
+/// The source's type for a column of the target, if the table map shows that it has a substitute. The length of a
+/// VARCHAR is in bytes, until its charset is known.
+pub(super) fn type_behind(there: &DataType, logged: ColumnType, servers: &Servers) -> Option<DataType> {
+    use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Varchar};
+    match (there, logged) {
+        (DataType::LongText, ColumnType::Json { .. }) => Some(DataType::Json),
+        (DataType::LongBlob, ColumnType::Geometry { .. }) => Some(DataType::Geometry { kind: "geometry".to_owned() }),
+        (DataType::MediumBlob | DataType::VarBinary { .. }, ColumnType::Vector { .. }) => {
+            Some(DataType::Vector { dimensions: None })
+        }
+        // MariaDB logs a VECTOR as a VARBINARY.
+        (DataType::MediumBlob, Varchar { max_bytes, .. }) => Some(DataType::VarBinary { n_bytes: max_bytes.into() }),
+        (_, ColumnType::String { max_bytes, .. }) => {
+            let address = address_behind(there, servers)?;
+            (max_bytes == if address == DataType::Inet4 { 4 } else { 16 }).then_some(address)
+        }
+        (_, Blob { prefix } | CompressedBlob { prefix }) => {
+            TEXTS[..text_rank(there)?].get(usize::from(prefix).checked_sub(1)?).cloned()
+        }
+        (_, Varchar { max_bytes, .. } | CompressedVarchar { max_bytes, .. }) => {
+            text_rank(there).map(|_| DataType::VarChar { n_chars: max_bytes.into() })
+        }
+        _ => None,
+    }
+}
+
+/// The type of MariaDB that becomes this text in the target.
+pub(super) fn address_behind(there: &DataType, servers: &Servers) -> Option<DataType> {
+    let (address, feature) = match there {
+        DataType::Char { n_chars: 36 } => (DataType::Uuid, Feature::Uuid),
+        DataType::VarChar { n_chars: 39 } => (DataType::Inet6, Feature::Inet6),
+        DataType::VarChar { n_chars: 15 } => (DataType::Inet4, Feature::Inet4),
+        _ => return None,
+    };
+    (servers.source.product == Product::MariaDb && servers.target_lacks(feature)).then_some(address)
+}
+
+fn text_rank(data_type: &DataType) -> Option<usize> {
+    TEXTS.iter().position(|text| text == data_type)
+}
+
+impl TableFacts<'_> {
+    /// Whether the column `there` of `target` may have been made from the source's `own`. Both have their charsets
+    /// written out.
+    pub(super) fn may_be_copy(&self, target: &Table, there: &Column, own: &Column) -> bool {
+        let Servers { source, target: server } = self.servers;
+        // Servers and translations add NOT NULL to these, or leave it out.
+        let is_implicit =
+            own.generated.is_some() || own.auto_increment || matches!(own.data_type, DataType::Timestamp { .. });
+        let comment =
+            |it: &Column| Some(it.comment.clone().unwrap_or_default()).filter(|text| is_plain(text, " .,:-()"));
+        self.may_have_type(there, own)
+            && (there.unsigned || there.zerofill) == (own.unsigned || own.zerofill)
+            && (there.nullable == own.nullable || is_implicit)
+            && (there.auto_increment == own.auto_increment || source.product != server.product)
+            && plain_default(there).zip(plain_default(own)).is_none_or(|(there, own)| there == own)
+            && comment(there).zip(comment(own)).is_none_or(|(there, own)| there == own)
+            && (self.may_have_collation(target, there, own) || self.is_converted_by_hand(target, there, own))
+    }
+
+    fn may_have_type(&self, there: &Column, own: &Column) -> bool {
+        let is_recoded = !is_same(there.charset.as_deref(), own.charset.as_deref())
+            || (self.servers.target.product == Product::TiDb
+                && own.charset.as_deref().is_some_and(|charset| !charset.starts_with("utf8")));
+        match (&there.data_type, &own.data_type) {
+            (a, b) if a == b => true,
+            (DataType::Enum { members }, DataType::Enum { members: own })
+            | (DataType::Set { members }, DataType::Set { members: own }) => {
+                // SHOW CREATE TABLE has a `?` for a character of four bytes.
+                members.len() == own.len() && members.iter().zip(own).all(|(a, b)| a == b || a.contains('?'))
+            }
+            (DataType::LongText, DataType::Json)
+            | (DataType::LongBlob, DataType::Geometry { .. })
+            | (DataType::MediumBlob | DataType::VarBinary { .. } | DataType::Vector { .. }, DataType::Vector { .. })
+            | (DataType::Other { .. }, _)
+            | (_, DataType::Other { .. }) => true,
+            (DataType::MediumText, DataType::VarChar { n_chars }) => is_recoded && *n_chars > u32::from(u16::MAX) / 4,
+            (a, b) => {
+                address_behind(a, self.servers).as_ref() == Some(b)
+                    || (is_recoded && text_rank(a).zip(text_rank(b)).is_some_and(|(there, own)| there > own))
+            }
+        }
+    }
+
+    fn may_have_collation(&self, target: &Table, there: &Column, own: &Column) -> bool {
+        let Servers { source, target: server } = self.servers;
+        let Some((name, own_name)) = collation(server, there).zip(collation(source, own)) else { return true };
+        // TiDB changes a charset only to utf8mb4.
+        let rules = own_name.split_once('_').filter(|_| server.product == Product::TiDb);
+        let changed = rules.map(|(_, rules)| format!("utf8mb4_{rules}"));
+        let leads_there = |it: &String| {
+            let nearest = server.nearest_collation(it);
+            // Keys and equal members may need a binary collation.
+            let needs_binary = nearest.as_ref() != Some(it) || has_members(own);
+            let binary = nearest.as_deref().and_then(of_collation).filter(|_| needs_binary && name.ends_with("_bin"));
+            *it == name || nearest.as_ref() == Some(&name) || binary.is_some_and(|it| of_collation(&name) == Some(it))
+        };
+        // A dump may name only the charset. Then each server takes its own default.
+        let is_unnamed = of_collation(&own_name).is_some_and(|charset| {
+            (source.charsets.get(charset), server.charsets.get(charset)) == (Some(&own_name), Some(&name))
+        }) && !is_same(target.collation.as_deref(), Some(&own_name));
+        is_unnamed || leads_there(&own_name) || changed.as_ref().is_some_and(leads_there)
+    }
+
+    /// Whether somebody has given `there`'s collation to what no later statement touches. Then it shows nothing of `own`.
+    fn is_converted_by_hand(&self, target: &Table, there: &Column, own: &Column) -> bool {
+        let with_default = |table: &Table| Column {
+            charset: table.default_charset().map(str::to_owned),
+            collation: table.collation.clone(),
+            ..own.clone()
+        };
+        let default = self.lineage.with_same_default().map(|last| (with_default(target), with_default(last)));
+        let kept = |idx| self.lineage.kept(&target.columns[idx]).map(|kept| (target.written_out(idx), kept));
+        let mut untouched = (0..target.columns.len()).filter_map(kept).chain(default);
+        let server = &self.servers.target;
+        untouched.any(|(other, own)| {
+            collation(server, &other) == collation(server, there) && !self.may_have_collation(target, &other, &own)
+        })
+    }
+}
+
+fn collation(server: &Capabilities, column: &Column) -> Option<String> {
+    let charset = standard_name(column.charset.as_deref()?);
+    match column.collation.as_deref() {
+        Some(name) if of_collation(name).is_some() => Some(standard_name(name)),
+        // MariaDB's `uca1400_ai_ci` belongs to the charset around it.
+        Some(name) if name != "default" => Some(format!("{charset}_{name}")),
+        Some(_) | None => server.charsets.get(&charset).cloned(),
+    }
+}
+
+/// The default, if all servers write it alike and no translation leaves it out.
+fn plain_default(column: &Column) -> Option<String> {
+    let is_text = matches!(column.data_type, DataType::Char { .. } | DataType::VarChar { .. } | DataType::Enum { .. });
+    let text = column.default.as_deref().unwrap_or("null").to_lowercase();
+    match text.trim_matches('\'') {
+        _ if !is_text && !is_integer(&column.data_type) => None,
+        _ if text == "null" => Some(text),
+        word if is_text => (text.starts_with('\'') && is_plain(word, "")).then_some(text),
+        number => number.parse::<i128>().ok().map(|number| number.to_string()),
+    }
+}
+
+/// Such a text is the same in every charset, and no server cuts it.
+fn is_plain(text: &str, marks: &str) -> bool {
+    text.len() < 256 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || marks.contains(c))
+}
