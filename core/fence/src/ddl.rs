@@ -160,6 +160,7 @@ mod tests {
             effect,
             before: observed("old"),
             job_floor: 0,
+            gtid: None,
             position: BinlogPosition::default(),
         }
     }

@@ -90,6 +90,8 @@ pub struct Intent {
     pub job_floor: u64,
     /// Where the DDL stands in the source.
     pub position: BinlogPosition,
+    /// The text of its GTID. By this, a new owner notices that another server gives the DDL another number.
+    pub gtid: Option<String>,
 }
 
 impl Intent {
@@ -192,6 +194,7 @@ mod tests {
             effect,
             before: observed(before),
             job_floor: 0,
+            gtid: None,
             position: BinlogPosition::default(),
         };
         judge_sent(&intent, &observed(now))
@@ -252,6 +255,7 @@ mod tests {
                 effect: DdlEffect::Structure,
                 before: Observed::default(),
                 job_floor: 0,
+                gtid: None,
                 position: BinlogPosition::default(),
             };
             let (first, last) = (Continuation::of(Some(&found), "own", 1), Continuation::of(Some(&found), "own", 0));

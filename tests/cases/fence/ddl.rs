@@ -12,6 +12,7 @@ pub(super) fn piece_of(transaction: u64, statement: &str, table: &str, effect: D
         target: TableName::new("app", table),
         effect,
         position: BinlogPosition::new("mysql-bin.000001", 4),
+        gtid: None,
         settings: DdlSettings { default_schema: Some("app".to_owned()), ..DdlSettings::default() },
         ignorable: &[],
     }

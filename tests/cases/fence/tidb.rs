@@ -35,7 +35,7 @@ async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<(
         .server
         .execute(&[
             "ALTER TABLE dm_meta.dm_fence_session DROP alias",
-            "ALTER TABLE dm_meta.dm_ddl_intent DROP job_floor, DROP sender",
+            "ALTER TABLE dm_meta.dm_ddl_intent DROP job_floor, DROP sender, DROP gtid",
         ])
         .await?;
     let mut owner = Owner::take(bench.target_at(tidb.port(), 2, "cluster-a")).await?;

@@ -18,6 +18,7 @@ use tokio::{
 };
 
 use crate::{
+    failover::{caught_up, promote, replica_of},
     fixture::{Bench, Run},
     on_pairs,
     shard_group::Group,
@@ -531,6 +532,107 @@ on_pairs!(a_step_that_is_given_up_deletes_no_later_row:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
+/// The first DDL after the start time gets the number of the ALTER that still waits in the target.
+async fn a_start_time_ends_a_ddl_that_still_runs(mut bench: Bench) -> Result<()> {
+    bench.target_port = Some(port_without_goodbye(&bench.target).await?);
+    let run = bench.begin().await?;
+    script(&bench, "CREATE TABLE a (v INT); CREATE TABLE b (v INT); INSERT INTO b VALUES (1)").await?;
+    bench.settle(&run).await?;
+    let mut reader = reader(&bench, "app.a").await?;
+    bench.on_source(&["ALTER TABLE app.a ADD w INT"]).await?;
+    run.until("the DDL is shown", |view| !view.running_ddls.is_empty()).await?;
+    run.abort().await;
+    bench.on_source(&["ALTER TABLE app.a DROP w", "DO SLEEP(1.1)"]).await?;
+    bench.start_time = bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
+    bench.on_source(&["TRUNCATE app.b", "INSERT INTO app.a VALUES (2)"]).await?;
+    let run = bench.spawn().await?;
+    let ended = match bench.target.version() {
+        // Its job cannot end before the reader does.
+        Version::TIDB => "information_schema.ddl_jobs WHERE state IN ('cancelling', 'rollingback')",
+        _ => "dm_meta.dm_task_fact WHERE start_time IS NOT NULL",
+    };
+    until_rows(&bench.target, ended, 1).await?;
+    reader.query_drop("ROLLBACK").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    let n_columns = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' AND table_name = 'a'";
+    ensure!(bench.number_on_target(n_columns).await? == 1, "the ALTER from before the start time has run");
+    run.drain().await
+}
+
+on_pairs!(a_start_time_ends_a_ddl_that_still_runs:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// The owner freezes in the DELETE of a TRUNCATE, and the source fails over. If `renumbers`, the replica has logged a
+/// transaction of its own before the TRUNCATE.
+async fn failover_during_a_step(bench: &mut Bench, renumbers: bool) -> Result<(Conn, Server)> {
+    let mut replica = replica_of(bench).await?;
+    with_shards(bench).await?;
+    bench.target_port = Some(port_without_goodbye(&bench.target).await?);
+    let run = bench.begin().await?;
+    script(bench, "CREATE TABLE other (id INT PRIMARY KEY); INSERT INTO t_a VALUES (1, 0), (2, 0)").await?;
+    bench.settle(&run).await?;
+    caught_up(&bench.source, &replica).await?;
+    if renumbers {
+        let mut conn = replica.root().await?;
+        if replica.kind() == ServerKind::MariaDb {
+            conn.query_drop("SET SESSION gtid_domain_id = 7").await?;
+        }
+        conn.query_drop("INSERT INTO app.other VALUES (1)").await?;
+    }
+    let locker = locker(bench, "app.t WHERE id = 2").await?;
+    bench.on_source(&["TRUNCATE app.t_a"]).await?;
+    run.until("the step is blocked", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+    run.abort().await;
+    bench.on_source(&["INSERT INTO app.t_a VALUES (1000, 0)"]).await?;
+    until_rows(&replica, "app.t_a WHERE id = 1000", 1).await?;
+    promote(&replica).await?;
+    std::mem::swap(&mut bench.source, &mut replica);
+    Ok((locker, replica))
+}
+
+async fn a_step_is_adopted_after_a_failover(mut bench: Bench) -> Result<()> {
+    let (mut locker, _old) = failover_during_a_step(&mut bench, false).await?;
+    let first = step_id(&bench).await?;
+    let run = bench.begin().await?;
+    run.until("the step is shown", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
+    ensure!(step_id(&bench).await? == first, "the step was begun again");
+    locker.query_drop("ROLLBACK").await?;
+    bench.settle(&run).await?;
+    until_rows(&bench.target, "app.t WHERE id = 1000", 1).await?;
+    until_rows(&bench.target, "app.t", 1).await?;
+    run.drain().await
+}
+
+on_pairs!(a_step_is_adopted_after_a_failover:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// Under another number the step would run a second time, and the first one would go on behind later rows.
+async fn a_failover_that_renumbers_a_running_step_stops(mut bench: Bench) -> Result<()> {
+    let (mut locker, mut old) = failover_during_a_step(&mut bench, true).await?;
+    for _ in 0..2 {
+        let report = bench.spawn().await?.failure().await?.report;
+        ensure!(report.code == 60027, "{report:?}");
+    }
+    // The way out: the old server until the step is over.
+    std::mem::swap(&mut bench.source, &mut old);
+    let run = bench.begin().await?;
+    locker.query_drop("ROLLBACK").await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    std::mem::swap(&mut bench.source, &mut old);
+    let run = bench.begin().await?;
+    until_rows(&bench.target, "app.other, app.t WHERE t.id = 1000", 1).await?;
+    until_rows(&bench.target, "app.t", 1).await?;
+    run.drain().await
+}
+
+on_pairs!(a_failover_that_renumbers_a_running_step_stops:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);
+
 /// MySQL has no ALTER IGNORE, so a DELETE comes first.
 async fn rows_that_fill_the_memory_wait_alone_for_a_step(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
@@ -694,6 +796,7 @@ mod into_tidb {
     cases!(
         a_blocked_truncate_of_a_shard_stops_only_its_table,
         a_step_that_is_given_up_deletes_no_later_row,
+        a_start_time_ends_a_ddl_that_still_runs,
         rows_that_fill_the_memory_wait_alone_for_a_step,
         a_slow_rebuild_stops_only_its_table,
         with_shards_a_new_key_follows_the_renames_of_its_parent

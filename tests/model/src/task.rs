@@ -96,6 +96,7 @@ fn intent(transaction: SequenceNumber, rules: Rules, epoch: Epoch, target: &Targ
         effect: DdlEffect::Structure,
         before: target.store.observe(),
         job_floor: 0,
+        gtid: None,
         position: BinlogPosition::default(),
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use dm_ddl::{ZoneUse, table::Table};
 use dm_fence::{DdlEffect, Progress, SequenceNumber};
-use dm_model::{BinlogPosition, TableName, UnixMillis};
+use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 
 pub use self::pick::{Limit, MAX_GROWTH};
 pub use crate::ddl_session::DdlSession;
@@ -173,6 +173,7 @@ pub struct DdlCommand {
     pub obsolete: Vec<ObsoleteVersions>,
     pub start: BinlogPosition,
     pub end: BinlogPosition,
+    pub gtid: Option<Gtid>,
     pub src_ts: Option<UnixMillis>,
 }
 

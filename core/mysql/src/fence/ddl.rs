@@ -39,6 +39,8 @@ pub struct DdlPiece {
     pub target: TableName,
     pub effect: DdlEffect,
     pub position: BinlogPosition,
+    /// See [`Intent::gtid`].
+    pub gtid: Option<String>,
     pub settings: DdlSettings,
     /// Errors of the server that mean that the statement has its effect already.
     pub ignorable: &'static [u16],
@@ -226,6 +228,7 @@ impl Applier {
             before,
             job_floor: 0,
             position: piece.position.clone(),
+            gtid: piece.gtid.clone(),
         }
     }
 

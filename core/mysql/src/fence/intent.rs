@@ -16,7 +16,7 @@ use crate::{
 pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
     format!(
         "REPLACE INTO {} (task, source, sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, \
-         pre_table_ids, pos_file, pos_off, job_floor, started_at) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, NOW(6))",
+         pre_table_ids, pos_file, pos_off, job_floor, gtid, started_at) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, NOW(6))",
         target.table(tables::INTENT),
         target.key(),
         intent.transaction,
@@ -33,7 +33,8 @@ pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
         literal_or_null(intent.before.table_ids.as_deref()),
         literal(&intent.position.file),
         intent.position.offset,
-        intent.job_floor
+        intent.job_floor,
+        literal_or_null(intent.gtid.as_deref())
     )
 }
 
@@ -127,7 +128,7 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
     const TABLE: &str = tables::INTENT;
     let sql = format!(
         "SELECT sequence_number, piece, stream, epoch, uuid, state, stmt, target_schema, target_table, effect, pre_hash, pre_table_ids, \
-         pos_file, pos_off, job_floor FROM {} WHERE {} AND (state = 'sent' OR stream <> 0 OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
+         pos_file, pos_off, job_floor, gtid FROM {} WHERE {} AND (state = 'sent' OR stream <> 0 OR sequence_number > (SELECT COALESCE(MAX(low_watermark), 0) \
          FROM {} WHERE {} AND stream = 0)) ORDER BY sequence_number, piece",
         target.table(TABLE),
         target.condition(),
@@ -165,6 +166,7 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
                     table_ids: column(row, TABLE, 11, "pre_table_ids")?,
                 },
                 job_floor: column::<Option<u64>>(row, TABLE, 14, "job_floor")?.unwrap_or_default(),
+                gtid: column(row, TABLE, 15, "gtid")?,
                 position: BinlogPosition::new(
                     column::<Option<String>>(row, TABLE, 12, "pos_file")?.unwrap_or_default(),
                     column::<Option<u64>>(row, TABLE, 13, "pos_off")?.unwrap_or_default(),

@@ -75,6 +75,12 @@ pub fn revoke_steps(target: &FenceTarget, table: &TableName) -> SqlWrite {
     ))
 }
 
+/// Removes the intents of all streams below this number. No step of them can commit afterwards.
+pub fn clear_intents(target: &FenceTarget, end: SequenceNumber) -> SqlWrite {
+    let (table, condition) = (target.table(tables::INTENT), target.condition());
+    SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND sequence_number < {end}"))
+}
+
 /// Removes the intents of these transactions, except those of the main stream.
 pub fn remove_intents(target: &FenceTarget, first: SequenceNumber, last: SequenceNumber) -> SqlWrite {
     let (table, condition) = (target.table(tables::INTENT), target.condition());

@@ -54,7 +54,7 @@ const COLUMNS: [(&str, &str); 10] = [
   effect VARCHAR(16) NOT NULL DEFAULT 'structure',
   pre_hash CHAR(64), pre_table_ids CHAR(64),
   pos_file VARCHAR(255), pos_off BIGINT UNSIGNED, started_at TIMESTAMP(6) NULL,
-  job_floor BIGINT UNSIGNED, sender VARCHAR(300),
+  job_floor BIGINT UNSIGNED, sender VARCHAR(300), gtid VARCHAR(128),
   PRIMARY KEY (task, source, sequence_number, piece)",
     ),
     (
@@ -114,10 +114,11 @@ const COLUMNS: [(&str, &str); 10] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 8] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 9] = [
     (SESSION, "alias", "VARCHAR(64)"),
     (INTENT, "job_floor", "BIGINT UNSIGNED"),
     (INTENT, "sender", "VARCHAR(300)"),
+    (INTENT, "gtid", "VARCHAR(128)"),
     (FACT, "table_command", "VARCHAR(64)"),
     (FACT, "unseen_tables", "LONGTEXT"),
     (FACT, "replay", "MEDIUMTEXT"),

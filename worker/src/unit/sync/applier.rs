@@ -410,6 +410,7 @@ impl ApplierTask {
             target: TableName::new("", ""),
             effect: dm_fence::DdlEffect::Structure,
             position: BinlogPosition::default(),
+            gtid: None,
             settings: DdlSettings::default(),
             ignorable: &[],
         };
@@ -552,6 +553,7 @@ fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
         target,
         effect: command.effect,
         position: command.start.clone(),
+        gtid: command.gtid.as_ref().map(ToString::to_string),
         settings: settings(&command.session, command.zone_use, source_zone),
         ignorable: command.ignorable,
     }

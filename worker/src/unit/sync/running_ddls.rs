@@ -183,6 +183,7 @@ mod tests {
             target: TableName::new("s", "t"),
             effect: dm_fence::DdlEffect::Structure,
             position: dm_model::BinlogPosition::default(),
+            gtid: None,
             settings: dm_mysql::fence::DdlSettings::default(),
             ignorable: &[],
         };

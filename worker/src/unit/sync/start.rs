@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_config::task::OnRefused;
-use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
+use dm_fence::{Intent, IntentState, Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
 use dm_model::{
     BinlogPosition, GtidSet, KnownFault, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
@@ -26,6 +26,7 @@ use dm_mysql::{
 };
 use dm_sync_core::{
     batch::StoredStructure,
+    coordinator::FIRST_EXECUTION_NUMBER,
     engine::{Merges, Views},
     name_case::Spelling,
     overlap_filter::Copied,
@@ -42,7 +43,10 @@ use crate::{
         end::{EarlyEnd, Failure},
         ownership::{FullCopy, Ownership},
         source::{file_identity, gtids_at, start_time},
-        target::{no_appliers, triggers, writer::WriteRefusal},
+        target::{
+            no_appliers, triggers,
+            writer::{WriteRefusal, Writer},
+        },
     },
 };
 
@@ -60,6 +64,8 @@ pub(super) struct EngineStart {
     pub(super) resume: Resume,
     pub(super) rows: Vec<ProgressRow>,
     pub(super) structures: Vec<StoredStructure>,
+    /// Those of earlier owners with which the streams go on.
+    pub(super) intents: Vec<Intent>,
     pub(super) copied: Copied,
     /// Changes that DM may have written before the task came here.
     pub(super) replay: Option<Replay>,
@@ -125,6 +131,14 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let stored = if is_reset { Vec::new() } else { stored };
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
+    let mut intents = ownership.takeover.taken.intents.clone();
+    // The numbers of these DDLs go to other transactions. The DDL of a merged table has a number of its own.
+    for old in intents.extract_if(.., |it| is_reset && it.transaction < FIRST_EXECUTION_NUMBER).collect::<Vec<_>>() {
+        if let Some(row) = rows.first_mut().filter(|_| old.state == IntentState::Sent) {
+            warn!(table = %old.target, "ending a DDL from before the start time");
+            with_writer(ownership, row, async |writer| writer.end_ddl(&old).await).await?;
+        }
+    }
     // DM's positions say nothing about what follows another start.
     if is_reset
         && replay.take().is_some()
@@ -178,6 +192,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         resume,
         rows,
         structures,
+        intents,
         copied,
         replay,
         prepared,
@@ -391,10 +406,7 @@ async fn persist(
                     statements.push(prepared_xa::clear(&ownership.target));
                     statements.push(table_stream::clear(&ownership.target));
                     statements.extend(forgets_structures.then(|| structure::clear(&ownership.target)));
-                    // The DDL of a step that still runs may be before the new place. Then nobody would wait for it.
-                    let intents = ownership.takeover.taken.intents.iter();
-                    let sent = intents.filter(|it| it.state == dm_fence::IntentState::Sent);
-                    statements.extend(sent.map(|it| stream::revoke_steps(&ownership.target, &it.target)));
+                    statements.push(stream::clear_intents(&ownership.target, FIRST_EXECUTION_NUMBER));
                 }
                 let progress = Progress {
                     low_watermark: highest,
@@ -431,8 +443,16 @@ async fn write(
     progress: Progress,
     statements: &[SqlWrite],
 ) -> Result<(), EarlyEnd> {
+    with_writer(ownership, row, async |writer| writer.advance(progress, statements).await).await
+}
+
+async fn with_writer(
+    ownership: &Ownership,
+    row: &mut ProgressRow,
+    work: impl AsyncFnOnce(&mut Writer) -> Result<(), WriteRefusal>,
+) -> Result<(), EarlyEnd> {
     let mut writer = ownership.writer(row.clone());
-    let written = writer.advance(progress, statements).await;
+    let written = work(&mut writer).await;
     let is_doubtful = writer.is_doubtful();
     *row = writer.close().await;
     written.map_err(WriteRefusal::into_early_end)?;

@@ -133,9 +133,8 @@ impl Streams {
             control.write(&structures::put(target, &learned, &[])).await?;
             begin.structures.extend(learned);
         }
-        let EngineStart { resume, rows, structures, prepared, away, .. } = begin;
+        let EngineStart { resume, rows, structures, prepared, away, intents, .. } = begin;
         let stored = Metadata { structures: structures.clone(), suspended: away };
-        let intents = ownership.takeover.taken.intents.clone();
         let (tasks, source) = (Tasks::new(), &ownership.source);
         let (end_tx, source_end) = watch::channel(SourceEnd::default());
         tasks.spawn("source-end", log_end::follow(source.connector.clone(), source.facts.clone(), end_tx));
@@ -264,8 +263,10 @@ impl Streams {
             config.merges.targets = self.core.merged_targets();
         }
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
+        let begun = intents.iter().filter(|it| it.state != IntentState::Open);
+        let begun_ddls = begun.filter_map(|it| Some((it.transaction, it.gtid.clone()?))).collect();
         let (stream, role) =
-            (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), sent_ddls, ..role });
+            (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), sent_ddls, begun_ddls, ..role });
         let start = Start {
             resume,
             rows,

@@ -126,6 +126,7 @@ impl Writer {
             target: target.clone(),
             effect: DdlEffect::Repeatable,
             position: BinlogPosition::default(),
+            gtid: None,
             settings: DdlSettings::default(),
             ignorable: &[],
         }

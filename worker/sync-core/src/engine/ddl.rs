@@ -46,7 +46,9 @@ impl Reader {
         if self.stream.is_open() && self.intake.has_rows() {
             self.cut_slice(src_ts)?;
         }
-        if !self.stream.is_open() {
+        if self.stream.is_open() {
+            self.check_begun_ddls()?;
+        } else {
             self.check_order()?;
         }
         let transaction = self.intake.current();

@@ -224,6 +224,7 @@ impl Streams {
                 target: execution.target.clone(),
                 effect: step.effect,
                 position: BinlogPosition::default(),
+                gtid: None,
                 settings: applier::settings(&session, step.zone_use, &self.source_zone),
                 ignorable: step.ignorable,
             })

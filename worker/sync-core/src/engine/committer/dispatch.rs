@@ -124,6 +124,7 @@ impl Committer {
                 obsolete,
                 start: ddl.span.start.position.clone(),
                 end: ddl.span.end.position.clone(),
+                gtid: ddl.gtid.clone(),
                 src_ts: ddl.src_ts,
             })),
             None => Command::SkipDdl(Box::new(SkipDdl {

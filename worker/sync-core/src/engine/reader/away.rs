@@ -38,6 +38,8 @@ pub(in crate::engine) struct AwayTables {
     pub(in crate::engine) has_foreign_keys: bool,
     /// [`StreamRole::sent_ddls`].
     pub(in crate::engine) sent_ddls: BTreeSet<SequenceNumber>,
+    /// [`StreamRole::begun_ddls`].
+    pub(super) begun_ddls: BTreeMap<SequenceNumber, String>,
 }
 
 impl AwayTables {
@@ -53,6 +55,7 @@ impl AwayTables {
             behind: Vec::new(),
             has_foreign_keys,
             sent_ddls: role.sent_ddls,
+            begun_ddls: role.begun_ddls,
         }
     }
 

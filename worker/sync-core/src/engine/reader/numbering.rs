@@ -122,9 +122,28 @@ impl Reader {
 
     /// Checks the number of a source transaction that ends with the current event, unless it has slices.
     pub(in crate::engine) fn check_order(&self) -> Result<(), RunError> {
+        self.check_begun_ddls()?;
         let is_whole = self.intake.current() == self.intake.transaction_first();
         if let (true, Some(gtid), Flavor::MySql) = (is_whole, self.stream.place().gtid, self.config.flavor) {
             self.numbering.check_order(self.intake.current(), gtid).map_err(|error| self.error(&error))?;
+        }
+        Ok(())
+    }
+
+    /// The intents of a DDL are found by its number. With another number it would run twice, and another DDL would be
+    /// taken for it.
+    pub(in crate::engine) fn check_begun_ddls(&self) -> Result<(), RunError> {
+        let (begun, transaction) = (&self.away.begun_ddls, self.intake.current());
+        let Some(gtid) = self.stream.place().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
+            return Ok(());
+        };
+        let is_other = begun.get(&transaction).is_some_and(|own| *own != gtid);
+        // A DDL inside a transaction has the GTID of its other slices.
+        let is_early = !self.stream.is_open()
+            && !begun.contains_key(&transaction)
+            && begun.range(transaction..).any(|(_, own)| *own == gtid);
+        if (is_other || is_early) && !self.numbering.is_handed_over(transaction) {
+            return Err(self.error(&Error::OtherOrder { transaction }));
         }
         Ok(())
     }
@@ -134,6 +153,7 @@ impl Reader {
         let start = self.stream.transaction_start().clone();
         let gtid = self.stream.transaction().and_then(|transaction| transaction.gtid.clone());
         self.check_slices()?;
+        self.check_begun_ddls()?;
         let coming = self.roll_back_ahead()?;
         self.numbering.cut = Some(gtid.clone());
         let (number, collected) = self.intake.cut();
