@@ -27,6 +27,7 @@ const SHRINK_SECONDS: u64 = 60;
 /// - `DM_HISTORY_SEED=N`: the first seed (1). It also chooses the pairs.
 /// - `DM_PAIR='mysql-8.0 to mysql-9.7'`: the servers; the target may be `tidb`.
 /// - `DM_SOAK=SECONDS`: uses all pairs of servers in turn.
+/// - `DM_FROM_DUMP=1`: plays only the histories whose task begins in the past, at a dump.
 /// - `DM_SHRINK=SECONDS`: how long a failing history is made smaller.
 /// - `DM_HISTORY=FILE`: executes a script.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,12 +81,16 @@ async fn campaign(servers: Servers, seeds: Range<u64>, switches: &Switches) -> R
     println!("seeds {seeds:?}, {} to {}", servers.source, servers.target);
     let pair = start(servers).await?;
     let begun = Instant::now();
-    let (mut tally, n_histories) = (Tally::default(), seeds.end - seeds.start);
+    let (mut tally, mut n_histories) = (Tally::default(), 0);
     for seed in seeds {
-        tally.play(&pair, seed, History::new(seed, servers, switches)).await?;
+        let history = History::new(seed, servers, switches);
+        if number("DM_FROM_DUMP").is_none() || history.steps.contains(&Step::Dump) {
+            n_histories += 1;
+            tally.play(&pair, seed, history).await?;
+        }
     }
     let Tally { mut failures, n_equal, .. } = tally;
-    println!("{n_equal} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
+    println!("{n_equal} of {n_histories} histories ended equal in {:.0} s", begun.elapsed().as_secs_f64());
     // A task that refuses everything must not pass. The share says nothing of a few histories, or of chosen kinds of DDL.
     if failures.is_empty() && n_histories >= N_HISTORIES && switches.has_all_kinds() && n_equal * 2 < n_histories {
         failures.push(format!("only {n_equal} of {n_histories} histories ended equal, and the others were refused"));
