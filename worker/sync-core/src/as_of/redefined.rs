@@ -47,7 +47,9 @@ impl Since {
                 Err(_) if known.rows.is_none() => table.columns[idx].charset_guessed = true,
                 // Its values go with it, so the target only has to take them. In latin1 every byte is a character.
                 Err(Unknown { charsets, .. }) if is_dropped || known.drops_rows() => {
-                    if charsets.contains("latin1") {
+                    let there = known.target.and_then(|target| target.column(&column.name));
+                    let has_room = there.is_some_and(|(_, there)| there.data_type != column.data_type);
+                    if charsets.contains("latin1") || (has_room && TEXTS.contains(&column.data_type)) {
                         (table.columns[idx].charset, table.columns[idx].collation) = (Some("latin1".to_owned()), None);
                     }
                 }

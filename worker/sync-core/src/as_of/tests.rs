@@ -480,7 +480,9 @@ fn a_dropped_column_needs_its_charset_only_if_the_target_may_keep_it() {
                 let found = find_in(change, Some(&map_of(&then, has_metadata)), tables, Product::TiDb, may_keep);
                 found.map(|it| meaning(&it.unwrap()))
             };
-            assert!(read(false, false).is_ok(), "{old}, {change}");
+            let found = read(false, false).unwrap();
+            // The target would refuse these bytes as UTF-8.
+            assert!(!old.contains("TEXT COLLATE utf16") || found[1].contains("latin1"), "{old}, {change}");
             assert_eq!(read(true, false), Ok(meaning(&then)), "{change}");
             assert_eq!(read(true, true), Ok(meaning(&then)), "{change}");
             assert!(read(false, true).ok().is_none_or(|found| found == meaning(&then)), "{old}, {change}");
