@@ -12,6 +12,7 @@ mod collation;
 mod column;
 mod conversion;
 mod copy_again;
+mod correction;
 mod create;
 mod default_value;
 mod doubt;
@@ -124,11 +125,12 @@ impl Translator {
         collations.any(|name| !self.servers.target.collations.contains(&name))
     }
 
-    /// Whether an ALTER could give other rows than in the source if it were translated without the source's structure.
+    /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's structure.
     /// `target`: the table that it changes there.
     pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
         let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
-        self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
+        (self.servers.is_to_tidb() && piece.needs_keys_added_again(target))
+            || self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
     }
 
     /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.

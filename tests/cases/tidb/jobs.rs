@@ -1,5 +1,7 @@
 //! DDL jobs that wait, fail, or lose their client or their server.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use dm_model::TableName;
 use dm_tests::{Version, require_tidb};
@@ -72,6 +74,53 @@ async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()
     pair.settle_same(&run, &["app"]).await?;
     assert_eq!(n_finished(&pair.target, "UNIQUE by_v").await?, 3);
     run.drain().await
+}
+
+/// The first owner dies while TiDB executes the whole. The second one adopts it, and sends the corrections.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    let run = pair.begin().await?;
+    pair.on_source(&["ALTER TABLE app.t ADD p INT, ADD q INT, ADD s CHAR(3), ADD KEY (v)"]).await?;
+    pair.settle(&run).await?;
+    run.drain().await?;
+    let refers = |name, column| format!("ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id)");
+    let conversion = "CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+    for (number, clauses) in [
+        "DROP KEY v, ADD UNIQUE (v)".to_owned(),
+        format!("{}, ADD KEY k (p, id)", refers("f", "p")),
+        format!("{}, {}", refers("g", "q"), refers("h", "q")),
+        format!("COLLATE utf8mb4_general_ci, {conversion}"),
+    ]
+    .iter()
+    .enumerate()
+    {
+        let mut blocker = blocker(&pair.target).await?;
+        let run = pair.begin().await?;
+        pair.on_source(&[&format!("ALTER TABLE app.t ADD w{number} CHAR(1), {clauses}")]).await?;
+        job(&pair.target, "ALTER TABLE").await?;
+        run.abort().await;
+        let run = pair.begin().await?;
+        shows(&run, "ALTER TABLE").await?;
+        blocker.query_drop("COMMIT").await?;
+        pair.settle_same(&run, &["app"]).await?;
+        run.drain().await?;
+        assert_eq!(n_finished(&pair.target, &format!("ADD w{number} %, ")).await?, 1, "{clauses}");
+        for (what, view) in [
+            ("index_name, non_unique, column_name", "statistics"),
+            ("column_name, collation_name", "columns"),
+            ("table_collation", "tables"),
+        ] {
+            let sql = format!(
+                "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} WHERE table_schema = 'app' AND table_name = 't'"
+            );
+            let there: Vec<String> = pair.source.root().await?.query(&sql).await?;
+            let here: Vec<String> = pair.target.root().await?.query(&sql).await?;
+            assert_eq!(BTreeSet::from_iter(here), BTreeSet::from_iter(there), "{clauses}");
+        }
+    }
+    Ok(())
 }
 
 /// Only the target has the child, so nothing in the source tells whether TiDB will refuse the whole.

@@ -1,4 +1,4 @@
-//! Translates the clauses of an ALTER TABLE. For MySQL and MariaDB they stay one statement; TiDB may get them in steps.
+//! Translates the clauses of an ALTER TABLE. They stay one statement; TiDB gets steps if it refuses that.
 
 use std::ops::Range;
 
@@ -7,6 +7,7 @@ use dm_model::name::quote_identifier;
 
 use super::capabilities::Feature;
 use super::collation::describe;
+use super::multi_change::has;
 use super::refusal::Refusal;
 use super::rewrite::{Rewrite, charset_clause};
 use crate::alter::{AlterClause, Change};
@@ -42,26 +43,40 @@ impl<'a> Rewrite<'a> {
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
         let head = format!("ALTER {ignore}TABLE {guard}{table}");
 
-        let Clauses { earlier, mut main, mut later } = self.clauses()?;
+        let Clauses { mut earlier, mut main, mut later } = self.clauses()?;
+        // With later clauses, the last of them renames the table.
+        let new_name = self.piece.renamed_to().filter(|_| later.is_empty());
+        let later_head = format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
         for (old_name, column) in self.columns_that_join_keys() {
             // No two clauses of a statement may change one column.
             let sets =
                 |it: &Change| matches!(it, Change::SetDefault { column, .. } if column.eq_ignore_ascii_case(old_name));
             let is_changed = old_name != column.name || self.piece.alter_changes().any(sets);
-            let clauses = if is_changed { &mut later } else { &mut main };
+            // TiDB adds no key on a column that the same statement changes.
+            let has_key = self.before.iter().flat_map(|it| &it.indexes).any(|key| has(key, old_name));
+            let clauses = match (is_changed, self.servers.is_to_tidb() && !has_key) {
+                (true, _) => &mut later,
+                (false, true) => &mut earlier,
+                (false, false) => &mut main,
+            };
             clauses.insert(0, self.redefine(&column.name, column)?);
         }
-        let mut texts: Vec<_> =
-            self.remove_auto_increment()?.into_iter().chain(earlier).map(|text| (text, 0)).collect();
+        let plain = |text| (text, 0);
+        let mut texts: Vec<_> = self.remove_auto_increment()?.into_iter().chain(earlier).map(plain).collect();
+        let mut corrections = Vec::new();
         match joined(&main) {
             text if text.is_empty() => {}
             text if self.servers.is_to_tidb() => {
-                texts.extend(self.steps(&self.piece.sibling(&format!("{head} {text}"))?)?)
+                let corrected = self.corrected(&self.piece.sibling(&format!("{head} {text}"))?)?;
+                let changes = self.whole_or_steps(&corrected)?;
+                texts.extend(corrected.earlier.into_iter().map(plain).chain(changes));
+                corrections = corrected.later;
             }
             text => texts.push((text, 0)),
         }
-        texts.extend(later.into_iter().map(|text| (text, 0)));
         statements.extend(texts.into_iter().map(|(text, n_fallbacks)| (format!("{head} {text}"), n_fallbacks)));
+        let later = corrections.into_iter().chain(later.into_iter().map(plain));
+        statements.extend(later.map(|(text, n_fallbacks)| (format!("{later_head} {text}"), n_fallbacks)));
         Ok(statements)
     }
 
@@ -146,6 +161,10 @@ impl<'a> Rewrite<'a> {
             }
             Change::DropConstraint { name } => self.drop_constraint(name, run, out),
             Change::Check => self.change_check(run),
+            // MySQL takes the last conversion. TiDB overlooks one to the collation that the table had.
+            Change::ConvertCharset { .. } if servers.is_to_tidb() && self.has_conversion_behind(clause) => {
+                self.editor.remove(run);
+            }
             Change::ConvertCharset { charset, collation } => {
                 self.convert((charset.as_deref(), collation.as_deref()), run, out)?
             }
@@ -273,6 +292,11 @@ impl<'a> Rewrite<'a> {
         } else if self.servers.is_to_mariadb() || self.servers.target_lacks(Feature::Check) {
             self.leave_out_clause(run);
         }
+    }
+
+    fn has_conversion_behind(&self, clause: &AlterClause) -> bool {
+        let mut behind = self.piece.clauses().iter().filter(|it| it.run.start > clause.run.start);
+        behind.any(|it| matches!(it.change, Change::ConvertCharset { .. }))
     }
 
     fn convert(

@@ -71,6 +71,11 @@ impl<'a> Editor<'a> {
         self.replace(run, "");
     }
 
+    /// Undoes the edits of a token.
+    pub(super) fn restore(&mut self, at: usize) {
+        self.replaced.remove(&at);
+    }
+
     /// Puts words behind a token, or behind what has replaced it.
     pub(super) fn append(&mut self, at: usize, words: &str) {
         let text = format!("{} {words}", self.text(at..at + 1));

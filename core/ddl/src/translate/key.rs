@@ -8,6 +8,7 @@ use super::capabilities::Feature;
 use super::expression::{functions, mentions};
 use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
+use crate::alter::Change;
 use crate::index::Constraint;
 use crate::statement::Body;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, print};
@@ -128,7 +129,9 @@ impl<'a> Rewrite<'a> {
             other.kind == index.kind && other.parts.iter().map(|it| &it.on).eq(index.parts.iter().map(|it| &it.on))
         };
         let is_new = |name: &&str| {
-            self.before.is_none_or(|table| table.index(name).is_none()) && !self.given_names.contains(name)
+            self.before.is_none_or(|table| table.index(name).is_none())
+                && !self.given_names.contains(name)
+                && !self.piece.alter_changes().any(|it| matches!(it, Change::RenameIndex { to, .. } if to == name))
         };
         let same: Vec<&str> =
             self.after?.indexes.iter().filter(is_same).map(|it| it.name.as_str()).filter(is_new).collect();

@@ -1,28 +1,18 @@
-//! Decides whether TiDB takes an ALTER whole and makes of it what the source did. Readers then never see a part of the change.
+//! Decides whether a whole ALTER needs steps as its fallback in TiDB. If no clause is in the way of another one, steps cannot
+//! help. Then an ALTER that fails leaves the table as it was.
 //!
 //! TiDB checks each clause against the table as it was before, and refuses a statement that names a column or a key twice.
-//! Where the source's structure does not show whether TiDB will refuse, the whole is tried. But TiDB takes some
-//! statements with another meaning, and these are never tried (ADR 17).
+//! A needless fallback does no harm: it runs only if TiDB refuses the whole.
 //! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
 
 use std::collections::BTreeSet;
 
-use super::{capabilities::Feature, editor::Editor, expression::mentions, rewrite::Rewrite};
+use super::{capabilities::Feature, expression::mentions, rewrite::Rewrite};
+use crate::Piece;
 use crate::alter::{Change, ColumnPosition};
-use crate::column::ColumnDef;
 use crate::create_table::TableOption;
 use crate::index::Constraint;
-use crate::table::{Column, ForeignKey, Index, IndexOn, Table, of_collation};
-use crate::{Error, Piece};
-
-/// Whether TiDB takes a statement with the source's meaning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taken {
-    Yes,
-    /// It does, or it refuses the statement.
-    Maybe,
-    No,
-}
+use crate::table::{Column, ForeignKey, Index, IndexOn, Table};
 
 /// The clauses so far. Names are in lower case.
 struct Whole<'a> {
@@ -38,22 +28,12 @@ struct Whole<'a> {
     /// By AFTER.
     neighbours: BTreeSet<String>,
     keys: BTreeSet<String>,
-    /// The answer depends on other tables, or on TiDB's release.
-    is_unsure: bool,
 }
 
 impl Rewrite<'_> {
-    /// `translated`: the whole ALTER, with clauses that TiDB understands.
-    pub(super) fn tidb_takes_whole(&self, translated: &Piece) -> Taken {
-        if !translated.alter_changes().all(may_have_company)
-            || translated.gives_old_collation()
-            || translated.has_two_defaults()
-        {
-            return Taken::No;
-        }
-        let (Some(before), Some(after)) = (self.before, self.after) else {
-            return if translated.may_give_other_keys() { Taken::No } else { Taken::Maybe };
-        };
+    /// Whether TiDB may refuse the statement and take its steps. `translated`: the whole ALTER, as TiDB gets it.
+    pub(super) fn needs_fallback(&self, translated: &Piece) -> bool {
+        let (Some(before), Some(after)) = (self.before, self.after) else { return true };
         let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
         let mut whole = Whole {
             rewrite: self,
@@ -65,7 +45,6 @@ impl Rewrite<'_> {
             used_columns,
             neighbours,
             keys,
-            is_unsure: false,
         };
         let is_taken = translated.alter_changes().all(|change| whole.takes(change))
             && whole.named_columns.is_disjoint(&whole.modified_columns)
@@ -76,104 +55,7 @@ impl Rewrite<'_> {
                 .indexes
                 .iter()
                 .any(|key| self.missing_kind(key).is_none() && self.is_in_the_way(key, before, after));
-        match (is_taken, whole.is_unsure) {
-            (true, false) => Taken::Yes,
-            (true, true) => Taken::Maybe,
-            (false, _) => Taken::No,
-        }
-    }
-}
-
-impl Piece {
-    /// In the source, a text column that an ALTER defines gets the collation that the same ALTER gives the table. TiDB
-    /// would give it the old one, so the new one is written into the definition.
-    pub(super) fn with_new_collation(&self) -> Result<Self, Error> {
-        let mut editor = Editor::new(self);
-        if let Some(collation) = self.new_collation() {
-            for def in self.text_definitions().filter(|def| self.takes_new_collation(def)) {
-                editor.write_collation(def, &def.column.data_type, collation);
-            }
-        }
-        self.sibling(&editor.text(editor.all()))
-    }
-
-    /// CONVERT TO also overrules what a definition says.
-    fn takes_new_collation(&self, def: &ColumnDef) -> bool {
-        let Column { charset, collation, .. } = &def.column;
-        let inherits = charset.is_none() && collation.is_none();
-        !def.binary_collation && (inherits || (self.is_conversion() && charset.as_deref() != Some("binary")))
-    }
-
-    /// Whether a definition relies on a new default that [`Self::with_new_collation`] could not write out.
-    fn gives_old_collation(&self) -> bool {
-        let inherits = |def: &ColumnDef| def.column.charset.is_none() && def.column.collation.is_none();
-        (self.is_conversion() || self.default_options().next().is_some()) && self.text_definitions().any(inherits)
-    }
-
-    /// TiDB and the source may not choose the same one.
-    fn has_two_defaults(&self) -> bool {
-        let n_conversions = self.alter_changes().filter(|it| matches!(it, Change::ConvertCharset { .. })).count();
-        let is_same = |it: &TableOption| matches!(it, TableOption::Collation(name) if Some(name.as_str()) == self.new_collation());
-        let has_other_option = self.default_options().next().is_some() && !self.default_options().any(is_same);
-        n_conversions > 1 || (n_conversions == 1 && has_other_option)
-    }
-
-    fn new_collation(&self) -> Option<&str> {
-        let converted = self.alter_changes().filter_map(|change| match change {
-            Change::ConvertCharset { collation, .. } => Some(collation.as_deref()),
-            _ => None,
-        });
-        let mut defaults = self.default_options().filter_map(|option| match option {
-            TableOption::Collation(name) => Some(name.as_str()),
-            _ => None,
-        });
-        converted
-            .last()
-            .unwrap_or_else(|| defaults.next())
-            .filter(|name| of_collation(name).is_some_and(|it| it != "binary"))
-    }
-
-    fn default_options(&self) -> impl Iterator<Item = &TableOption> {
-        let options = self.alter_changes().flat_map(|it| if let Change::Options(list) = it { &list[..] } else { &[] });
-        options.filter(|it| matches!(it, TableOption::Charset(_) | TableOption::Collation(_)))
-    }
-
-    fn text_definitions(&self) -> impl Iterator<Item = &ColumnDef> {
-        let all = self.alter_changes().filter_map(|change| match change {
-            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
-                Some(&**def)
-            }
-            _ => None,
-        });
-        all.filter(|def| def.column.data_type.has_charset())
-    }
-
-    fn is_conversion(&self) -> bool {
-        self.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }))
-    }
-
-    /// Whether there is a table to which TiDB would give other keys than the source, without an error.
-    fn may_give_other_keys(&self) -> bool {
-        let first_column = |change: &Change| match change {
-            Change::AddConstraint(Constraint::Index(def)) => columns(&def.index).into_iter().next(),
-            Change::AddConstraint(Constraint::ForeignKey(key)) => key.columns.first().map(|it| it.to_lowercase()),
-            _ => None,
-        };
-        let may_free_name = |column: &str, change: &Change| match change {
-            Change::DropIndex { name, .. } | Change::RenameIndex { from: name, .. } => {
-                name.to_lowercase().starts_with(if column.is_empty() { "functional_index" } else { column })
-            }
-            other => matches!(other, Change::DropColumn { .. }),
-        };
-        self.alter_changes().any(|change| {
-            let Some(first) = first_column(change) else { return false };
-            match change {
-                Change::AddConstraint(Constraint::Index(def)) => {
-                    def.index.name.is_empty() && self.alter_changes().any(|it| may_free_name(&first, it))
-                }
-                _ => self.alter_changes().filter(|it| first_column(it).as_ref() == Some(&first)).count() > 1,
-            }
-        })
+        !is_taken
     }
 }
 
@@ -240,10 +122,7 @@ impl<'a> Whole<'a> {
             Change::AddConstraint(Constraint::ForeignKey(key)) => self.add_foreign_key(key),
             Change::DropIndex { name, .. } => before.index(name).is_some_and(|key| self.drop_key(key)),
             Change::DropPrimaryKey => before.primary_key().is_some_and(|key| self.drop_key(key)),
-            Change::DropForeignKey { .. } => {
-                self.is_unsure |= self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses);
-                true
-            }
+            Change::DropForeignKey { .. } => !self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses),
             Change::RenameIndex { from, to } => {
                 before.index(to).is_none()
                     && self.keys.insert(from.to_lowercase())
@@ -298,13 +177,8 @@ impl<'a> Whole<'a> {
         if self.rewrite.kept_columns().any(is_reordered) {
             return false;
         }
-        // TiDB chooses a name that the old table does not have; the source may take that of a dropped key.
         let name = if key.name.is_empty() { self.before.free_index_name(key) } else { key.name.clone() };
-        let is_named_alike =
-            self.after.index(&name).is_some_and(|there| there.kind == key.kind && columns(there) == columns(key));
-        self.before.index(&name).is_none()
-            && (is_named_alike || !key.name.is_empty())
-            && self.keys.insert(name.to_lowercase())
+        self.before.index(&name).is_none() && self.keys.insert(name.to_lowercase())
     }
 
     fn add_foreign_key(&mut self, key: &ForeignKey) -> bool {
@@ -331,8 +205,10 @@ impl<'a> Whole<'a> {
         let has_counter = self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses)
             && self.before.columns.iter().any(|it| it.auto_increment && has(key, &it.name));
         let is_free = !self.before.foreign_keys.iter().any(|it| is_needed_for(&it.columns));
-        self.is_unsure |= has_counter || (is_replaced && !self.keeps_key_for(&own));
-        is_free && self.keys.insert(key.name.to_lowercase())
+        is_free
+            && !has_counter
+            && (!is_replaced || self.keeps_key_for(&own))
+            && self.keys.insert(key.name.to_lowercase())
     }
 
     fn use_expression(&mut self, expression: &str) {
@@ -360,15 +236,15 @@ impl<'a> Whole<'a> {
 }
 
 /// In lower case. An expression has no name.
-fn columns(key: &Index) -> Vec<String> {
+pub(super) fn columns(key: &Index) -> Vec<String> {
     let name = |on: &IndexOn| if let IndexOn::Column(name) = on { name.to_lowercase() } else { String::new() };
     key.parts.iter().map(|part| name(&part.on)).collect()
 }
 
-fn has(key: &Index, column: &str) -> bool {
+pub(super) fn has(key: &Index, column: &str) -> bool {
     columns(key).contains(&column.to_lowercase())
 }
 
-fn begins_with(key: &Index, first: &[String]) -> bool {
+pub(super) fn begins_with(key: &Index, first: &[String]) -> bool {
     columns(key).starts_with(&first.iter().map(|name| name.to_lowercase()).collect::<Vec<_>>())
 }

@@ -71,7 +71,10 @@ impl Rewrite<'_> {
         let old = self.before.and_then(|table| self.table_collation(table));
         let written = self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
         // `CHARSET utf8mb4, COLLATE x` has got a second COLLATE when the source's defaults were written out.
-        let single = self.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > 2);
+        // In an ALTER, TiDB reads each option for itself.
+        let is_tidb_alter = self.servers.is_to_tidb() && self.piece.kind() == StatementKind::AlterTable;
+        let n_allowed = if is_tidb_alter { 1 } else { 2 };
+        let single = self.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > n_allowed);
         if let Some(collation) = written.or(single) {
             let mut text = format!("DEFAULT {}", charset_clause(&collation));
             for run in runs {

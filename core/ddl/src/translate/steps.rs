@@ -1,11 +1,13 @@
-//! Splits an ALTER TABLE into steps of one change each, if TiDB does not take it whole.
+//! Splits an ALTER TABLE into steps of one change each, for the case that TiDB refuses the whole.
 //!
 //! In MySQL the clauses of one statement work together, in any order. TiDB checks each of them against the table as it
 //! was before. So the steps are sorted: what frees a name comes before what takes it, and a column comes before its keys.
 
 use dm_model::name::quote_identifier;
 
-use super::{editor::Editor, expression::mentions, multi_change::Taken, refusal::Refusal, rewrite::Rewrite};
+use super::{
+    correction::Corrected, editor::Editor, expression::mentions, multi_change::has, refusal::Refusal, rewrite::Rewrite,
+};
 use crate::Piece;
 use crate::alter::{Change, ColumnPosition, PartitionChange};
 use crate::index::Constraint;
@@ -33,6 +35,8 @@ enum Phase {
     /// A key stays until the one that replaces it is there: queries and foreign keys need it.
     DropReplacedKey,
     Other,
+    /// It finds the key that another clause has added.
+    AddCoveredForeignKey,
     RenameTable,
 }
 
@@ -45,18 +49,16 @@ struct StepPlan {
 }
 
 impl Rewrite<'_> {
-    /// The clauses of each step, with its [`n_fallbacks`](super::Step::n_fallbacks). `translated`: the whole ALTER, with
-    /// clauses that TiDB understands.
-    pub(super) fn steps(&mut self, translated: &Piece) -> Result<Vec<(String, u32)>, Refusal> {
-        let completed = translated.with_new_collation()?;
-        let ([first, .., last] | [first @ last]) = completed.clauses() else { return Ok(Vec::new()) };
-        let whole = Editor::new(&completed).text(first.run.start..last.run.end);
-        let taken = self.tidb_takes_whole(&completed);
-        if taken == Taken::Yes {
+    /// The clauses of the whole and of its fallback, each with its [`n_fallbacks`](super::Step::n_fallbacks).
+    pub(super) fn whole_or_steps(&mut self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
+        let ([first, .., last] | [first @ last]) = corrected.whole.clauses() else { return Ok(Vec::new()) };
+        let whole = Editor::new(&corrected.whole).text(first.run.start..last.run.end);
+        if !self.needs_fallback(&corrected.whole) {
             return Ok(vec![(whole, 0)]);
         }
-        let steps = self.single_changes(&completed)?;
-        let attempt = (taken == Taken::Maybe && steps.len() > 1).then_some((whole, steps.len() as u32));
+        let steps = [corrected.undoing.clone(), self.single_changes(&corrected.whole)?].concat();
+        let is_split = steps.len() > 1 || corrected.whole.clauses().len() > 1;
+        let attempt = is_split.then_some((whole, steps.len() as u32));
         Ok(attempt.into_iter().chain(steps.into_iter().map(|text| (text, 0))).collect())
     }
 
@@ -74,6 +76,9 @@ impl Rewrite<'_> {
                 {
                     let previous = self.place_of_computed(&def.column).unwrap_or_default();
                     plan.steps.push((Phase::AddComputed, format!("{text} AFTER {}", quote_identifier(previous))));
+                }
+                Change::AddConstraint(Constraint::ForeignKey(key)) if translated.has_other_key_for(key) => {
+                    plan.steps.push((Phase::AddCoveredForeignKey, text));
                 }
                 change => {
                     if let (Change::ChangeColumn { old, def, .. }, 2..) = (change, translated.clauses().len()) {
@@ -142,7 +147,11 @@ impl Rewrite<'_> {
         let stays = |on: &IndexOn| {
             let IndexOn::Column(name) = on else { return false };
             self.kept_columns().any(|(old, new)| {
-                old.name.eq_ignore_ascii_case(name) && old == new && !self.gets_other_collation(old, new)
+                let is_same = (&old.name, &old.data_type, old.unsigned) == (&new.name, &new.data_type, new.unsigned);
+                old.name.eq_ignore_ascii_case(name)
+                    && is_same
+                    && old.generated == new.generated
+                    && !self.gets_other_collation(old, new)
             })
         };
         (key.kind == IndexKind::Unique || self.before.is_some_and(|table| !table.foreign_keys.is_empty()))
@@ -179,11 +188,9 @@ impl Rewrite<'_> {
             plan.steps.push(drop_step(&key.name));
             plan.key_renames.retain(|(from, _)| !from.eq_ignore_ascii_case(&key.name));
             // A key that has lost all its columns is gone, and a new key may have its name.
-            let is_added = |kept: &Index| {
-                self.changes()
-                    .any(|it| matches!(it, Change::AddConstraint(Constraint::Index(def)) if def.index == *kept))
-            };
-            if let Some(kept) = kept.filter(|kept| !is_added(kept)) {
+            let added = self.piece.added_columns();
+            let is_added_again = !is_gone || added.iter().any(|name| has(key, name));
+            if let Some(kept) = kept.filter(|_| is_added_again) {
                 plan.steps.push((Phase::AddKey, self.extra_clause(&format!("ADD {}", print::index(kept)))?));
             }
         }

@@ -64,8 +64,8 @@ fn a_rebuild_reads_the_routed_table_as_the_earlier_steps_have_left_it() {
     let steps = translate("(a INT, b INT)", "ALTER TABLE t CHANGE a b BIGINT, DROP b").unwrap().steps;
     let advice = |step: &Step| step.if_unsupported.clone().unwrap().advice;
     assert!(advice(&steps[0]).contains("INSERT INTO `to`.`_dm_rebuild_u` (`b`) SELECT `a` FROM `to`.`u`"));
-    assert!(advice(&steps[2]).contains("(`b`) SELECT `b` FROM"));
-    assert!(advice(&steps[2]).ends_with("DROP TABLE `d`.`t`; RENAME TABLE `to`.`_dm_rebuild_u` TO `d`.`t`'"));
+    assert!(advice(&steps[3]).contains("(`b`) SELECT `b` FROM"));
+    assert!(advice(&steps[3]).ends_with("DROP TABLE `d`.`t`; RENAME TABLE `to`.`_dm_rebuild_u` TO `d`.`t`'"));
 }
 
 #[test]
@@ -204,19 +204,25 @@ fn a_generated_column_of_text_with_a_substitute_gets_a_warning() {
 }
 
 #[test]
-fn an_alter_is_split_only_if_tidb_does_not_take_it_whole() {
-    for (clauses, n_steps) in [
-        ("ADD w INT AFTER a, ADD x INT FIRST, DROP b, MODIFY c BIGINT", 1),
-        ("ADD INDEX j (b), ADD UNIQUE (c), DROP INDEX i", 1),
-        ("ADD w INT, ADD INDEX (w)", 2),
-        ("ADD w INT, ADD x INT AFTER w", 2),
-        ("DROP b, ADD b INT", 2),
-        ("MODIFY a BIGINT, ADD w INT", 1),
-        ("DROP INDEX i, ADD INDEX i (b)", 3),
-        ("ADD INDEX b (c), ADD UNIQUE (b)", 1),
+fn the_whole_has_a_fallback_only_if_steps_may_help() {
+    let (table, child) =
+        ("(a INT, b INT, c INT, KEY i (a))", "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))");
+    for (columns, clauses, n_fallbacks) in [
+        (table, "ADD w INT AFTER a, ADD x INT FIRST, DROP b, MODIFY c BIGINT", 0),
+        (table, "ADD INDEX j (b), ADD UNIQUE (c), DROP INDEX i", 0),
+        (table, "ADD w INT, ADD INDEX (w)", 2),
+        (table, "ADD w INT, ADD x INT AFTER w", 2),
+        (table, "DROP b, ADD b INT", 2),
+        (table, "MODIFY a BIGINT, ADD w INT", 0),
+        (table, "DROP INDEX i, ADD INDEX i (b)", 3),
+        (table, "ADD INDEX b (c), ADD UNIQUE (b)", 0),
+        (table, "DROP KEY i, ADD KEY v (a, b)", 3),
+        (child, "ADD w INT, DROP FOREIGN KEY f", 2),
+        ("", "ADD w INT, DROP b", 2),
+        ("", "ADD w INT", 0),
     ] {
-        let translation = translate("(a INT, b INT, c INT, KEY i (a))", &format!("ALTER TABLE t {clauses}"));
-        assert_eq!(translation.unwrap().steps.len(), n_steps, "{clauses}");
+        let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
+        assert_eq!((steps[0].n_fallbacks, steps.len() as u32), (n_fallbacks, n_fallbacks + 1), "{clauses}");
     }
 }
 
@@ -228,18 +234,24 @@ fn damaged_members_stop_an_empty_table_too() {
 }
 
 #[test]
-fn the_whole_is_tried_where_only_tidb_knows_whether_it_takes_it() {
-    let child = "(a INT, KEY (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
+fn corrections_follow_the_whole_and_its_fallback() {
+    let conversion = "CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin";
     for (columns, clauses, wanted) in [
-        (child, "ADD w INT, DROP FOREIGN KEY f", &[2, 0, 0][..]),
-        ("(a INT, b INT, UNIQUE u (a))", "DROP KEY u, ADD UNIQUE v (a, b)", &[3, 0, 0, 0]),
-        ("(a INT, b INT, KEY u (a))", "DROP KEY u, ADD KEY v (a, b)", &[3, 0, 0, 0]),
-        ("", "ADD w INT, DROP b", &[2, 0, 0]),
-        ("", "ADD w INT", &[0]),
-        ("", "DROP b, ADD KEY (a)", &[0, 0]),
+        ("(a INT, KEY (a))", "DROP KEY a, ADD UNIQUE (a)", &["`t` RENAME INDEX `_dm_key_"][..]),
+        ("(a INT, KEY (a))", "DROP KEY a, ADD UNIQUE (a), RENAME TO n", &["`n` RENAME INDEX `_dm_key_"]),
+        ("(a INT, b INT)", "DROP b, ADD UNIQUE (a), ADD b INT", &[]),
+        ("", "DROP b, ADD KEY (a)", &["TO `a`", "ADD KEY (a)", "DROP INDEX `_dm_key_"]),
+        ("", "DROP KEY b, ADD KEY (a)", &[]),
+        ("", "ADD KEY (a), ADD FOREIGN KEY (a) REFERENCES p (id)", &["DROP INDEX IF EXISTS `_dm_key_"]),
+        ("", "ADD a INT, ADD KEY (a), ADD FOREIGN KEY (a) REFERENCES p (id)", &[]),
+        // The source is MariaDB.
+        ("", &format!("COLLATE utf8mb4_general_ci, {conversion}"), &["DEFAULT COLLATE utf8mb4_general_ci"]),
     ] {
         let steps = translate(columns, &format!("ALTER TABLE t {clauses}")).unwrap().steps;
-        assert_eq!(steps.iter().map(|step| step.n_fallbacks).collect::<Vec<_>>(), wanted, "{clauses}");
+        let whole = steps.iter().position(|step| step.n_fallbacks > 0).unwrap();
+        let later = &steps[whole + 1 + steps[whole].n_fallbacks as usize..];
+        let fits = |(step, wanted): (&Step, &&str)| step.piece.text().contains(wanted);
+        assert!(later.len() == wanted.len() && later.iter().zip(wanted).all(fits), "{clauses}: {later:?}");
     }
 }
 

@@ -1,18 +1,22 @@
-//! TiDB gets an ALTER in steps only if it refuses the whole, or makes something else of it than the source.
+//! TiDB gets an ALTER in steps only if it refuses the whole, and the table is then that of the source.
 //!
-//! All pairs of the clauses in `clauses.txt` are tried, and some longer lists. `together.txt` has what a real TiDB did with
-//! each ALTER as a whole, and into how many statements it was translated: `1/3` is the whole with a fallback of three steps.
-//! The first figure is for a known structure, the second for an unknown one. `DM_RECORD=1` tries those that the file lacks
-//! or has with other figures, and writes it (empty it to try all, for ten minutes). Without that, every 25th is tried.
+//! Pairs of the clauses in `clauses.txt` are tried, and some longer lists, each with and without the table's structure.
+//! `together.txt` has for both how a real TiDB took the translation, and the fallbacks of each of its statements: `whole:2,0,0`
+//! is a statement with two fallbacks that were not needed. `DM_RECORD=1` tries those that the file lacks or has with other
+//! figures, and writes it (empty it to try all, for a quarter of an hour). Without that, every 25th is tried.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_ddl::{
     ParseContext, Piece, SqlMode, StatementKind,
-    table::{Table, parse_create},
+    alter::Change,
+    create_table::TableOption,
+    index::Constraint,
+    table::parse_create,
     translate::{CollationPolicy, Step, Subject, Translator},
 };
+use dm_mysql::error_number::{self, FailureKind};
 use dm_tests::{Pair, Version};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::task::JoinSet;
@@ -24,15 +28,17 @@ const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cases/servers/tran
 const N_LANES: usize = 8;
 
 #[test]
-fn an_alter_is_split_only_where_a_real_tidb_did_not_take_it() -> Result<()> {
+fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
     let translator = Translator { servers: recorded_servers(Version::MYSQL_9_7)?, policy: CollationPolicy::Loose };
     let (recorded, mut wrong) = (fs::read_to_string(RECORDING)?, Vec::new());
-    for (table, [verdict, n_recorded, clauses]) in entries(&recorded) {
-        let plans = Plans::of(&translator, table, clauses)?;
-        let fault = if plans.figures() == n_recorded { plans.fault(verdict, clauses) } else { Some("other figures") };
-        wrong.extend(fault.map(|it| format!("{verdict} {n_recorded} {clauses}: {it}, today {}", plans.figures())));
+    for (table, [known, unknown, clauses]) in entries(&recorded) {
+        for (plan, seen) in Plan::both(&translator, table, clauses)?.iter().zip([known, unknown]) {
+            if (plan.whole.is_none() && !plan.steps.is_empty()) || !plan.is_recorded_as(seen) {
+                wrong.push(format!("{clauses}: recorded {seen}, today {:?}", plan.steps));
+            }
+        }
     }
-    ensure!(wrong.is_empty() && recorded.lines().count() > 900, "{}", wrong.join("\n"));
+    ensure!(wrong.is_empty() && recorded.lines().count() > 1500, "{}", wrong.join("\n"));
     Ok(())
 }
 
@@ -48,11 +54,13 @@ async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
     let all = tables().into_iter().flat_map(of_table).enumerate().step_by(if records { 1 } else { 25 });
     let (recorded, mut trials, mut open) = (fs::read_to_string(RECORDING)?, Vec::new(), Vec::new());
     let known: BTreeMap<_, _> =
-        entries(&recorded).map(|(table, [verdict, n, clauses])| ((table, clauses), (verdict, n))).collect();
+        entries(&recorded).map(|(table, [known, unknown, clauses])| ((table, clauses), [known, unknown])).collect();
     for (number, (table, clauses)) in all {
+        let is_today =
+            |plans: [Plan; 2], seen: &[&str; 2]| plans.iter().zip(seen).all(|(plan, it)| plan.is_recorded_as(it));
         match known.get(&(table, clauses.as_str())).filter(|_| records) {
-            Some((verdict, n)) if *n == Plans::of(&translator, table, &clauses)?.figures() => {
-                trials.push(Trial { number, table, line: format!("{verdict} {n} {clauses}"), fault: None });
+            Some(seen) if is_today(Plan::both(&translator, table, &clauses)?, seen) => {
+                trials.push(Trial { number, table, line: format!("{} {clauses}", seen.join(" ")), fault: None });
             }
             Some(_) | None => open.push((number, (table, clauses))),
         }
@@ -101,36 +109,42 @@ async fn try_cases(
             "CREATE DATABASE {schema} COLLATE {COLLATION}; USE {schema}; SET foreign_key_checks = 0"
         ))
         .await?;
-        conn.query_drop("CREATE TABLE parent (id INT PRIMARY KEY); INSERT INTO parent VALUES (1), (2)").await?;
+        conn.query_drop("CREATE TABLE parent (id INT PRIMARY KEY, x INT, UNIQUE (id, x))").await?;
+        conn.query_drop("INSERT INTO parent VALUES (1, 1), (2, 2)").await?;
     }
     let mut trials = Vec::new();
     for (number, (table, clauses)) in cases {
-        let whole = [format!("ALTER TABLE `t` {clauses}")];
-        let Ok(wanted) = outcome(&mut source, table, &whole).await? else { continue };
-        let plans = Plans::of(&translator, table, &clauses)?;
-        // The translation may have written out a name or a collation.
-        let whole = plans.known.whole().or(plans.unknown.whole()).map_or(whole, |sql| [sql.clone()]);
-        let of_whole = outcome(&mut tidb, table, &whole).await?;
-        let verdict = of_whole.as_ref().map_or("refused", |it| if *it == wanted { "same" } else { "other" });
-        let line = format!("{verdict} {} {clauses}", plans.figures());
-        let Plan { attempt, steps } = &plans.known;
-        let is_whole = *steps == whole || (attempt.is_some() && of_whole.is_ok());
-        let mut ours = if is_whole { of_whole } else { outcome(&mut tidb, table, steps).await? };
-        if let Some(sql) =
-            plans.unknown.attempt.as_ref().filter(|sql| **sql != whole[0] && ours.as_ref() == Ok(&wanted))
-        {
-            ours = outcome(&mut tidb, table, std::slice::from_ref(sql)).await?.or(ours);
-        }
-        let only = |these: &[String], those: &[String]| -> Vec<String> {
-            these.iter().filter(|it| !those.contains(it)).cloned().collect()
-        };
-        let fault = match ours {
-            Err(error) => Some(format!("{line}: {error}")),
-            Ok(ours) if ours != wanted => {
-                Some(format!("{line}: {:?} for {:?}", only(&ours, &wanted), only(&wanted, &ours)))
+        let written =
+            Plan { steps: vec![(format!("ALTER TABLE `t` {clauses}"), 0)], whole: Some(0), is_never_sent: false };
+        let Ok(wanted) = written.run(&mut source, table).await?.facts else { continue };
+        let (mut outcomes, mut line, mut faults) = (Vec::new(), String::new(), Vec::new());
+        for (plan, is_known) in Plan::both(&translator, table, &clauses)?.iter().zip([true, false]) {
+            let Outcome { answers, facts } = plan.outcome(&mut tidb, table, &mut outcomes).await?;
+            // A step of the fallback may have the same text.
+            let is_taken = |at: usize| answers.iter().find(|(sql, _)| *sql == plan.steps[at].0).is_some_and(|it| it.1);
+            let is_whole = plan.steps.is_empty() || plan.whole.is_some_and(is_taken);
+            let only = |these: &[String], those: &[String]| -> Vec<String> {
+                these.iter().filter(|it| !those.contains(it)).cloned().collect()
+            };
+            let verdict = if is_whole { "whole" } else { facts.as_ref().map_or("stops", |_| "steps") };
+            write!(line, "{verdict}:{} ", plan.figures())?;
+            match facts {
+                _ if plan.is_never_sent => {}
+                // Without the structure, nothing tells which keys are in the way of a step.
+                Err(_) if !is_known && !is_whole => {}
+                Err(error) => faults.push(error),
+                Ok(ours) if ours != wanted => {
+                    faults.push(format!("{verdict}: {:?} for {:?}", only(&ours, &wanted), only(&wanted, &ours)));
+                }
+                Ok(_) => {}
             }
-            Ok(_) => plans.fault(verdict, &clauses).map(|fault| format!("{line}: {fault}")),
-        };
+            if !is_whole && !plan.is_never_sent && written.outcome(&mut tidb, table, &mut outcomes).await?.facts.is_ok()
+            {
+                faults.push(format!("TiDB takes it as it is written, but got {answers:?}"));
+            }
+        }
+        line.push_str(&clauses);
+        let fault = (!faults.is_empty()).then(|| format!("{line}: {}", faults.join("; ")));
         trials.push(Trial { number, table, line, fault });
     }
     Ok(trials)
@@ -153,11 +167,12 @@ fn tables() -> Vec<(&'static str, Vec<&'static str>)> {
     lines.chunk_by(|_, next| !next.starts_with('(')).map(|lines| (lines[0], lines[1..].to_vec())).collect()
 }
 
-/// Each clause alone, each pair in one of its orders, and lists of three to five.
+/// Each clause alone, each pair (of a long list in one of its orders), and lists of three to five.
 fn combinations(clauses: &[&str]) -> Vec<String> {
     let n = clauses.len();
     let mut lists: Vec<Vec<usize>> = (0..n).map(|idx| vec![idx]).collect();
-    lists.extend((0..n).flat_map(|a| (0..a).map(move |b| if (a + b) % 2 == 0 { vec![a, b] } else { vec![b, a] })));
+    let is_tried = |(a, b): &(usize, usize)| a != b && (n <= 10 || (a > b) == ((a + b) % 2 == 0));
+    lists.extend((0..n).flat_map(|a| (0..n).map(move |b| (a, b))).filter(is_tried).map(|(a, b)| vec![a, b]));
     let mut state = 1_u64;
     let mut next = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -168,91 +183,146 @@ fn combinations(clauses: &[&str]) -> Vec<String> {
     lists.iter().map(|list| list.iter().map(|idx| clauses[*idx]).collect::<Vec<_>>().join(", ")).collect()
 }
 
-fn parsed(table: &str, clauses: &str) -> Result<(Table, Piece)> {
-    let (definition, _) = table.split_once(" | ").context("values")?;
-    let mut before = parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default())?.2;
-    (before.charset, before.collation) = (Some("utf8mb4".to_owned()), Some(COLLATION.to_owned()));
-    Ok((before, dm_ddl::pieces(&format!("ALTER TABLE t {clauses}"), &ParseContext::default(), "d")?.remove(0)))
-}
-
 /// The ALTERs that TiDB gets, without the name of the schema.
 struct Plan {
-    /// The steps follow if TiDB refuses it.
-    attempt: Option<String>,
-    steps: Vec<String>,
+    /// Each with the number of its fallbacks.
+    steps: Vec<(String, u32)>,
+    /// The one that has all changes of the source's statement, and is no fallback.
+    whole: Option<usize>,
+    /// The task stops and asks for the structure.
+    is_never_sent: bool,
 }
 
-/// With and without the structure of the table.
-struct Plans {
-    known: Plan,
-    unknown: Plan,
+#[derive(Clone)]
+struct Outcome {
+    /// Each statement that was sent, and whether the server took it.
+    answers: Vec<(String, bool)>,
+    /// Those of the table at the end, or the error that stops a task.
+    facts: Result<Vec<String>, String>,
 }
 
 impl Plan {
-    fn of(translator: &Translator, piece: &Piece, before: Option<&Table>) -> Result<Self> {
-        let mut steps = translator.translate(piece, Subject { before, ..Subject::default() })?.steps;
-        steps.retain(|step| step.piece.kind() == StatementKind::AlterTable);
-        let text = |step: &Step| step.piece.text().replace("`d`.", "");
-        let (attempts, steps): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.n_fallbacks > 0);
-        Ok(Self { attempt: attempts.into_iter().map(text).next(), steps: steps.into_iter().map(text).collect() })
-    }
-
-    fn whole(&self) -> Option<&String> {
-        self.attempt.as_ref().or(self.steps.first().filter(|_| self.steps.len() == 1))
-    }
-}
-
-impl Plans {
-    fn of(translator: &Translator, table: &str, clauses: &str) -> Result<Self> {
-        let (before, piece) = parsed(table, clauses)?;
-        Ok(Self { known: Plan::of(translator, &piece, Some(&before))?, unknown: Plan::of(translator, &piece, None)? })
+    /// With and without the structure of the table.
+    fn both(translator: &Translator, table: &str, clauses: &str) -> Result<[Self; 2]> {
+        let (definition, _) = table.split_once(" | ").context("values")?;
+        let mut before = parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default())?.2;
+        before.charset.get_or_insert_with(|| "utf8mb4".to_owned());
+        before.collation.get_or_insert_with(|| COLLATION.to_owned());
+        let piece = dm_ddl::pieces(&format!("ALTER TABLE t {clauses}"), &ParseContext::default(), "d")?.remove(0);
+        let needs_structure = translator.needs_structure(&piece, &before);
+        let plan = |before: Option<_>| {
+            let mut steps = translator.translate(&piece, Subject { before, ..Subject::default() })?.steps;
+            steps.retain(|step| step.piece.kind() == StatementKind::AlterTable);
+            let first_try = steps.iter().position(|step| step.n_fallbacks > 0).unwrap_or(steps.len());
+            let is_whole = |step: &Step| n_changes(&step.piece) >= n_changes(&piece);
+            let whole = steps.iter().take(first_try + 1).position(is_whole);
+            let text = |step: &Step| (step.piece.text().replace("`d`.", ""), step.n_fallbacks);
+            anyhow::Ok(Self {
+                steps: steps.iter().map(text).collect(),
+                whole,
+                is_never_sent: needs_structure && before.is_none(),
+            })
+        };
+        Ok([plan(Some(&before))?, plan(None)?])
     }
 
     fn figures(&self) -> String {
-        let figure = |plan: &Plan| format!("{}{}", plan.attempt.as_ref().map_or("", |_| "1/"), plan.steps.len());
-        format!("{},{}", figure(&self.known), figure(&self.unknown))
+        self.steps.iter().map(|(_, n_fallbacks)| n_fallbacks.to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// What is wrong with the plans, if TiDB has given the whole this verdict.
-    fn fault(&self, verdict: &str, clauses: &str) -> Option<&'static str> {
-        // These are the kinds that ADR 17 lists: for some tables, TiDB gives them other keys.
-        let has = |words: &[&str]| words.iter().any(|it| clauses.contains(it));
-        let has_unnamed_key = has(&["ADD KEY (", "ADD UNIQUE ("]);
-        let is_listed =
-            (has_unnamed_key && has(&["DROP", "RENAME KEY"])) || (has(&["ADD CONSTRAINT"]) && has(&["ADD PRIMARY"]));
-        match (verdict, self.known.whole(), self.unknown.whole()) {
-            ("same", None, _) => Some("needs no steps"),
-            ("same", _, None) if !is_listed => Some("needs no steps, even if the structure is not known"),
-            ("other", None, None) if !is_listed => Some("a new kind of statement with another meaning"),
-            ("other", Some(_), _) | ("other", _, Some(_)) => Some("is sent whole"),
-            _ => None,
+    fn is_recorded_as(&self, recorded: &str) -> bool {
+        recorded.split_once(':').is_some_and(|(_, figures)| figures == self.figures())
+    }
+
+    /// An earlier outcome in which the server got the same statements, or a new one.
+    async fn outcome(&self, conn: &mut Conn, table: &str, earlier: &mut Vec<Outcome>) -> Result<Outcome> {
+        if let Some(same) = earlier.iter().find(|it| self.would_send(&it.answers)) {
+            return Ok(same.clone());
         }
+        let outcome = self.run(conn, table).await?;
+        earlier.push(outcome.clone());
+        Ok(outcome)
+    }
+
+    fn would_send(&self, answers: &[(String, bool)]) -> bool {
+        let mut at = 0;
+        let is_next = |(sql, is_taken): &(String, bool)| {
+            let Some((_, n_fallbacks)) = self.steps.get(at).filter(|(own, _)| own == sql) else { return false };
+            at += 1 + if *is_taken { *n_fallbacks as usize } else { 0 };
+            *is_taken || *n_fallbacks > 0
+        };
+        answers.iter().all(is_next) && at == self.steps.len()
+    }
+
+    /// Executes the statements on a new table, as a task does.
+    async fn run(&self, conn: &mut Conn, table: &str) -> Result<Outcome> {
+        let (definition, values) = table.split_once(" | ").context("values")?;
+        let rows = ["1", "2"].map(|id| format!("({})", values.replace('@', id))).join(", ");
+        conn.query_drop(format!(
+            "DROP TABLE IF EXISTS child, t, u; CREATE TABLE t {definition}; INSERT INTO t VALUES {rows}"
+        ))
+        .await?;
+        if definition.contains("COMMENT 'has a child'") {
+            conn.query_drop("CREATE TABLE child (u INT, FOREIGN KEY (u) REFERENCES t (u))").await?;
+        }
+        let (mut answers, mut rest) = (Vec::new(), self.steps.iter());
+        while let Some((sql, n_fallbacks)) = rest.next() {
+            let mut error = conn.query_drop(sql).await.err();
+            // TiDB hides its refusal behind this error if another lane has changed a table meanwhile.
+            while error.as_ref().and_then(error_number::number) == Some(8028) {
+                error = conn.query_drop(sql).await.err();
+            }
+            answers.push((sql.clone(), error.is_none()));
+            let Some(error) = error else {
+                rest.by_ref().take(*n_fallbacks as usize).for_each(drop);
+                continue;
+            };
+            let goes_on = error_number::number(&error).is_some_and(|number| match n_fallbacks {
+                // A step has nothing to drop.
+                0 => number == 1091 && self.steps.len() > 1,
+                _ => error_number::kind(number) == FailureKind::Statement && error_number::may_work_in_steps(number),
+            });
+            if !goes_on {
+                return Ok(Outcome { answers, facts: Err(format!("{sql}: {error}")) });
+            }
+        }
+        let name = if self.steps.iter().any(|(sql, _)| sql.contains("RENAME TO")) { "u" } else { "t" };
+        Ok(Outcome { answers, facts: Ok(facts(conn, name).await?) })
     }
 }
 
-/// Columns, keys, options and rows of a new table after the statements, or the error of one.
-async fn outcome(conn: &mut Conn, table: &str, statements: &[String]) -> Result<Result<Vec<String>, String>> {
-    let (definition, values) = table.split_once(" | ").context("values")?;
-    let rows = ["1", "2"].map(|id| format!("({})", values.replace('@', id))).join(", ");
-    conn.query_drop(format!(
-        "DROP TABLE IF EXISTS child, t, u; CREATE TABLE t {definition}; INSERT INTO t VALUES {rows}"
-    ))
-    .await?;
-    if definition.contains("COMMENT 'has a child'") {
-        conn.query_drop("CREATE TABLE child (u INT, FOREIGN KEY (u) REFERENCES t (u))").await?;
-    }
-    for sql in statements {
-        if let Err(error) = conn.query_drop(sql).await {
-            return Ok(Err(format!("{sql}: {error}")));
+/// Without clauses that mean nothing in TiDB. Several conversions are one change, and so are several options.
+fn n_changes(piece: &Piece) -> usize {
+    let (mut converts, mut has_options, mut n_others) = (false, false, 0);
+    for change in piece.alter_changes() {
+        match change {
+            Change::ConvertCharset { .. } => converts = true,
+            Change::Options(all) => {
+                has_options |= !all.iter().all(|it| matches!(it, TableOption::Engine(_) | TableOption::Other(_)));
+            }
+            Change::Hint | Change::Inert | Change::AddConstraint(Constraint::Check { .. }) => {}
+            _ => n_others += 1,
         }
     }
-    let name = if statements.concat().contains("RENAME TO") { "u" } else { "t" };
+    usize::from(converts) + usize::from(has_options) + n_others
+}
+
+/// Columns, keys, options and rows of a table.
+async fn facts(conn: &mut Conn, name: &str) -> Result<Vec<String>> {
     let (_, create): (String, String) =
         conn.query_first(format!("SHOW CREATE TABLE {name}")).await?.context("a table")?;
     let table = parse_create(&create, SqlMode::default())?.2;
-    let mut facts = vec![format!("{:?} {:?}", table.collation, table.comment)];
+    // MySQL leaves out the default collation of utf8mb3, and TiDB calls that charset utf8.
+    let collation = |name: Option<&str>| name.unwrap_or("utf8_general_ci").replace("mb3", "");
+    let mut facts = vec![format!(
+        "{:?} {:?} {}",
+        collation(table.collation.as_deref()),
+        table.comment,
+        table.partitioning().is_empty()
+    )];
     for (idx, column) in table.columns.iter().enumerate() {
-        let traits = (column.nullable, column.auto_increment, column.default_value(), table.column_collation(idx));
+        let traits =
+            (column.nullable, column.auto_increment, column.default_value(), collation(table.column_collation(idx)));
         facts.push(format!("{idx} {} {:?} {traits:?}", column.name, column.data_type));
     }
     facts.extend(table.indexes.iter().map(|key| dm_ddl::table::print::index(key).replace(['(', ')', ' '], "")));
@@ -263,5 +333,5 @@ async fn outcome(conn: &mut Conn, table: &str, statements: &[String]) -> Result<
     let checked = conn.query_drop(format!("ADMIN CHECK TABLE {name}")).await;
     facts.extend(checked.err().map(|error| error.to_string()).filter(|text| !text.contains("ERROR 1064")));
     facts.sort();
-    Ok(Ok(facts))
+    Ok(facts)
 }

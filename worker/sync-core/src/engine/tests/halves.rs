@@ -18,7 +18,7 @@ fn into_tidb() -> Config {
     config
 }
 
-/// What a reader makes of an ALTER with two steps, as transaction 2, on a table that it does not know.
+/// What a reader makes of an ALTER with a fallback of two steps, as transaction 2, on a table that it does not know.
 fn reads_of_alter() -> Vec<Read> {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "FLUSH LOGS");
@@ -68,5 +68,5 @@ fn the_committer_begins_the_steps_of_a_ddl_only_when_their_structure_is_stored()
     assert_eq!(structures.len(), 1);
     assert!(next_work(&mut committer).is_none());
     committer.acknowledged(applier, batch);
-    assert!(matches!(next_work(&mut committer), Some(Command::Ddl(ddl)) if ddl.n_pieces == 2));
+    assert!(matches!(next_work(&mut committer), Some(Command::Ddl(ddl)) if ddl.n_pieces == 3));
 }
