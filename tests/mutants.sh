@@ -68,6 +68,7 @@ finds HighestGtid regression gtid_goes_back
 finds RollbackIgnored regression rolled_back
 finds AllTargetsShared regression truncated
 finds RouteMeansShared regression two_sources
+finds TodaysTables regression later_table
 finds OtherSourcesIgnored regression two_sources
 finds LikeItself regression two_sources
 finds BinaryAsHex regression large_binary

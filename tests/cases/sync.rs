@@ -27,6 +27,8 @@ mod keys;
 mod large;
 #[path = "sync/large_file.rs"]
 mod large_file;
+#[path = "sync/later_tables.rs"]
+mod later_tables;
 #[path = "sync/long_ddls.rs"]
 mod long_ddls;
 #[path = "sync/names.rs"]

@@ -9,6 +9,7 @@ pub mod acknowledged;
 pub mod chunk;
 pub mod committed_above;
 pub mod ddl;
+pub mod existence;
 pub mod intent;
 pub mod job;
 pub mod progress_row;
@@ -23,6 +24,7 @@ pub use acknowledged::{Acknowledged, ComparisonMark, LostCommit};
 pub use chunk::{ChunkRow, ChunkState};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
+pub use existence::Existence;
 pub use intent::{Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
 pub use job::{DdlJob, JobState, JobVerdict, judge_jobs};
 pub use progress_row::{

@@ -69,6 +69,8 @@ known_faults! {
     AllTargetsShared,
     /// A table counts as merged if a route of another source could lead to its target.
     RouteMeansShared,
+    /// The tables that the source has today count as those of the place where the task is.
+    TodaysTables,
     /// No table counts as merged with one of another source.
     OtherSourcesIgnored,
     /// A table is made like another one that has the same target.

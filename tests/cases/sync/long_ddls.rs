@@ -261,8 +261,8 @@ async fn a_new_table_does_not_find_the_rows_of_a_dropped_one(mut bench: Bench) -
     bench.instance = "route-rules: [r]".to_owned();
     let run = bench.begin().await?;
     script(&bench, "CREATE DATABASE more; CREATE TABLE more.t (v INT)").await?;
-    let drops = ["DROP DATABASE app", "DROP DATABASE app", "DROP TABLE out1"];
-    for (n, (drop, new)) in (1..).zip(drops.into_iter().zip(["more.out2", "app.out2", "app.out2"])) {
+    let drops = ["DROP DATABASE app", "DROP DATABASE app", "DROP DATABASE app", "DROP TABLE out1"];
+    for (n, (drop, new)) in (1..).zip(drops.into_iter().zip(["app.out2", "more.out2", "app.out2", "app.out2"])) {
         script(&bench, "CREATE TABLE out1 (v INT); INSERT INTO out1 VALUES (1), (2)").await?;
         bench.settle(&run).await?;
         let mut reader = reader(&bench, "far.t").await?;

@@ -157,6 +157,13 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
         ("COUNT(*) FROM ab.own", 1),
     ])
     .await?;
+
+    // A table whose target was dropped shares nothing any more, although the other source has never seen its rows.
+    two.execute(&["DROP TABLE b.own"]).await?;
+    settle(two, &second).await?;
+    one.execute(&[&fill("a.own", 8), "TRUNCATE a.own", "ALTER TABLE a.own ADD v INT"]).await?;
+    settle(one, &first).await?;
+    check(&[("COUNT(*) FROM ab.own WHERE v IS NULL", 0)]).await?;
     first.drain().await?;
     second.drain().await
 }

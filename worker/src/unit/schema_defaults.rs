@@ -28,6 +28,7 @@ pub(super) async fn put_all(
     let schemas =
         ownership.source.charsets.schemas.iter().filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
     let rows = schemas.map(|(name, defaults)| StructureRow {
+        existence: dm_fence::Existence::Exists,
         table: TableName::new(name.as_str(), ""),
         from_sequence_number,
         create_sql: if now.get(name) == Some(defaults) {

@@ -20,6 +20,7 @@ mod status;
 mod streams;
 mod structures;
 mod table_copy;
+mod table_list;
 mod trailing_copy;
 mod xa_archive;
 

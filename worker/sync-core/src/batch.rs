@@ -9,7 +9,7 @@ mod pick;
 use std::sync::Arc;
 
 use dm_ddl::{ZoneUse, table::Table};
-use dm_fence::{DdlEffect, Progress, SequenceNumber};
+use dm_fence::{DdlEffect, Existence, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 
 pub use self::pick::{Limit, MAX_GROWTH};
@@ -32,10 +32,23 @@ pub struct StoredStructure {
     pub table: TableName,
     /// The first transaction whose rows have this structure.
     pub from_sequence_number: SequenceNumber,
-    /// `None`: the table does not exist from this transaction on.
+    pub existence: Existence,
+    /// `None`: it is not known, or the table does not exist.
     pub structure: Option<Arc<Table>>,
     /// Set instead of the structure for a table of an online schema change tool.
     pub tool_table: Option<crate::tool_table::ToolTable>,
+}
+
+impl StoredStructure {
+    /// Without a structure, the table is gone.
+    pub fn new(table: TableName, from_sequence_number: SequenceNumber, structure: Option<Arc<Table>>) -> Self {
+        let existence = if structure.is_some() { Existence::Exists } else { Existence::Gone };
+        Self { table, from_sequence_number, existence, structure, tool_table: None }
+    }
+
+    pub fn without_structure(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
+        Self { table, from_sequence_number, existence, structure: None, tool_table: None }
+    }
 }
 
 /// Stored structures of a table that no successor needs: those of transactions before `before`. What the full copy stored is

@@ -16,6 +16,7 @@ use dm_model::{Flavor, TableName};
 use dm_rules::online_ddl::TableKind;
 
 use crate::{
+    changed_tables::FreedNames,
     config::Config,
     ddl_scope::DdlSubject,
     graph::Resource,
@@ -184,9 +185,11 @@ impl Catalog {
         self.routes.remove(table);
     }
 
-    /// As [`source_gone`](Self::source_gone), for all tables of a schema.
-    pub fn source_schema_gone(&mut self, schema: &str) {
-        self.routes.retain(|table, _| table.schema != schema);
+    /// As [`source_gone`](Self::source_gone), for the names that a DDL frees. Returns those that were replicated.
+    pub(crate) fn take_sources(&mut self, freed: &FreedNames) -> Vec<TableName> {
+        let gone = self.replicated().map(|it| &it.source).filter(|table| freed.contains(table)).cloned().collect();
+        self.routes.retain(|table, _| !freed.contains(table));
+        gone
     }
 
     /// The replicated tables of a source schema, as far as they are known.
@@ -240,11 +243,6 @@ impl Catalog {
     /// Whether the shard-DDL lock knows the target as merged.
     pub fn is_merged(&self, target: &TableName) -> bool {
         self.merged.contains(target)
-    }
-
-    /// True when another known source table has the same target.
-    pub fn is_shared(&self, source: &TableName, target: &TableName) -> bool {
-        self.merged.contains(target) || self.shards_of(target).any(|routed| routed.source != *source)
     }
 
     /// True when a table of another known source schema has the same target schema.

@@ -1,6 +1,6 @@
-//! The tables whose structure a DDL changes.
+//! The tables whose structure a DDL changes, and the names that it frees.
 
-use dm_ddl::{Piece, statement::TableRole};
+use dm_ddl::{Piece, StatementKind, statement::TableRole};
 use dm_model::TableName;
 
 /// Without those that it only names.
@@ -10,4 +10,32 @@ pub(crate) fn changed_tables(piece: &Piece) -> Vec<TableName> {
         TableRole::LikeSource | TableRole::ForeignKeyParent => false,
     };
     piece.tables().filter(|(role, _)| is_changed(*role)).map(|(_, table)| table).collect()
+}
+
+/// The names that no table has after a DDL.
+#[derive(Debug)]
+pub(crate) enum FreedNames {
+    None,
+    Table(TableName),
+    AllOfSchema(String),
+}
+
+impl FreedNames {
+    pub(crate) fn by(piece: &Piece) -> Self {
+        if let (StatementKind::DropDatabase, Some(schema)) = (piece.kind(), piece.database()) {
+            return Self::AllOfSchema(schema.to_owned());
+        }
+        let is_freed = |table: &TableName| {
+            piece.kind() == StatementKind::DropTable || piece.renamed_to().is_some_and(|to| to != *table)
+        };
+        piece.target().filter(is_freed).map_or(Self::None, Self::Table)
+    }
+
+    pub(crate) fn contains(&self, table: &TableName) -> bool {
+        match self {
+            Self::None => false,
+            Self::Table(name) => name == table,
+            Self::AllOfSchema(schema) => *schema == table.schema,
+        }
+    }
 }

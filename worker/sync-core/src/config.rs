@@ -123,10 +123,13 @@ impl Default for Limits {
 /// one shard needs the shard-DDL lock.
 #[derive(Debug, Clone, Default)]
 pub struct Merges {
-    /// Targets of several tables of this source.
+    /// Targets of several tables of this source, when the subtask started.
     pub targets: BTreeSet<TableName>,
     /// Replicated tables that the source had when the subtask started, and that had no stored structure. Spelled as in the binlog.
     pub unseen: Vec<TableName>,
+    /// The stored structures name every replicated table ([`table_list`](crate::table_list)). So one of `unseen` that they
+    /// do not name is created later.
+    pub is_listed: bool,
     /// Where tables of the task's other sources can go.
     pub others: OtherSources,
     /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.

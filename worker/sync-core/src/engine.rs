@@ -77,7 +77,7 @@ impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
     pub fn new(mut config: Config, mut start: Start) -> Self {
         // This comes first, because it needs the table names as they are stored.
-        let stored = SchemaVersions::new(&start.structures);
+        let stored = SchemaVersions::new(&start.structures).keeping_drops_of(&config.merges.unseen);
         Spelling::new(&config).correct_start(&mut start);
         if start.role.combines {
             config.limits = Limits { batch_rows: usize::MAX, batch_bytes: usize::MAX, n_appliers: 1, ..config.limits };

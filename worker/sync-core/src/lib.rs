@@ -42,6 +42,7 @@ pub mod stop;
 pub mod stream;
 pub mod structures;
 pub mod table_copy;
+pub mod table_list;
 pub mod table_map_check;
 pub mod table_stream;
 pub mod tool_table;

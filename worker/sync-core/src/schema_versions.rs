@@ -27,9 +27,9 @@ pub struct SchemaVersions {
     rows: BTreeMap<TableName, BTreeMap<SequenceNumber, Presence>>,
     /// Tables with rows that are not needed, or will not be when the watermark has passed them.
     outdated: BTreeSet<TableName>,
-    /// Tables whose structure the copy stored, in lower case: a source that ignores case may spell names differently in
-    /// its log and in its catalogue.
-    copied: BTreeSet<TableName>,
+    /// Tables that would seem to exist without the row of their drop: those of the copy, or of a list. In lower case: a
+    /// source that ignores case may spell names differently in its log and in its catalogue.
+    listed: BTreeSet<TableName>,
     /// Structures that appliers are storing and have not committed yet.
     sent: BTreeMap<u16, Vec<StoredStructure>>,
 }
@@ -43,9 +43,17 @@ impl SchemaVersions {
         let mut stored = Self::default();
         let (copied, own): (Vec<_>, Vec<_>) =
             rows.iter().partition(|row| row.from_sequence_number == SequenceNumber(0));
-        stored.copied = copied.into_iter().map(|row| lower(&row.table)).collect();
+        stored.listed = copied.into_iter().map(|row| lower(&row.table)).collect();
         own.into_iter().for_each(|row| stored.add(row));
         stored
+    }
+
+    /// Other sources of the task have a list with these tables.
+    #[must_use]
+    pub fn keeping_drops_of(mut self, tables: &[TableName]) -> Self {
+        self.listed.extend(tables.iter().map(lower));
+        self.outdated.clone().iter().for_each(|table| self.judge(table));
+        self
     }
 
     /// An applier's next transaction stores these structures.
@@ -88,8 +96,7 @@ impl SchemaVersions {
     }
 
     fn add(&mut self, row: &StoredStructure) {
-        let presence =
-            if row.structure.is_some() || row.tool_table.is_some() { Presence::Exists } else { Presence::Dropped };
+        let presence = if row.existence.is_over() { Presence::Dropped } else { Presence::Exists };
         self.rows.entry(row.table.clone()).or_default().insert(row.from_sequence_number, presence);
         self.judge(&row.table);
     }
@@ -107,8 +114,7 @@ impl SchemaVersions {
         let rows = self.rows.get(table)?;
         let (newest, presence) = rows.range(..=low_watermark).next_back()?;
         let before = match presence {
-            // Without this row, the copy's structure would be valid again.
-            Presence::Dropped if !self.copied.contains(&lower(table)) => newest.next(),
+            Presence::Dropped if !self.listed.contains(&lower(table)) => newest.next(),
             Presence::Dropped | Presence::Exists => *newest,
         };
         rows.range(..before).next().map(|_| before)
@@ -129,12 +135,7 @@ mod tests {
 
     fn row(table: &str, from_sequence_number: u64, presence: Presence) -> StoredStructure {
         let structure = (presence == Presence::Exists).then(Arc::default);
-        StoredStructure {
-            table: TableName::new("s", table),
-            from_sequence_number: SequenceNumber(from_sequence_number),
-            structure,
-            tool_table: None,
-        }
+        StoredStructure::new(TableName::new("s", table), SequenceNumber(from_sequence_number), structure)
     }
 
     fn here(table: &str, from_sequence_number: u64) -> StoredStructure {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_fence::Existence;
 use dm_model::{KnownFault, SourceId, TableName};
 use dm_rules::{OtherSources, other_sources::SourceRules, route::Reachability};
 
@@ -72,8 +73,13 @@ impl Sharing {
     }
 }
 
-/// The tables that a source has stored in the target's meta tables. False: the table is gone.
-pub type SourceTables = BTreeMap<TableName, bool>;
+/// What a source has stored about its tables in the target's meta tables.
+#[derive(Debug, Clone, Default)]
+pub struct SourceTables {
+    pub stored: BTreeMap<TableName, Existence>,
+    /// [`Merges::unseen`]. If the subtask is behind, it has still to create some of them, and may do so at any moment.
+    pub unseen: Vec<TableName>,
+}
 
 /// Where the tables of the other sources go.
 #[derive(Debug)]
@@ -93,10 +99,23 @@ impl<'a> OtherTargets<'a> {
                 not_started.push(rules);
                 continue;
             };
-            for (table, exists) in tables {
+            let mut all: BTreeMap<&TableName, Existence> =
+                tables.unseen.iter().map(|table| (table, Existence::Exists)).collect();
+            for (table, existence) in &tables.stored {
+                // After a DROP that was left out, the source may create the table again.
+                if *existence != Existence::RowsLeft || !all.contains_key(table) {
+                    all.insert(table, *existence);
+                }
+            }
+            for (table, existence) in all {
                 let Ok(routed) = rules.router.route_table(table, rules.source.as_str()) else { continue };
-                // A shard that was dropped has left its rows in the merged table.
-                if *exists || routed.table != *table {
+                let is_used = match existence {
+                    Existence::Exists | Existence::MayExist => true,
+                    // The merged table keeps the rows of a dropped shard.
+                    Existence::RowsLeft => routed.table != *table,
+                    Existence::Gone => false,
+                };
+                if is_used {
                     used.insert(lower(&TargetObject::Schema(routed.table.schema.clone())));
                     used.insert(lower(&TargetObject::Table(routed.table)));
                 }
@@ -158,12 +177,27 @@ mod tests {
             [route::Rule { schema_pattern: "b".into(), target_schema: "app".into(), ..route::Rule::default() }];
         let others = OtherSources::compile([(&two, &allowed, &routes[..])], None).unwrap();
         let table = |schema, table| TargetObject::Table(TableName::new(schema, table));
-        let stored = [("b", "Has", true), ("b", "had", false), ("c", "has", true), ("d", "had", false)];
-        let stored = stored.map(|(schema, table, exists)| (TableName::new(schema, table), exists));
-        let begun = OtherTargets::new(&others, &[("two".to_owned(), stored.into())].into(), false);
+        let stored = [
+            ("b", "Has", Existence::Exists),
+            ("b", "had", Existence::RowsLeft),
+            ("b", "gone", Existence::Gone),
+            ("b", "maybe", Existence::MayExist),
+            ("c", "has", Existence::Exists),
+            ("c", "again", Existence::RowsLeft),
+            ("c", "gone", Existence::Gone),
+            ("d", "had", Existence::RowsLeft),
+        ];
+        let stored = stored.map(|(schema, table, existence)| (TableName::new(schema, table), existence)).into();
+        let unseen = ["again", "gone", "unseen"].map(|table| TableName::new("c", table)).into();
+        let begun = OtherTargets::new(&others, &[("two".to_owned(), SourceTables { stored, unseen })].into(), false);
         for (object, is_shared) in [
             (table("app", "has"), true),
             (table("app", "had"), true),
+            (table("app", "gone"), false),
+            (table("app", "maybe"), true),
+            (table("c", "again"), true),
+            (table("c", "gone"), false),
+            (table("c", "unseen"), true),
             (table("app", "other"), false),
             (table("b", "has"), false),
             (table("c", "has"), true),

@@ -114,6 +114,10 @@ pub enum Error {
     OnlineSwap { table: TableName, problem: crate::online_ddl::Problem },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
+    #[error(
+        "table {table} shares its target {target} if {other} exists at this position; the binlog does not tell that, because the next statement about {other} also works without it"
+    )]
+    MaybeMerged { table: TableName, target: TableName, other: TableName },
     #[error("the shard-DDL lock cannot take this statement on the shard {table}: {why}")]
     ShardDdl { table: TableName, why: &'static str },
     #[error("the statement needs {table} as it was at this position, but the table was copied later")]
@@ -307,6 +311,13 @@ impl Coded for Error {
                 Level::High,
                 "use `binlog replace` with the ALTER TABLE that the target shall execute, or `binlog skip` if it needs none. If the \
                  message says that rows or values differ, correct them in the target; `cutover --dry-run` compares them",
+            ),
+            Self::MaybeMerged { .. } => Code::new(
+                60038,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "if the target table has no rows of the other table, `binlog replace` the statement with itself; replace a DROP DATABASE with a DROP TABLE for each of its tables, too. Otherwise `binlog skip` it, after you have changed the target by hand if it is an ALTER",
             ),
             Self::Merged { .. } => Code::new(
                 60021,

@@ -14,7 +14,7 @@ use dm_ddl::{
     table::{SchemaDefaults, Table},
     tracker::Tracker,
 };
-use dm_fence::SequenceNumber;
+use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
 
 use crate::{
@@ -24,6 +24,7 @@ use crate::{
         lineage::{Lineage, change_of_schema},
     },
     batch::StoredStructure,
+    changed_tables::FreedNames,
     config::Config,
     table_stream::is_schema,
     tool_table::ToolTable,
@@ -141,6 +142,8 @@ impl SourceStructure {
 #[derive(Debug)]
 pub struct Structures {
     tracker: Tracker,
+    /// Tables that exist or may exist, and whose structure is not known.
+    without_structure: BTreeMap<TableName, Existence>,
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceStructure>>,
     asked: BTreeSet<TableName>,
@@ -203,6 +206,10 @@ impl Trial<'_> {
         self.structures.tables().map(|(name, _)| name)
     }
 
+    pub(crate) fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
+        self.structures.without_structure()
+    }
+
     /// Applies a piece, for the pieces after it.
     pub fn follow(&mut self, piece: &Piece) {
         if self.is_followed {
@@ -223,6 +230,7 @@ impl Structures {
     pub fn new(mut stored: Vec<StoredStructure>, low_watermark: SequenceNumber, case_sensitive: bool) -> Self {
         let mut structures = Self {
             tracker: Tracker::new(case_sensitive),
+            without_structure: BTreeMap::new(),
             tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
@@ -265,34 +273,59 @@ impl Structures {
     }
 
     /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns the changed
-    /// structures.
-    pub fn follow(&mut self, piece: &Piece, transaction: SequenceNumber, runs: Runs) -> Vec<StoredStructure> {
+    /// structures. `seen`: other tables that are known to exist.
+    pub fn follow(
+        &mut self,
+        piece: &Piece,
+        seen: &[TableName],
+        transaction: SequenceNumber,
+        runs: Runs,
+    ) -> Vec<StoredStructure> {
         if self.taken_for == Some(transaction) {
             return Vec::new();
         }
         self.version += 1;
         let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
         let old_defaults = defaults(&self.tracker);
-        let changed = self.tracker.apply(piece);
+        let mut changed = self.tracker.apply(piece);
         for table in changed.iter().filter(|table| self.doubts.contains_key(table)) {
             self.tracker.remove(table);
         }
         let new_defaults = defaults(&self.tracker);
-        let of_schema = piece.database().filter(|_| new_defaults != old_defaults).map(|schema| StoredStructure {
-            table: TableName::new(schema, ""),
-            from_sequence_number: transaction,
-            structure: new_defaults.map(Arc::new),
-            tool_table: None,
-        });
+        let of_schema = piece.database().filter(|_| new_defaults != old_defaults);
+        let of_schema =
+            of_schema.map(|it| StoredStructure::new(TableName::new(it, ""), transaction, new_defaults.map(Arc::new)));
         if runs == Runs::Elsewise {
             self.leave_out(&piece.added_columns(), &changed);
         }
+        let freed = FreedNames::by(piece);
+        let named = self.without_structure.keys().chain(seen).filter(|table| freed.contains(table));
+        let mut unknown: BTreeSet<TableName> = named.cloned().collect();
+        // The source renames views with the same statement, so the old name has to be a table's.
+        unknown.extend(piece.renamed_to().filter(|_| !unknown.is_empty()));
+        changed.extend(unknown.difference(&changed.iter().cloned().collect()).cloned());
         let stored = |table: TableName| {
             self.answers.remove(&table);
             let structure = self.tracker.table(&table).cloned().map(Arc::new);
-            StoredStructure { table, from_sequence_number: transaction, structure, tool_table: None }
+            let existence = if freed.contains(&table) { Existence::Gone } else { Existence::Exists };
+            let entry = StoredStructure { existence, ..StoredStructure::new(table, transaction, structure) };
+            self.note_existence(&entry);
+            entry
         };
         changed.into_iter().map(stored).chain(of_schema).collect()
+    }
+
+    fn note_existence(&mut self, entry: &StoredStructure) {
+        if entry.structure.is_none() && entry.tool_table.is_none() && !entry.existence.is_over() {
+            self.without_structure.insert(entry.table.clone(), entry.existence);
+        } else {
+            self.without_structure.remove(&entry.table);
+        }
+    }
+
+    /// The tables that exist or may exist, and whose structure is not known.
+    pub(crate) fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
+        self.without_structure.iter().map(|(table, existence)| (table, *existence))
     }
 
     /// The target may lack these columns.
@@ -361,12 +394,8 @@ impl Structures {
         self.version += 1;
         self.answers.remove(table);
         self.tracker.put(table.clone(), (*structure).clone());
-        self.unsaved.push(StoredStructure {
-            table: table.clone(),
-            from_sequence_number,
-            structure: Some(structure),
-            tool_table: None,
-        });
+        self.without_structure.remove(table);
+        self.unsaved.push(StoredStructure::new(table.clone(), from_sequence_number, Some(structure)));
     }
 
     /// The structure of a table, or the defaults of a schema, before the DDL that is being read. It is stored under the number of an
@@ -378,7 +407,7 @@ impl Structures {
         earlier: Option<SequenceNumber>,
     ) {
         let from_sequence_number = earlier.unwrap_or_default();
-        let entry = StoredStructure { table, from_sequence_number, structure: Some(structure), tool_table: None };
+        let entry = StoredStructure::new(table, from_sequence_number, Some(structure));
         self.unsaved.extend(earlier.map(|_| entry.clone()));
         self.set(entry);
     }
@@ -386,6 +415,9 @@ impl Structures {
     /// The known structure is not that of the rows: the source has to say.
     pub fn forget(&mut self, table: &TableName) {
         self.version += 1;
+        if self.tracker.table(table).is_some() {
+            self.without_structure.insert(table.clone(), Existence::Exists);
+        }
         self.tracker.remove(table);
         self.answers.remove(table);
     }
@@ -424,7 +456,8 @@ impl Structures {
         known: Option<ToolTable>,
         from: SequenceNumber,
     ) -> StoredStructure {
-        let entry = StoredStructure { table, from_sequence_number: from, structure: None, tool_table: known };
+        let existence = if known.is_some() { Existence::Exists } else { Existence::Gone };
+        let entry = StoredStructure { tool_table: known, ..StoredStructure::without_structure(table, from, existence) };
         self.set(entry.clone());
         entry
     }
@@ -452,10 +485,16 @@ impl Structures {
             false => self.table(table).cloned(),
         };
         let (structure, tool_table) = (structure.map(Arc::new), self.tool_tables.get(table).cloned());
-        StoredStructure { table: table.clone(), from_sequence_number, structure, tool_table }
+        let existence = match structure.is_some() || tool_table.is_some() {
+            true => Existence::Exists,
+            false => self.without_structure.get(table).copied().unwrap_or(Existence::Gone),
+        };
+        StoredStructure { table: table.clone(), from_sequence_number, existence, structure, tool_table }
     }
 
-    pub(crate) fn set(&mut self, StoredStructure { table, structure, tool_table, .. }: StoredStructure) {
+    pub(crate) fn set(&mut self, entry: StoredStructure) {
+        self.note_existence(&entry);
+        let StoredStructure { table, structure, tool_table, .. } = entry;
         self.version += 1;
         match tool_table {
             Some(known) => self.tool_tables.insert(table.clone(), known),
@@ -482,12 +521,7 @@ mod tests {
 
     fn stored(from: u64, comment: &str) -> StoredStructure {
         let structure = Some(Arc::new(table(comment)));
-        StoredStructure {
-            table: TableName::new("s", "t"),
-            from_sequence_number: SequenceNumber(from),
-            structure,
-            tool_table: None,
-        }
+        StoredStructure::new(TableName::new("s", "t"), SequenceNumber(from), structure)
     }
 
     fn comment(structures: &Structures) -> Option<String> {

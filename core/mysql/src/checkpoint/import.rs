@@ -63,8 +63,13 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
     for (table, structure) in &import.structures {
         // DM does not store checks.
         let create_sql = Table { checks: Checks::Any, ..structure.clone() }.to_create_sql(table);
-        let row =
-            StructureRow { table: table.clone(), from_sequence_number: SequenceNumber(0), create_sql, copied: None };
+        let row = StructureRow {
+            table: table.clone(),
+            from_sequence_number: SequenceNumber(0),
+            create_sql,
+            existence: dm_fence::Existence::Exists,
+            copied: None,
+        };
         conn.query_drop(structure::put(target, &row).sql).await.map_err(Error::query("store DM's structures"))?;
     }
     Ok(())

@@ -50,7 +50,13 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         literal(&table.schema),
         literal(&table.table)
     );
-    let row = StructureRow { table: table.clone(), from_sequence_number: low, create_sql, copied: None };
+    let row = StructureRow {
+        table: table.clone(),
+        from_sequence_number: low,
+        create_sql,
+        existence: dm_fence::Existence::Exists,
+        copied: None,
+    };
     for sql in [delete_later.into_bytes(), structure::put(target, &row).sql, b"COMMIT".to_vec()] {
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;
     }

@@ -4,9 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use dm_fence::SequenceNumber;
+use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{
+    Conn, Row,
+    prelude::{FromValue, Queryable},
+};
 
 use super::{FenceTarget, SqlWrite, row::column, tables};
 use crate::{
@@ -15,12 +18,13 @@ use crate::{
 };
 
 /// The structure of a source table from a transaction on; `create_sql` is empty when the table does not exist from
-/// there on. For a table of an online schema change tool it is a JSON object.
+/// there on, or when its structure is not known. For a table of an online schema change tool it is a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StructureRow {
     pub table: TableName,
     pub from_sequence_number: SequenceNumber,
     pub create_sql: String,
+    pub existence: Existence,
     /// Set for a table that the full copy reads, and only in the structure with which the copy was planned.
     pub copied: Option<CopiedTable>,
 }
@@ -42,14 +46,15 @@ pub fn put(target: &FenceTarget, structure: &StructureRow) -> SqlWrite {
     let copied = structure.copied.as_ref();
     let table_id = copied.and_then(|copied| copied.table_id);
     SqlWrite::new(format!(
-        "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, src_created, \
-         src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {})",
+        "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, existence, \
+         src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::STRUCTURE),
         target.key(),
         literal(&structure.table.schema),
         literal(&structure.table.table),
         structure.from_sequence_number,
         literal(&structure.create_sql),
+        literal(structure.existence.as_str()),
         literal_or_null(copied.and_then(|copied| copied.created.as_deref())),
         table_id.map_or_else(|| "NULL".to_owned(), |id| id.to_string()),
         copied.map_or_else(|| "NULL".to_owned(), |copied| copied.target_was_empty.to_string())
@@ -76,8 +81,7 @@ pub fn clear(target: &FenceTarget) -> SqlWrite {
 /// The tables of one source that have stored structures.
 #[derive(Debug, Default)]
 pub struct StoredTables {
-    /// False for a table that is gone.
-    pub exists: BTreeMap<TableName, bool>,
+    pub tables: BTreeMap<TableName, Existence>,
     /// A full copy was planned.
     pub is_copied: bool,
 }
@@ -86,7 +90,7 @@ pub struct StoredTables {
 pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, StoredTables>> {
     const TABLE: &str = tables::STRUCTURE;
     let sql = format!(
-        "SELECT source, src_schema, src_table, create_sql <> '', target_was_empty IS NOT NULL FROM {} \
+        "SELECT source, src_schema, src_table, create_sql <> '', target_was_empty IS NOT NULL, existence FROM {} \
          WHERE task = {} AND src_table <> '' ORDER BY from_sequence_number",
         target.table(TABLE),
         literal(target.subtask.task.as_str()),
@@ -96,8 +100,8 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
     for row in &rows {
         let text = |at, name| column::<String>(row, TABLE, at, name);
         let stored = all.entry(text(0, "source")?).or_default();
-        let exists = column::<Option<bool>>(row, TABLE, 3, "create_sql")?.unwrap_or_default();
-        stored.exists.insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), exists);
+        let has_text = column::<Option<bool>>(row, TABLE, 3, "create_sql")?.unwrap_or_default();
+        stored.tables.insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), existence(row, has_text)?);
         stored.is_copied |= column::<bool>(row, TABLE, 4, "target_was_empty")?;
     }
     Ok(all)
@@ -131,31 +135,50 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Structure
 /// As [`load`], with the defaults of schemas. These have an empty table name.
 pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StructureRow>> {
     const TABLE: &str = tables::STRUCTURE;
+    // Meta tables of earlier versions lack a column until the next takeover.
     let sql = format!(
-        "SELECT src_schema, src_table, from_sequence_number, create_sql, src_created, src_table_id, target_was_empty \
-         FROM {} WHERE {} ORDER BY src_schema, src_table, from_sequence_number",
+        "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, from_sequence_number",
         target.table(TABLE),
         target.condition()
     );
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the stored structures"))?;
-    rows.iter()
-        .map(|row| {
-            Ok(StructureRow {
-                table: TableName::new(
-                    column::<String>(row, TABLE, 0, "src_schema")?,
-                    column::<String>(row, TABLE, 1, "src_table")?,
-                ),
-                from_sequence_number: SequenceNumber(column(row, TABLE, 2, "from_sequence_number")?),
-                create_sql: column::<Option<String>>(row, TABLE, 3, "create_sql")?.unwrap_or_default(),
-                copied: match column::<Option<bool>>(row, TABLE, 6, "target_was_empty")? {
-                    None => None,
-                    Some(target_was_empty) => Some(CopiedTable {
-                        created: column(row, TABLE, 4, "src_created")?,
-                        table_id: column(row, TABLE, 5, "src_table_id")?,
-                        target_was_empty,
-                    }),
-                },
-            })
+    let read = |row: &Row| {
+        let create_sql = named::<Option<String>>(row, "create_sql")?.unwrap_or_default();
+        Ok(StructureRow {
+            table: TableName::new(named::<String>(row, "src_schema")?, named::<String>(row, "src_table")?),
+            from_sequence_number: SequenceNumber(named(row, "from_sequence_number")?),
+            existence: existence(row, !create_sql.is_empty())?,
+            create_sql,
+            copied: match named::<Option<bool>>(row, "target_was_empty")? {
+                None => None,
+                Some(target_was_empty) => Some(CopiedTable {
+                    created: named(row, "src_created")?,
+                    table_id: named(row, "src_table_id")?,
+                    target_was_empty,
+                }),
+            },
         })
-        .collect()
+    };
+    rows.iter().map(read).collect()
+}
+
+/// Earlier versions did not store it, nor whether the rows of a dropped table stayed.
+fn existence(row: &Row, has_text: bool) -> Result<Existence> {
+    const COLUMN: &str = "existence";
+    let text: Option<String> = if position(row, COLUMN).is_some() { named(row, COLUMN)? } else { None };
+    match text {
+        Some(text) => {
+            Existence::parse(&text).ok_or(Error::CorruptMeta { table: tables::STRUCTURE, column: COLUMN, text })
+        }
+        None if has_text => Ok(Existence::Exists),
+        None => Ok(Existence::RowsLeft),
+    }
+}
+
+fn named<T: FromValue>(row: &Row, name: &'static str) -> Result<T> {
+    column(row, tables::STRUCTURE, position(row, name).unwrap_or(usize::MAX), name)
+}
+
+fn position(row: &Row, name: &str) -> Option<usize> {
+    row.columns_ref().iter().position(|column| column.name_ref() == name.as_bytes())
 }

@@ -68,7 +68,7 @@ const COLUMNS: [(&str, &str); 10] = [
     (
         STRUCTURE,
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), from_sequence_number BIGINT UNSIGNED,
-  create_sql MEDIUMTEXT,
+  create_sql MEDIUMTEXT, existence VARCHAR(16),
   src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), from_sequence_number)",
     ),
@@ -84,6 +84,7 @@ const COLUMNS: [(&str, &str); 10] = [
   unseen_tables LONGTEXT,
   handover LONGTEXT,
   copy_rules LONGTEXT,
+  listed_rules LONGTEXT,
   PRIMARY KEY (task, source)",
     ),
     (
@@ -114,7 +115,7 @@ const COLUMNS: [(&str, &str); 10] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 9] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 11] = [
     (SESSION, "alias", "VARCHAR(64)"),
     (INTENT, "job_floor", "BIGINT UNSIGNED"),
     (INTENT, "sender", "VARCHAR(300)"),
@@ -124,6 +125,8 @@ const ADDED_COLUMNS: [(&str, &str, &str); 9] = [
     (FACT, "replay", "MEDIUMTEXT"),
     (FACT, "handover", "LONGTEXT"),
     (FACT, "copy_rules", "LONGTEXT"),
+    (FACT, "listed_rules", "LONGTEXT"),
+    (STRUCTURE, "existence", "VARCHAR(16)"),
 ];
 
 /// Creates the schema and missing tables.

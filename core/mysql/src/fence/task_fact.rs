@@ -66,6 +66,8 @@ pub enum Fact {
     Handover(Option<Handover>),
     /// The rules with which the full copy was last planned.
     CopyRules(CopyRules),
+    /// With these rules, every replicated table of the source has a row in `dm_table_structure`.
+    ListedRules(Option<CopyRules>),
 }
 
 /// Stores a fact.
@@ -78,6 +80,7 @@ pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
         Fact::Replay(replay) => vec![("replay", json_or_null(replay.as_ref()))],
         Fact::Handover(handover) => vec![("handover", json_or_null(handover.as_ref()))],
         Fact::CopyRules(rules) => vec![("copy_rules", json_literal(rules))],
+        Fact::ListedRules(rules) => vec![("listed_rules", json_or_null(rules.as_ref()))],
         Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
         Fact::BinlogFile(identity) => vec![
             ("binlog_file", literal(&identity.file)),
@@ -161,6 +164,11 @@ pub async fn handover(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Ha
 /// [`Fact::CopyRules`]. The meta tables must exist.
 pub async fn copy_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
     json(conn, target, "copy_rules").await
+}
+
+/// [`Fact::ListedRules`]. The meta tables must exist.
+pub async fn listed_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+    json(conn, target, "listed_rules").await
 }
 
 /// Meta tables of earlier versions lack the column until the next takeover.

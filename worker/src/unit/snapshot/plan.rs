@@ -399,6 +399,7 @@ impl SnapshotRun<'_> {
 
     fn structure_row(&self, plan: &TablePlan) -> SqlWrite {
         let row = StructureRow {
+            existence: dm_fence::Existence::Exists,
             table: plan.name.clone(),
             from_sequence_number: self.ownership.takeover.taken.resume.low_watermark,
             create_sql: plan.create_sql.clone(),

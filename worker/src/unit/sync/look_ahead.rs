@@ -14,6 +14,7 @@ use dm_mysql::{facts, schema};
 use dm_sync_core::{
     as_of::LaterStatement,
     engine::{Config, Input, LookAhead, RollbackSearch},
+    table_list::FirstEvents,
 };
 use tokio::sync::mpsc;
 use tracing::info;
@@ -70,6 +71,24 @@ impl LogAhead {
         let later = known.statements.iter().filter(|statement| statement.end > from.position).cloned().collect();
         self.known = Some(known);
         Ok(later)
+    }
+
+    /// The first event about each table after `from`. `counted_in`: the server in whose log its position is; empty if
+    /// that is this one.
+    pub(super) async fn first_events(&self, from: &Location, counted_in: &str) -> Result<FirstEvents, Report> {
+        let server = &self.source.facts.server_uuid;
+        let is_here = counted_in.is_empty() || counted_in == server;
+        if !is_here && from.gtid.is_none() {
+            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Never));
+        }
+        // On another server the stream itself tells where it begins.
+        let position = if is_here { from.position.clone() } else { BinlogPosition::default() };
+        let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, self.end(server).await?);
+        if !ahead.is_over() {
+            info!(location = %from, "looking in the source's log ahead for the tables that it had");
+            self.scan(from.clone(), |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
+        }
+        Ok(ahead.into_first_events())
     }
 
     /// Answers `ReadRollbacks` until a channel closes.

@@ -69,12 +69,14 @@ pub(super) async fn other_targets<'a>(
     let unseen = task_fact::unseen_tables(conn, target).await?;
     let stored = structure::tables_of_task(conn, target).await?;
     let is_copied = stored.values().any(|it| it.is_copied);
-    let mut tables: BTreeMap<String, SourceTables> =
-        unseen.into_iter().map(|(source, names)| (source, names.into_iter().map(|it| (it, true)).collect())).collect();
+    let mut tables: BTreeMap<String, SourceTables> = unseen
+        .into_iter()
+        .map(|(source, unseen)| (source, SourceTables { unseen, ..SourceTables::default() }))
+        .collect();
     for (source, stored) in stored {
         // Only a copy stores all tables.
         if stored.is_copied || tables.contains_key(&source) {
-            tables.entry(source).or_default().extend(stored.exists);
+            tables.entry(source).or_default().stored = stored.tables;
         }
     }
     Ok(OtherTargets::new(others, &tables, is_copied))

@@ -2,7 +2,7 @@
 //! yet, the progress rows, the position of the full copy, the task's `meta`, the source's oldest binlog. A new start
 //! location is written to the progress rows before anything is read, so that the next owner begins at the same place.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dm_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_config::task::OnRefused;
@@ -30,6 +30,7 @@ use dm_sync_core::{
     engine::{Merges, Views},
     name_case::Spelling,
     overlap_filter::Copied,
+    table_list,
     table_stream::TableStream,
     xa::Xid,
 };
@@ -144,8 +145,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         && replay.take().is_some()
         && let Some(row) = rows.first_mut()
     {
-        let progress = unchanged(row);
-        write(ownership, row, progress, &[task_fact::put(target, &Fact::Replay(None))]).await?;
+        write_in_place(ownership, row, &[task_fact::put(target, &Fact::Replay(None))]).await?;
     }
     persist(ownership, &mut rows, first, facts.start_time.is_some()).await?;
     let mut resume = resume(&rows, StreamId::MAIN).unwrap_or_else(|| ownership.takeover.taken.resume.clone());
@@ -158,8 +158,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     if let Some(identity) = file_identity::check(&ownership.source, &resume, stored).await?
         && let Some(row) = rows.first_mut()
     {
-        let progress = unchanged(row);
-        write(ownership, row, progress, &[task_fact::put(target, &Fact::BinlogFile(identity))]).await?;
+        write_in_place(ownership, row, &[task_fact::put(target, &Fact::BinlogFile(identity))]).await?;
     }
     if ownership.config.enable_gtid && resume.location.gtid.is_none() {
         add_gtids(ownership, &mut rows, &mut resume).await?;
@@ -174,13 +173,11 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     if facts.n_appliers < n_appliers
         && let Some(row) = rows.first_mut()
     {
-        let progress = unchanged(row);
-        write(ownership, row, progress, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
+        write_in_place(ownership, row, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
     merges.unseen = unseen_tables(ownership, &replicated, &structures);
     if let Some(row) = rows.first_mut().filter(|_| !ownership.others.rules().is_empty()) {
-        let (progress, fact) = (unchanged(row), Fact::UnseenTables(merges.unseen.clone()));
-        write(ownership, row, progress, &[task_fact::put(target, &fact)]).await?;
+        write_in_place(ownership, row, &[task_fact::put(target, &Fact::UnseenTables(merges.unseen.clone()))]).await?;
     }
     let control_rows = control_rows(ownership, &mut rows).await?;
     if crate::fail_point::is_mutant(crate::fail_point::FenceMutant::ResumeWithoutCommittedAbove) {
@@ -209,14 +206,9 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
 /// The replicated tables without a stored structure, spelled as in the binlog.
 fn unseen_tables(ownership: &Ownership, replicated: &[TableName], structures: &[StoredStructure]) -> Vec<TableName> {
     let spelling = Spelling::with_case(ownership.source.facts.lower_case_table_names == 0);
-    // In the order of their transactions, so the newest counts.
-    let is_stored: BTreeMap<TableName, bool> =
-        structures.iter().map(|it| (spelling.of_table(&it.table), it.structure.is_some())).collect();
-    replicated
-        .iter()
-        .map(|table| spelling.of_table(table))
-        .filter(|table| is_stored.get(table) != Some(&true))
-        .collect()
+    let newest = table_list::newest(spelling, structures);
+    let is_unseen = |table: &TableName| newest.get(table).is_none_or(|row| row.structure.is_none());
+    replicated.iter().map(|table| spelling.of_table(table)).filter(is_unseen).collect()
 }
 
 /// Gives a stored position its GTID set, so that replication can go on from another server.
@@ -405,7 +397,10 @@ async fn persist(
                     statements.extend(leaves_copy.then(|| task_fact::put(&ownership.target, &Fact::CopyLeft)));
                     statements.push(prepared_xa::clear(&ownership.target));
                     statements.push(table_stream::clear(&ownership.target));
-                    statements.extend(forgets_structures.then(|| structure::clear(&ownership.target)));
+                    if forgets_structures {
+                        statements.push(structure::clear(&ownership.target));
+                        statements.push(task_fact::put(&ownership.target, &Fact::ListedRules(None)));
+                    }
                     statements.push(stream::clear_intents(&ownership.target, FIRST_EXECUTION_NUMBER));
                 }
                 let progress = Progress {
@@ -434,6 +429,16 @@ fn unchanged(row: &ProgressRow) -> Progress {
         source_uuid: row.source_uuid.clone(),
         src_ts: row.src_ts,
     }
+}
+
+/// As [`write`], without any progress.
+pub(super) async fn write_in_place(
+    ownership: &Ownership,
+    row: &mut ProgressRow,
+    statements: &[SqlWrite],
+) -> Result<(), EarlyEnd> {
+    let progress = unchanged(row);
+    write(ownership, row, progress, statements).await
 }
 
 /// Writes through the row's own applier, under the fence.

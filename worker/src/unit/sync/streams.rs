@@ -51,7 +51,7 @@ use super::{
     driver::{Driver, Handle, Setup, StreamEnd, StreamEvent},
     start::{self, EngineStart, StartTables},
     status::Totals,
-    structures,
+    structures, table_list,
     trailing_copy::TrailingCopy,
 };
 use crate::{
@@ -117,7 +117,8 @@ impl Streams {
         stop: &Stop,
     ) -> Result<Self, EarlyEnd> {
         let ownership = Arc::new(ownership);
-        let config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
+        let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
+        Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
         let config = Arc::new(Config { replay: begin.replay.take(), ..config });
         let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
         let (mut merged, mut last_command) = (Vec::new(), None);
@@ -127,8 +128,8 @@ impl Streams {
             last_command =
                 task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
             let _closed = conn.disconnect().await;
-            let known = begin.structures.iter().map(|it| &it.table).chain(begin.away.iter().map(|it| &it.table));
-            let start = members::Known { resume: &begin.resume, copied: &begin.copied, tables: known.collect() };
+            let EngineStart { resume, copied, structures, away, .. } = &begin;
+            let start = members::Known { resume, copied, structures, away };
             let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
             control.write(&structures::put(target, &learned, &[])).await?;
             begin.structures.extend(learned);
@@ -261,6 +262,8 @@ impl Streams {
         config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
         if config.merges.is_sharded {
             config.merges.targets = self.core.merged_targets();
+        } else if role.stream != StreamId::MAIN {
+            config.merges.targets = self.core.targets_of_several();
         }
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
@@ -302,11 +305,7 @@ impl Streams {
         self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
         let resume = self.close_stream(StreamId::MAIN).await?;
         let stored = self.control.load(StreamId::MAIN).await?.structures;
-        let known = members::Known {
-            resume: &resume,
-            copied: &self.copied,
-            tables: stored.iter().map(|it| &it.table).collect(),
-        };
+        let known = members::Known { resume: &resume, copied: &self.copied, structures: &stored, away: &[] };
         let replicated = StartTables::of_source(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
         self.control.write(&structures::put(&ownership.target, &learned, &[])).await?;

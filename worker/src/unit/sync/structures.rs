@@ -232,6 +232,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
             Ok(StoredStructure {
                 table: row.table,
                 from_sequence_number: row.from_sequence_number,
+                existence: row.existence,
                 structure,
                 tool_table,
             })
@@ -271,6 +272,7 @@ pub(super) fn put(
                     None => String::new(),
                 },
             },
+            existence: stored.existence,
             copied: None,
         };
         statements.push(structure::put(target, &row));

@@ -148,7 +148,7 @@ impl CopyJob {
 
     fn put_structure(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
         let (table, structure) = (plan.due.row.table.clone(), plan.structure().map(Arc::new));
-        let stored = StoredStructure { table, from_sequence_number: point.number, structure, tool_table: None };
+        let stored = StoredStructure::new(table, point.number, structure);
         structures::put(&self.ownership.target, &[stored], &[])
     }
 

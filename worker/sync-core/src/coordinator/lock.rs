@@ -14,6 +14,7 @@ use super::Coordinator;
 use crate::{
     ddl_session::DdlSession,
     keys::ddl_key,
+    table_list,
     table_stream::{TableState, TableStream},
 };
 
@@ -154,6 +155,14 @@ impl Coordinator {
         let session =
             if let Some(TableState::AtShardDdl(ddl)) = state { ddl.session.clone() } else { DdlSession::default() };
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
+    }
+
+    /// For a catch-up stream without a lock. It must not empty the target of a table that the main stream has created
+    /// meanwhile, because that table's rows are there already.
+    pub fn targets_of_several(&self) -> BTreeSet<TableName> {
+        let mut targets = table_list::merged_targets(&self.config, self.existing().map(|(table, _)| table));
+        targets.extend(self.config.merges.targets.iter().cloned());
+        targets
     }
 
     /// Targets that have, or had, several source tables.

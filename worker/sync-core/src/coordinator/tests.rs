@@ -50,11 +50,12 @@ fn coordinator(rows: Vec<TableStream>) -> Coordinator {
     let mut config = Config { cascades: true, ..config(Shape::MariaDb) };
     config.router = route::Router::compile(&[shards], CaseSensitivity::Sensitive).unwrap();
     config.merges.is_sharded = true;
-    let stored = |(table, key)| StoredStructure {
-        table: name(table),
-        from_sequence_number: SequenceNumber(0),
-        structure: Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY{key})")).into()),
-        tool_table: None,
+    let stored = |(table, key)| {
+        StoredStructure::new(
+            name(table),
+            SequenceNumber(0),
+            Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY{key})")).into()),
+        )
     };
     let key = ", FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE";
     let structures = [("m1", ""), ("m2", ""), ("parent", ""), ("child", key)].map(stored).into();

@@ -21,8 +21,8 @@ mod translation;
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{Piece, StatementKind};
-use dm_fence::SequenceNumber;
+use dm_ddl::statement::TableRole;
+use dm_fence::{Existence, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
 
 pub use self::merged::{MergedStep, merged_steps};
@@ -36,6 +36,7 @@ use super::{
 };
 use crate::{
     batch::{Metadata, StoredStructure},
+    changed_tables::FreedNames,
     graph::Access,
     structures::Runs,
     table_stream::schema_name,
@@ -177,19 +178,24 @@ impl Reader {
         let mut newest: BTreeMap<TableName, StoredStructure> = BTreeMap::new();
         for piece in &decision.followed {
             self.note_foreign_keys(piece);
-            let changed = self.structures.follow(piece, transaction, runs);
-            for (_, table) in piece.tables() {
+            let freed = FreedNames::by(piece);
+            let gone = self.catalog.take_sources(&freed);
+            let mut changed = self.structures.follow(piece, &gone, transaction, runs);
+            for (role, table) in piece.tables() {
                 self.catalog.source_changed(&table);
-                // A missing route was already reported as an error where it matters.
-                let _route = self.catalog.route(&self.config, &table);
-            }
-            for entry in &changed {
-                self.catalog.source_changed(&entry.table);
-                if entry.structure.is_none() {
-                    self.catalog.source_gone(&entry.table);
+                // A foreign key may name a table that is created later.
+                if role != TableRole::ForeignKeyParent && !freed.contains(&table) {
+                    // A missing route was already reported as an error where it matters.
+                    let _route = self.catalog.route(&self.config, &table);
                 }
             }
-            self.forget_dropped(piece);
+            for entry in &mut changed {
+                self.catalog.source_changed(&entry.table);
+                let is_drop = entry.existence == Existence::Gone && piece.renamed_to().is_none();
+                if is_drop && !self.is_dropped(&entry.table, &decision.parts) {
+                    entry.existence = Existence::RowsLeft;
+                }
+            }
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
@@ -197,18 +203,5 @@ impl Reader {
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
         }
         newest.into_values().collect()
-    }
-
-    /// Names that are gone share no target, also if their structures were never known.
-    fn forget_dropped(&mut self, piece: &Piece) {
-        if let (StatementKind::DropDatabase, Some(schema)) = (piece.kind(), piece.database()) {
-            self.catalog.source_schema_gone(schema);
-        }
-        let is_gone = |table: &TableName| {
-            piece.kind() == StatementKind::DropTable || piece.renamed_to().is_some_and(|to| to != *table)
-        };
-        if let Some(table) = piece.target().filter(is_gone) {
-            self.catalog.source_gone(&table);
-        }
     }
 }

@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
-use dm_binlog::{Body, Decoder, EventType, Header};
+use dm_binlog::{Body, Decoder, EventType, Header, table_map::TableMap};
 use dm_ddl::{StatementKind, Treatment, split};
-use dm_model::BinlogPosition;
+use dm_model::{BinlogPosition, TableName};
 
 use super::{Config, reader::Text};
 use crate::{
     as_of::LaterStatement,
     savepoints::{Rollback, Savepoints},
+    table_list::FirstEvents,
 };
 
 /// `None` for statements that change no table.
@@ -27,6 +28,14 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
     Some(LaterStatement { end, sql: text.sql.as_str().into(), pieces: pieces.ok(), renamed_table: None })
 }
 
+/// A statement that cannot be read shows nothing, so its tables count as they are now.
+fn note_statement(events: &mut FirstEvents, text: &Text, config: &Config) {
+    let statement = text.parse(&text.sql, config).ok().filter(|it| it.treatment() == Treatment::Ddl);
+    if let Some(statement) = statement {
+        events.ddl(&statement, &split(&statement, &text.schema).unwrap_or_default(), &config.views);
+    }
+}
+
 /// Reads a part of the source's binlog.
 #[derive(Debug)]
 pub struct LookAhead {
@@ -36,11 +45,19 @@ pub struct LookAhead {
     at: BinlogPosition,
     until: BinlogPosition,
     found: Vec<LaterStatement>,
+    /// Only if they are wanted, because table maps have to be read for them.
+    first_events: Option<FirstEvents>,
 }
 
 impl LookAhead {
     pub fn new(config: Arc<Config>, from: BinlogPosition, until: BinlogPosition) -> Self {
-        Self { decoder: Decoder::new(config.flavor), config, at: from.clone(), from, until, found: Vec::new() }
+        let decoder = Decoder::new(config.flavor);
+        Self { decoder, config, at: from.clone(), from, until, found: Vec::new(), first_events: None }
+    }
+
+    /// Collects the first event about each table, and no statements.
+    pub fn for_first_events(config: Arc<Config>, from: BinlogPosition, until: BinlogPosition) -> Self {
+        Self { first_events: Some(FirstEvents::default()), ..Self::new(config, from, until) }
     }
 
     /// True when everything before the end was read.
@@ -51,7 +68,8 @@ impl LookAhead {
     /// Takes the next event, header included.
     pub fn read(&mut self, raw: &[u8]) -> Result<(), dm_binlog::Error> {
         let header = Header::read(raw)?;
-        if matters(header.event_type) {
+        let names_tables = matches!(header.event_type, EventType::TABLE_MAP | EventType::TRANSACTION_PAYLOAD);
+        if matters(header.event_type) || (names_tables && self.first_events.is_some()) {
             let event = self.decoder.decode(raw)?;
             match &event.body {
                 Body::Rotate(rotate) => {
@@ -63,13 +81,33 @@ impl LookAhead {
                 Body::Query(query) if !query.is_begin() && !query.is_commit() => {
                     self.advance(&header);
                     let text = Text::of(query, &header, &self.config);
-                    self.found.extend(later_statement(&text, self.at.clone(), &self.config));
+                    match &mut self.first_events {
+                        Some(events) => note_statement(events, &text, &self.config),
+                        None => self.found.extend(later_statement(&text, self.at.clone(), &self.config)),
+                    }
+                }
+                Body::TableMap(map) => self.note_rows(map),
+                Body::TransactionPayload(payload) => {
+                    let mut events = payload.events(self.decoder.limits())?;
+                    while let Some(raw) = events.next_raw()? {
+                        if Header::read(raw)?.event_type == EventType::TABLE_MAP
+                            && let Body::TableMap(map) = &self.decoder.decode_inner(raw, &header)?.body
+                        {
+                            self.note_rows(map);
+                        }
+                    }
                 }
                 _ => {}
             }
         }
         self.advance(&header);
         Ok(())
+    }
+
+    fn note_rows(&mut self, map: &TableMap<'_>) {
+        if let Some(events) = &mut self.first_events {
+            events.rows(TableName::new(map.schema, map.table));
+        }
     }
 
     /// Headers have the low 32 bits of offsets. A stream that is opened by GTID may leave out more than 4 GiB at once, but
@@ -87,6 +125,10 @@ impl LookAhead {
 
     pub fn into_found(self) -> Vec<LaterStatement> {
         self.found
+    }
+
+    pub fn into_first_events(self) -> FirstEvents {
+        self.first_events.unwrap_or_default()
     }
 }
 

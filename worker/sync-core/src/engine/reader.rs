@@ -286,7 +286,7 @@ impl Reader {
             config,
         };
         reader.route_known_tables();
-        for table in &reader.config.merges.unseen {
+        for table in reader.config.merges.unseen.iter().filter(|_| !reader.config.merges.is_listed) {
             // A table without a route stops the run at its first change.
             let _route = reader.catalog.route(&reader.config, table);
         }

@@ -9,6 +9,7 @@ use dm_fence::Resume;
 use dm_model::TableName;
 use dm_sync_core::{
     batch::StoredStructure, engine::Config, name_case::Spelling, overlap_filter::Copied, structures::SourceStructure,
+    table_list, table_stream::TableStream,
 };
 use tracing::warn;
 
@@ -22,8 +23,8 @@ use crate::{
 pub(super) struct Known<'a> {
     pub(super) resume: &'a Resume,
     pub(super) copied: &'a Copied,
-    /// Those that have a stored structure, or are away.
-    pub(super) tables: Vec<&'a TableName>,
+    pub(super) structures: &'a [StoredStructure],
+    pub(super) away: &'a [TableStream],
 }
 
 /// The structures that are not stored yet, as of the main stream's watermark.
@@ -43,11 +44,11 @@ pub(super) async fn learn(
     let commands = ownership.context.desired.borrow().table_commands.clone();
     let added = commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
     let known: BTreeSet<TableName> =
-        begin.tables.into_iter().chain(added).map(|table| spelling.of_table(table)).collect();
+        begin.away.iter().map(|row| &row.table).chain(added).map(|table| spelling.of_table(table)).collect();
     let mut source = StructureReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
-    for table in replicated.iter().map(|table| spelling.of_table(table)).collect::<Vec<_>>() {
-        if !known.contains(&table) && dm_sync_core::catalog::is_replicated(config, &table) {
+    for table in table_list::without_structure(config, replicated, begin.structures) {
+        if !known.contains(&table) {
             unknown.push((source.read(&table).await?, table));
         }
     }
@@ -67,14 +68,7 @@ pub(super) async fn learn(
         }
         match SourceStructure::new(&table, now, &later).structure_without_rows(&table, there.as_ref(), config) {
             Ok(None) => {}
-            Ok(structure) => {
-                learned.push(StoredStructure {
-                    table,
-                    from_sequence_number: resume.low_watermark,
-                    structure,
-                    tool_table: None,
-                });
-            }
+            Ok(structure) => learned.push(StoredStructure::new(table, resume.low_watermark, structure)),
             Err(why) => {
                 warn!(%table, %why, "the structure is not known: no shard waits for the table before its first row")
             }

@@ -3,8 +3,10 @@
 //! The first shard creates the target, and no shard drops or empties it. Every other change goes to the shard-DDL lock,
 //! or stops a task that has none.
 
+use std::collections::BTreeMap;
+
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
-use dm_fence::DdlEffect;
+use dm_fence::{DdlEffect, Existence};
 use dm_model::{KnownFault, TableName};
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_shard::Execution;
@@ -79,13 +81,14 @@ impl Judge<'_> {
         }
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
-            if !self.is_shared(&table, &target, named)? {
+            let is_sharded = self.config.merges.is_sharded;
+            // Without a lock, whoever comes first makes the table, and the others find it.
+            if (piece.kind() == StatementKind::CreateTable && !is_sharded) || !self.is_shared(&table, &target, named)? {
                 continue;
             }
-            let is_sharded = self.config.merges.is_sharded;
             let has_target = matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
             match piece.kind() {
-                StatementKind::CreateTable if !is_sharded || !has_target => break,
+                StatementKind::CreateTable if !has_target => break,
                 StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, decision)),
                 StatementKind::DropTable => decision.left_out.push(stays("DROP", &table, &target)),
                 StatementKind::TruncateTable => decision.left_out.push(stays("TRUNCATE", &table, &target)),
@@ -140,6 +143,7 @@ impl Judge<'_> {
         };
         let mut marks = ShardMarks::default();
         let known = self.catalog.shards_of(&target).map(|routed| &routed.source);
+        let known = known.chain(self.structures.without_structure().map(|(name, _)| name));
         for (shard, mark) in self.structures.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
         {
             marks.add(shard, &target, &mark);
@@ -173,22 +177,34 @@ impl Judge<'_> {
             || self.catalog.is_schema_shared(schema, &target))
     }
 
+    /// # Errors
+    /// It depends on a table that may exist. With `shard-mode` such a table counts as a shard.
     pub(super) fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
         let merges = &self.config.merges;
         if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
             || merges.targets.contains(target)
             || self.overlap.is_merged(target)
-            || self.catalog.is_shared(table, target)
+            || self.catalog.is_merged(target)
             || KnownFault::AllTargetsShared.is_back()
         {
             return Ok(true);
         }
-        for other in named.iter().filter(|other| *other != table) {
-            if self.target_of(other)?.as_ref() == Some(target) {
-                return Ok(true);
+        let mut others: BTreeMap<&TableName, Existence> = BTreeMap::new();
+        others.extend(self.catalog.shards_of(target).map(|routed| (&routed.source, Existence::Exists)));
+        for other in named {
+            others.extend((self.target_of(other)?.as_ref() == Some(target)).then_some((other, Existence::Exists)));
+        }
+        // A table without a route stops the run at its own first change.
+        let goes_there = |other: &TableName| self.target_of(other).is_ok_and(|it| it.as_ref() == Some(target));
+        others.extend(self.structures.without_structure().filter(|(other, _)| goes_there(other)));
+        others.remove(table);
+        match others.first_key_value() {
+            None => Ok(false),
+            Some(_) if merges.is_sharded || others.values().any(|it| *it == Existence::Exists) => Ok(true),
+            Some((other, _)) => {
+                Err(Error::MaybeMerged { table: table.clone(), target: target.clone(), other: (*other).clone() })
             }
         }
-        Ok(false)
     }
 }
 

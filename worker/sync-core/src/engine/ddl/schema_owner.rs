@@ -93,7 +93,7 @@ impl Reader {
     }
 
     /// A target that other tables share stays.
-    fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
+    pub(super) fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
         let Some(target) = self.target_name(table) else { return false };
         parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
     }

@@ -1,6 +1,7 @@
 //! What a DDL needs to know of the task's other sources before it is decided.
 
 use dm_ddl::{Piece, StatementKind, Treatment};
+use dm_fence::Existence;
 
 use super::DdlEvent;
 use crate::{
@@ -18,8 +19,12 @@ impl Reader {
             return None;
         }
         let pieces = event.pieces(statement).ok()?;
-        if pieces.iter().any(|piece| piece.kind() == StatementKind::DropDatabase) {
+        for schema in pieces.iter().filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database) {
             self.route_known_tables();
+            // If these exist, they go with their schema.
+            for (table, _) in self.structures.without_structure().filter(|(table, _)| table.schema == schema) {
+                let _route = self.catalog.route(&self.config, table);
+            }
         }
         let unknown: Vec<TargetObject> = pieces
             .iter()
@@ -38,7 +43,8 @@ impl Reader {
     /// A table that has no rows in this run still shares its target, and is dropped with its schema.
     pub(in crate::engine) fn route_known_tables(&mut self) {
         let away = self.away.in_other_streams(self.intake.current());
-        for table in self.structures.tables().map(|(name, _)| name).chain(away) {
+        let listed = self.structures.without_structure().filter(|(_, existence)| *existence == Existence::Exists);
+        for table in self.structures.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)).chain(away) {
             // A table without a route stops the run at its first change.
             let _route = self.catalog.route(&self.config, table);
         }

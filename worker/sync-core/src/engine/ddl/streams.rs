@@ -179,8 +179,7 @@ impl Reader {
             |target: &TableName| self.config.merges.targets.contains(target) || self.catalog.is_merged(target);
         let targets: Vec<TableName> =
             tables.iter().filter_map(|table| self.target_name(table)).filter(|target| !is_merged(target)).collect();
-        let behind =
-            self.away.catching_up().filter(|table| self.away.owner(table, self.intake.current()) == Owner::Other);
+        let behind = self.away.going_on().filter(|table| self.away.owner(table, self.intake.current()) == Owner::Other);
         behind.filter(|table| self.target_name(table).is_some_and(|it| targets.contains(&it))).cloned().collect()
     }
 

@@ -93,6 +93,11 @@ impl AwayTables {
         self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
     }
 
+    /// The tables that are away and will read the binlog from where they left, also if an operator has to help first.
+    pub(in crate::engine) fn going_on(&self) -> impl Iterator<Item = &TableName> {
+        self.rows.values().filter(|row| row.next_transaction().is_some()).map(|row| &row.table)
+    }
+
     /// The tables that are away and may still execute a DDL before this transaction.
     pub(in crate::engine) fn behind(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
         let known = self.rows.values().filter_map(|row| Some((&row.table, row.next_transaction()?)));
@@ -291,7 +296,7 @@ impl Reader {
             self.away.rows.remove(&entry.table);
             self.catalog.source_changed(&entry.table);
             targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
-            if entry.structure.is_none() {
+            if entry.existence.is_over() {
                 self.catalog.source_gone(&entry.table);
             }
             self.structures.forget(&entry.table);

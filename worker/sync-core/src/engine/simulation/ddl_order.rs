@@ -196,7 +196,7 @@ impl World {
                 config.merges.unseen.push(table);
             } else {
                 let (structure, from_sequence_number) = (Some(structure(&create.sql()).into()), SequenceNumber(0));
-                structures.push(StoredStructure { table, from_sequence_number, structure, tool_table: None });
+                structures.push(StoredStructure::new(table, from_sequence_number, structure));
             }
         }
         let (target, mut history) = (source.clone(), Vec::new());

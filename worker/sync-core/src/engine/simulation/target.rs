@@ -58,12 +58,7 @@ impl Target {
             target.base.insert(source.target.clone(), names);
             if plan.wide_target {
                 let stored = Some(Arc::new(structure(&source.table.create(&source.name.table, usize::MAX))));
-                target.structures.push(StoredStructure {
-                    tool_table: None,
-                    table: source.name.clone(),
-                    from_sequence_number: SequenceNumber(0),
-                    structure: stored,
-                });
+                target.structures.push(StoredStructure::new(source.name.clone(), SequenceNumber(0), stored));
             }
         }
         for name in target.base.keys() {

@@ -32,11 +32,12 @@ fn run(config: Config, steps: &[&str]) -> Script {
         }
         binlog.commit();
     }
-    let stored = |(table, more): (&str, &str)| StoredStructure {
-        table: TableName::new("s", table),
-        from_sequence_number: SequenceNumber(0),
-        structure: Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})")).into()),
-        tool_table: None,
+    let stored = |(table, more): (&str, &str)| {
+        StoredStructure::new(
+            TableName::new("s", table),
+            SequenceNumber(0),
+            Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})")).into()),
+        )
     };
     let key = ", CONSTRAINT f FOREIGN KEY (v) REFERENCES parent (id)";
     let structures = [("t", ""), ("u", ""), ("w", ""), ("parent", ""), ("child", key)].map(stored).into();

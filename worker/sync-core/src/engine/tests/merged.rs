@@ -1,6 +1,6 @@
 //! DDL on tables that may share their target with tables of other sources, or of the same one.
 
-use dm_fence::{SequenceNumber, TableProgress};
+use dm_fence::{Existence, SequenceNumber, TableProgress};
 use dm_model::SourceId;
 use dm_rules::{CaseSensitivity, OtherSources, block_allow, route};
 
@@ -133,12 +133,9 @@ fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Confi
     config.router = route::Router::compile(routes, CaseSensitivity::Sensitive).unwrap();
     config.merges.unseen = unseen.iter().map(name).collect();
     let mut start = start(Shape::MariaDb, &config);
-    start.structures.extend(stored.iter().map(|text| StoredStructure {
-        table: name(text),
-        from_sequence_number: SequenceNumber(0),
-        structure: Some(structure(CREATE).into()),
-        tool_table: None,
-    }));
+    start.structures.extend(
+        stored.iter().map(|text| StoredStructure::new(name(text), SequenceNumber(0), Some(structure(CREATE).into()))),
+    );
     (config, start)
 }
 
@@ -197,4 +194,48 @@ fn with_shard_mode_a_route_keeps_the_target_for_later_shards() {
     config.merges.is_sharded = true;
     let script = read((config, start), &["DROP TABLE t"]);
     assert!(executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`t`"), "{}", script.log);
+}
+
+/// A run whose list has these tables of the schema `s`, all with one target. The source has `later` today.
+fn listed(tables: &[(&str, Existence)]) -> (Config, Start) {
+    let (mut config, mut start) = restarted(&[route("s", "*", ("o", "t"))], &[], &["s.later"]);
+    config.merges.is_listed = true;
+    let row = |(table, existence): &(&str, Existence)| {
+        StoredStructure::without_structure(TableName::new("s", *table), SequenceNumber(0), *existence)
+    };
+    start.structures.extend(tables.iter().map(row));
+    (config, start)
+}
+
+#[test]
+fn only_tables_of_that_place_share_a_target() {
+    let (one, two) = (("one", Existence::Exists), ("two", Existence::Exists));
+    let (truncate, drop) = ("TRUNCATE TABLE o.t", "DROP TABLE IF EXISTS o.t");
+    let check = |tables: &[(&str, Existence)], statements: &[&str], expected: &[&str]| {
+        let script = read(listed(tables), statements);
+        assert_eq!(executed(&script), expected, "{}", script.log);
+    };
+    check(&[one], &["TRUNCATE one", "DROP TABLE one"], &[truncate, drop]);
+    check(&[one, two], &["TRUNCATE one", "DROP TABLE one"], &[]);
+    check(&[one, ("two", Existence::Gone)], &["TRUNCATE one"], &[truncate]);
+    check(&[one, two], &["RENAME TABLE two TO three", "TRUNCATE one"], &[]);
+    check(&[one, ("two", Existence::MayExist)], &["DROP TABLE IF EXISTS two", "TRUNCATE one"], &[truncate]);
+    let child = "ALTER TABLE one ADD FOREIGN KEY (v) REFERENCES later (id)";
+    assert_eq!(executed(&read(listed(&[one]), &[child, "TRUNCATE one"])).last().unwrap(), truncate);
+    check(&[("one", Existence::MayExist)], &["DROP DATABASE s"], &[drop, "DROP DATABASE IF EXISTS s"]);
+}
+
+#[test]
+fn a_table_that_may_exist_stops_a_task_without_a_lock() {
+    for sql in ["TRUNCATE one", "DROP TABLE one", "ALTER TABLE one DROP v", "DROP DATABASE s"] {
+        let (config, start) = listed(&[("one", Existence::Exists), ("two", Existence::MayExist)]);
+        let mut binlog = Binlog::new(Shape::MariaDb);
+        binlog.statement("s", sql);
+        let stop = Script::new(config, start, CREATE).run(&binlog).unwrap_err();
+        assert!(stop.report.code == 60038 && stop.report.message.contains("if `s`.`two` exists"), "{stop}");
+    }
+    let (mut config, start) = listed(&[("one", Existence::Exists), ("two", Existence::MayExist)]);
+    config.merges.is_sharded = true;
+    let script = read((config, start), &["DROP TABLE one"]);
+    assert!(executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`one`"), "{}", script.log);
 }

@@ -145,12 +145,11 @@ fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
         for (table, number) in [("t", 2), ("u", 3)] {
             start.resume.committed_above.insert(SequenceNumber(number));
             for (from, create) in [(0, CREATE), (number, "CREATE TABLE t (v INT, id INT PRIMARY KEY)")] {
-                start.structures.push(StoredStructure {
-                    table: TableName::new("s", table),
-                    from_sequence_number: SequenceNumber(from),
-                    structure: Some(structure(create).into()),
-                    tool_table: None,
-                });
+                start.structures.push(StoredStructure::new(
+                    TableName::new("s", table),
+                    SequenceNumber(from),
+                    Some(structure(create).into()),
+                ));
             }
         }
         let mut script = Script::new(config(SHAPE), start, CREATE);

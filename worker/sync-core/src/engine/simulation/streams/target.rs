@@ -40,12 +40,7 @@ impl Target {
     pub(super) fn new() -> Self {
         let create = |more: &str| structure(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})"));
         let first = Some(Arc::new(create("")));
-        let stored = |table| StoredStructure {
-            table: name(table),
-            from_sequence_number: SequenceNumber(0),
-            structure: first.clone(),
-            tool_table: None,
-        };
+        let stored = |table| StoredStructure::new(name(table), SequenceNumber(0), first.clone());
         let added: String = (2..MAX_COLUMNS).map(|column| format!(", c{column} INT")).collect();
         Self { structures: (0..LATE_TABLE).map(stored).collect(), widest: create(&added), ..Self::default() }
     }

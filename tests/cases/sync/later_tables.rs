@@ -1,0 +1,199 @@
+//! Tables that have one target, one after the other. A task that is behind them does what a task without lag does.
+
+use anyhow::{Context as _, Result, ensure};
+use dm_model::TableName;
+use dm_tests::contents;
+use dm_worker::assignment::{Operator, OperatorKind};
+
+use crate::{fixture::Bench, on_pairs};
+
+/// How the old table ends, and how the new one begins. `{s}` is the old one's schema.
+const ENDS: [&str; 3] =
+    ["DROP TABLE old", "DROP TABLE IF EXISTS old", "DROP DATABASE {s}; CREATE DATABASE {s}; USE {s}"];
+const BEGINNINGS: [&str; 3] =
+    ["CREATE TABLE", "CREATE TABLE IF NOT EXISTS", "DROP TABLE IF EXISTS {new}; CREATE TABLE"];
+
+/// The tables `old` and `new` with a target of their own.
+struct Succession {
+    n: usize,
+    end: &'static str,
+    beginning: &'static str,
+    new: TableName,
+}
+
+impl Succession {
+    /// `first`: the number of the first one.
+    fn all(first: usize) -> Vec<Self> {
+        let kinds = ENDS.into_iter().flat_map(|end| BEGINNINGS.map(|beginning| (end, beginning)));
+        let kinds = kinds.flat_map(|kind| ["", "more"].map(|schema| (kind, schema)));
+        let one = |(n, ((end, beginning), schema))| Self {
+            n,
+            end,
+            beginning,
+            new: TableName::new(format!("s{n}x{schema}"), "new"),
+        };
+        (first..).zip(kinds).map(one).collect()
+    }
+
+    /// Whether the first statement about `new` shows that it was not there before.
+    fn is_plain(&self) -> bool {
+        self.beginning == BEGINNINGS[0] && (self.end != ENDS[2] || self.new.schema.ends_with("more"))
+    }
+
+    fn route(&self) -> String {
+        let n = self.n;
+        format!("r{n}: {{schema-pattern: 's{n}x*', table-pattern: '*', target-schema: far, target-table: t{n}}}")
+    }
+
+    fn before(&self) -> String {
+        let s = format!("s{}x", self.n);
+        format!(
+            "CREATE DATABASE {s}; CREATE DATABASE {s}more; CREATE TABLE {s}.old (v INT); INSERT INTO {s}.old VALUES (1)"
+        )
+    }
+
+    fn history(&self) -> String {
+        let Self { n, end, beginning, new } = self;
+        let text = format!(
+            "USE {{s}}; TRUNCATE old; ALTER TABLE old ADD w INT; INSERT INTO old VALUES (2, 2); {end}; \
+             {beginning} {new} (x INT); INSERT INTO {new} VALUES (3); TRUNCATE {new}; INSERT INTO {new} VALUES (4)"
+        );
+        text.replace("{s}", &format!("s{n}x")).replace("{new}", &new.to_string())
+    }
+}
+
+async fn script(bench: &Bench, script: &str) -> Result<()> {
+    bench.on_source(&script.split("; ").collect::<Vec<_>>()).await
+}
+
+fn set_routes(bench: &mut Bench, all: &[Succession], more: &str) {
+    let routes = Vec::from_iter(all.iter().map(Succession::route)).join(", ");
+    bench.sections = format!("{more}\nroutes: {{{routes}}}");
+    let names = Vec::from_iter(all.iter().map(|it| format!("r{}", it.n))).join(", ");
+    bench.instance = format!("route-rules: [{names}]");
+}
+
+async fn play(bench: &Bench, all: &[Succession], part: fn(&Succession) -> String) -> Result<()> {
+    script(bench, &Vec::from_iter(all.iter().map(part)).join("; ")).await
+}
+
+async fn compare(bench: &Bench, all: &[Succession]) -> Result<()> {
+    let (mut from, mut to) = (bench.source.session().await?, bench.target.session().await?);
+    for it in all {
+        let target = TableName::new("far", format!("t{}", it.n));
+        let same = contents::same_table((&mut from, std::slice::from_ref(&it.new)), (&mut to, &target)).await;
+        same.with_context(|| it.history())?;
+    }
+    Ok(())
+}
+
+/// The target gets the old tables as from another tool.
+async fn load(bench: &Bench, all: &[Succession]) -> Result<()> {
+    bench.on_target(&["CREATE DATABASE IF NOT EXISTS far"]).await?;
+    for Succession { n, .. } in all {
+        bench
+            .on_target(&[&format!("CREATE TABLE far.t{n} (v INT)"), &format!("INSERT INTO far.t{n} VALUES (1)")])
+            .await?;
+    }
+    Ok(())
+}
+
+/// The task knows the tables of its first start, so IF EXISTS leaves no doubt later.
+async fn a_restarted_task_knows_which_tables_there_were(mut bench: Bench) -> Result<()> {
+    let ways = [("all", ""), ("incremental", ""), ("incremental", "shard-mode: optimistic")];
+    for (way, (mode, more)) in ways.into_iter().enumerate() {
+        let all = Succession::all(100 * way);
+        bench.on_target(&["DROP DATABASE IF EXISTS dm_meta"]).await?;
+        bench.mode = mode;
+        set_routes(&mut bench, &all, &format!("{more}\nblock-allow-list: {{b: {{do-dbs: ['~^s{}x']}}}}", digits(way)));
+        bench.instance += ", block-allow-list: b";
+        play(&bench, &all, Succession::before).await?;
+        if mode == "incremental" {
+            load(&bench, &all).await?;
+            bench.instance += &meta(&bench).await?;
+        }
+        let run = bench.begin().await?;
+        bench.settle(&run).await?;
+        run.drain().await?;
+        play(&bench, &all, Succession::history).await?;
+        let run = bench.begin().await?;
+        bench.settle(&run).await?;
+        run.drain().await?;
+        compare(&bench, &all).await.with_context(|| format!("{mode} {more}"))?;
+    }
+    Ok(())
+}
+
+fn digits(way: usize) -> String {
+    if way == 0 { "[0-9][0-9]?".to_owned() } else { format!("{way}[0-9][0-9]") }
+}
+
+async fn meta(bench: &Bench) -> Result<String> {
+    let end = bench.source_end().await?;
+    let (position, gtid) = (end.position, end.gtid.map(|it| it.to_string()).unwrap_or_default());
+    Ok(format!(", meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}", position.file, position.offset))
+}
+
+on_pairs!(a_restarted_task_knows_which_tables_there_were: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -> Result<()> {
+    let (plain, doubtful): (Vec<_>, Vec<_>) = Succession::all(0).into_iter().partition(Succession::is_plain);
+    let mut all = plain;
+    let n_plain = all.len();
+    all.extend(doubtful.into_iter().filter(|it| it.end == ENDS[2] && !it.new.schema.ends_with("more")).take(1));
+    all.extend(Succession::all(100).into_iter().filter(|it| it.beginning == BEGINNINGS[1]).take(1));
+    // These really share their targets, although the source does not have the second table any more.
+    let shared = Vec::from_iter(Succession::all(200).into_iter().take(3));
+    let n_own = all.len();
+    all.extend(shared);
+    set_routes(&mut bench, &all, "");
+    play(&bench, &all, Succession::before).await?;
+    load(&bench, &all).await?;
+    script(&bench, "CREATE TABLE s200x.b (v INT); CREATE TABLE s201x.b (v INT); CREATE TABLE s202x.b (v INT)").await?;
+    bench.instance += &meta(&bench).await?;
+    let own = &all[..n_own];
+    play(&bench, own, Succession::history).await?;
+    if bench.source.kind() != dm_tests::ServerKind::MariaDb {
+        bench.on_source(&["SET GLOBAL binlog_transaction_compression = ON"]).await?;
+    }
+    script(
+        &bench,
+        "TRUNCATE s200x.old; DROP TABLE s200x.b; TRUNCATE s201x.old; RENAME TABLE s201x.b TO s201x.c; \
+         TRUNCATE s202x.old; INSERT INTO s202x.b SELECT 0 FROM information_schema.collations; DROP TABLE IF EXISTS s202x.b",
+    )
+    .await?;
+
+    // TRUNCATE, ALTER and DROP of both doubtful tables need an operator.
+    let mut operators = Vec::new();
+    for it in &own[n_plain..] {
+        let drop = match it.end.split_once("; ") {
+            Some((drop, _)) => vec!["DROP TABLE old".to_owned(), drop.replace("{s}", &format!("s{}x", it.n))],
+            None => vec![it.end.to_owned()],
+        };
+        for statements in [vec!["TRUNCATE old".to_owned()], vec!["ALTER TABLE old ADD w INT".to_owned()], drop] {
+            let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
+            ensure!(
+                failure.report.code == 60038 && failure.report.message.contains(&it.new.to_string()),
+                "{failure:?}"
+            );
+            let (id, position) = (operators.len() as u64 + 1, failure.ddl_at.context("no position")?);
+            let in_schema = |sql: &String| sql.replace(" old", &format!(" s{}x.old", it.n));
+            let kind = OperatorKind::Replace(statements.iter().map(in_schema).collect());
+            operators.push(Operator { id, kind, position });
+        }
+    }
+    let run = bench.begin_with(operators).await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    compare(&bench, own).await?;
+    for Succession { n, .. } in &all[n_own..] {
+        let sum = bench.number_on_target(&format!("SELECT COALESCE(SUM(v), 0) FROM far.t{n}")).await?;
+        ensure!(sum == 1, "the merged table far.t{n} was emptied");
+    }
+    Ok(())
+}
+
+on_pairs!(a_task_from_the_past_finds_the_tables_in_the_binlog:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);

@@ -1,0 +1,81 @@
+//! Stores which tables the source had where replication begins, if routes can give several of them one target (ADR 30).
+//!
+//! It reads the binlog from there to its end. That happens once, and again when the rules of the task have changed. After
+//! a full copy it is not needed, because the copy has stored all tables.
+
+use std::sync::Arc;
+
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_fence::Existence;
+use dm_model::{KnownFault, TableName, error::Retry};
+use dm_mysql::{
+    Purpose,
+    fence::task_fact::{self, Fact},
+    schema,
+};
+use dm_sync_core::{engine::Config, name_case::Spelling, table_list};
+use tracing::{info, warn};
+
+use super::{
+    look_ahead::LogAhead,
+    start::{self, EngineStart},
+    structures,
+};
+use crate::unit::{end::EarlyEnd, ownership::Ownership};
+
+/// Keeps each transaction in the target small.
+const ROWS_AT_ONCE: usize = 1000;
+
+/// Adds the list to the stored structures, and tells the configuration which targets are merged by it.
+pub(super) async fn complete(
+    ownership: &Ownership,
+    begin: &mut EngineStart,
+    config: &mut Config,
+) -> Result<(), EarlyEnd> {
+    let is_needed = !ownership.config.routes.is_empty() && !KnownFault::TodaysTables.is_back();
+    config.merges.is_listed = is_needed && store(ownership, begin, config).await?;
+    if config.merges.is_listed {
+        let newest = table_list::newest(Spelling::new(config), &begin.structures);
+        let existing = newest.iter().filter(|(_, row)| row.existence == Existence::Exists);
+        config.merges.targets = table_list::merged_targets(config, existing.map(|(table, _)| table));
+    }
+    Ok(())
+}
+
+/// False if the binlog cannot be read. The next start tries again.
+async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) -> Result<bool, EarlyEnd> {
+    let (target, rules) = (&ownership.target, CopyRules::of(&ownership.config));
+    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+    if task_fact::listed_rules(&mut conn, target).await?.as_ref() == Some(&rules) {
+        let _closed = conn.disconnect().await;
+        return Ok(true);
+    }
+    let is_copied = begin.copied.timeline.oldest().is_some()
+        && task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
+    let in_target = if is_copied { Vec::new() } else { schema::tables(&mut conn, None).await? };
+    let _closed = conn.disconnect().await;
+    let mut list = Vec::new();
+    if !is_copied {
+        let log = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
+        let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await {
+            // Replication meets the same error, and tells its place.
+            Err(report) if report.retry == Retry::Never => {
+                warn!(error = %report, "cannot read the binlog ahead; the source's present tables count as those of the start");
+                return Ok(false);
+            }
+            events => events?,
+        };
+        let in_target: Vec<TableName> = in_target.into_iter().map(|entry| entry.name).collect();
+        list = events.into_list(config, &begin.replicated, &begin.structures, &in_target);
+        info!(n_tables = list.len(), location = %begin.resume.location, "found the tables that the source had");
+    }
+    let Some(row) = begin.rows.first_mut() else { return Ok(false) };
+    // The fact comes last. Until then, a successor completes the list.
+    let mut statements = structures::put(target, &list, &[]);
+    statements.push(task_fact::put(target, &Fact::ListedRules(Some(rules))));
+    for some in statements.chunks(ROWS_AT_ONCE) {
+        start::write_in_place(ownership, row, some).await?;
+    }
+    begin.structures.extend(list);
+    Ok(true)
+}

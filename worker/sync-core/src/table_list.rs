@@ -1,0 +1,129 @@
+//! Which tables the source had at the place where replication begins (ADR 30).
+//!
+//! A source only lists the tables that it has now. The first event about a name after the place tells whether the table
+//! was there before. A name that no event has is as it was. The result is stored once; after that each DDL keeps it true.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::{Piece, Statement, StatementKind, statement::Body};
+use dm_fence::{Existence, SequenceNumber};
+use dm_model::TableName;
+
+use crate::{
+    batch::StoredStructure, catalog::is_replicated, changed_tables::changed_tables, config::Config,
+    name_case::Spelling, views::Views,
+};
+
+#[cfg(test)]
+mod tests;
+
+/// What the first event about each name has shown.
+#[derive(Debug, Default)]
+pub struct FirstEvents {
+    tables: BTreeMap<TableName, Existence>,
+    /// For all other tables of schemas that were created or dropped.
+    schemas: BTreeMap<String, Existence>,
+}
+
+impl FirstEvents {
+    pub(crate) fn rows(&mut self, table: TableName) {
+        self.note(table, Existence::Exists);
+    }
+
+    /// `pieces` are those of the statement. They all say IF EXISTS or IF NOT EXISTS, so the statement decides.
+    pub(crate) fn ddl(&mut self, statement: &Statement, pieces: &[Piece], views: &Views) {
+        let is_guarded = match &statement.body {
+            Body::Database(it) => it.guarded || it.or_replace,
+            Body::CreateTable(it) => it.if_not_exists || it.or_replace,
+            Body::AlterTable(it) => it.if_exists,
+            Body::DropTable { if_exists } | Body::RenameTable { if_exists } => *if_exists,
+            Body::TruncateTable | Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::Head => false,
+        };
+        let unless_guarded = |shown| if is_guarded { Existence::MayExist } else { shown };
+        for piece in pieces {
+            let shown = match piece.kind() {
+                StatementKind::DropDatabase => Some(Existence::MayExist),
+                StatementKind::CreateDatabase if !is_guarded => Some(Existence::Gone),
+                _ => None,
+            };
+            if let Some((schema, shown)) = piece.database().zip(shown) {
+                self.schemas.entry(schema.to_owned()).or_insert(shown);
+            }
+            let (own, new_name) = (piece.target(), piece.renamed_to());
+            if own.as_ref().zip(new_name.as_ref()).is_some_and(|(from, to)| views.has_renamed(from, to)) {
+                continue;
+            }
+            for table in changed_tables(piece) {
+                let is_new = match own.as_ref() == Some(&table) {
+                    true => piece.kind() == StatementKind::CreateTable,
+                    false => new_name.as_ref() == Some(&table),
+                };
+                self.note(table, unless_guarded(if is_new { Existence::Gone } else { Existence::Exists }));
+            }
+        }
+    }
+
+    fn note(&mut self, table: TableName, shown: Existence) {
+        let shown = self.schemas.get(&table.schema).copied().unwrap_or(shown);
+        self.tables.entry(table).or_insert(shown);
+    }
+
+    /// The rows for the replicated tables that were there, or may have been, and of which nothing is stored.
+    ///
+    /// `now`: the source's tables before the end of the binlog was read. `in_target`: the target's tables.
+    pub fn into_list(
+        mut self,
+        config: &Config,
+        now: &[TableName],
+        stored: &[StoredStructure],
+        in_target: &[TableName],
+    ) -> Vec<StoredStructure> {
+        let (spelling, any_case) = (Spelling::new(config), Spelling::with_case(false));
+        now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
+        let stored: BTreeSet<TableName> = stored.iter().map(|it| spelling.of_table(&it.table)).collect();
+        let in_target: BTreeSet<TableName> = in_target.iter().map(|it| any_case.of_table(it)).collect();
+        let is_needed = |(table, existence): &(TableName, Existence)| match existence {
+            Existence::Exists => true,
+            // Without a target table it has no rows to lose.
+            Existence::MayExist => {
+                target(config, table).is_some_and(|target| in_target.contains(&any_case.of_table(&target)))
+            }
+            Existence::Gone | Existence::RowsLeft => false,
+        };
+        let row = |(table, existence)| StoredStructure::without_structure(table, SequenceNumber(0), existence);
+        let unknown = self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && !stored.contains(it));
+        unknown.filter(is_needed).map(row).collect()
+    }
+}
+
+/// The newest row of each table, by its name in the binlog.
+pub fn newest(spelling: Spelling, stored: &[StoredStructure]) -> BTreeMap<TableName, &StoredStructure> {
+    let mut in_order = Vec::from_iter(stored);
+    in_order.sort_by_key(|it| it.from_sequence_number);
+    in_order.into_iter().map(|it| (spelling.of_table(&it.table), it)).collect()
+}
+
+/// The targets of several of these source tables.
+pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
+    let mut seen = BTreeSet::new();
+    tables.into_iter().filter_map(|it| target(config, it)).filter(|target| !seen.insert(target.clone())).collect()
+}
+
+/// The tables whose first structure has to be looked up: those of `now` that are there when replication begins.
+pub fn without_structure(config: &Config, now: &[TableName], stored: &[StoredStructure]) -> Vec<TableName> {
+    let spelling = Spelling::new(config);
+    let newest = newest(spelling, stored);
+    let is_there = |table: &TableName| match newest.get(table) {
+        Some(row) if row.structure.is_some() || row.from_sequence_number != SequenceNumber(0) => false,
+        // A lock has to wait for every table that may be a shard.
+        Some(row) => row.existence == Existence::Exists || (config.merges.is_sharded && !row.existence.is_over()),
+        None => !config.merges.is_listed,
+    };
+    now.iter().map(|table| spelling.of_table(table)).filter(|it| is_replicated(config, it) && is_there(it)).collect()
+}
+
+/// A table without a route stops the run at its first change.
+fn target(config: &Config, table: &TableName) -> Option<TableName> {
+    let routed = config.router.route_table(table, config.source.as_str()).ok()?;
+    is_replicated(config, table).then_some(routed.table)
+}

@@ -1,0 +1,138 @@
+//! Plays every short history on every first set of tables, and compares the list with that set.
+
+use dm_ddl::ParseContext;
+
+use super::*;
+use crate::engine::testbed::{Shape, config};
+
+const NAMES: [&str; 2] = ["a", "b"];
+
+/// `None`: the schema does not exist.
+type Source = Option<BTreeSet<&'static str>>;
+
+#[derive(Debug, Clone, Copy)]
+enum Event {
+    Rows(&'static str),
+    Alter(&'static str),
+    Create(&'static str, &'static str),
+    Drop(&'static str, &'static str),
+    Replace(&'static str),
+    Rename(&'static str, &'static str),
+    Swap,
+    DropSchema,
+    CreateSchema(&'static str),
+}
+
+impl Event {
+    fn all() -> Vec<Self> {
+        let of_table = |(one, other)| {
+            [
+                Self::Rows(one),
+                Self::Alter(one),
+                Self::Create("", one),
+                Self::Create("IF NOT EXISTS", one),
+                Self::Drop("", one),
+                Self::Drop("IF EXISTS", one),
+                Self::Replace(one),
+                Self::Rename(one, other),
+            ]
+        };
+        let of_schema = [Self::Swap, Self::DropSchema, Self::CreateSchema(""), Self::CreateSchema("IF NOT EXISTS")];
+        [("a", "b"), ("b", "a")].into_iter().flat_map(of_table).chain(of_schema).collect()
+    }
+
+    fn is_ambiguous(self) -> bool {
+        match self {
+            Self::Create(guard, _) | Self::Drop(guard, _) => !guard.is_empty(),
+            Self::Replace(_) | Self::DropSchema => true,
+            Self::Rows(_) | Self::Alter(_) | Self::Rename(..) | Self::Swap | Self::CreateSchema(_) => false,
+        }
+    }
+
+    /// False if a server refuses it.
+    fn apply(self, source: &mut Source) -> bool {
+        match (self, source.as_mut()) {
+            (Self::CreateSchema(_), None) => source.replace(BTreeSet::new()).is_none(),
+            (_, None) => false,
+            (Self::CreateSchema(guard), Some(_)) => !guard.is_empty(),
+            (Self::DropSchema, Some(_)) => source.take().is_some(),
+            (Self::Rows(name) | Self::Alter(name), Some(tables)) => tables.contains(name),
+            (Self::Create(guard, name), Some(tables)) => tables.insert(name) || !guard.is_empty(),
+            (Self::Drop(guard, name), Some(tables)) => tables.remove(name) || !guard.is_empty(),
+            (Self::Replace(name), Some(tables)) => tables.insert(name) || tables.contains(name),
+            (Self::Rename(from, to), Some(tables)) => tables.remove(from) && tables.insert(to),
+            (Self::Swap, Some(tables)) => tables.len() == NAMES.len(),
+        }
+    }
+
+    fn log(self, events: &mut FirstEvents) {
+        let sql = match self {
+            Self::Rows(table) => return events.rows(name(table)),
+            Self::Alter(table) => format!("ALTER TABLE {table} ADD FOREIGN KEY (v) REFERENCES missing (v)"),
+            Self::Create(guard, table) => format!("CREATE TABLE {guard} {table} (v INT COMMENT 'if not exists')"),
+            Self::Drop(guard, table) => format!("DROP TABLE {guard} {table}"),
+            Self::Replace(table) => format!("CREATE OR REPLACE TABLE {table} (v INT)"),
+            Self::Rename(from, to) => format!("ALTER TABLE {from} RENAME TO {to}"),
+            Self::Swap => "RENAME TABLE a TO c, b TO a, c TO b".to_owned(),
+            Self::DropSchema => "DROP DATABASE s".to_owned(),
+            Self::CreateSchema(guard) => format!("CREATE DATABASE {guard} s"),
+        };
+        let context = ParseContext { flavor: dm_model::Flavor::MariaDb, ..ParseContext::default() };
+        let statement = dm_ddl::parse(&sql, &context).unwrap();
+        events.ddl(&statement, &dm_ddl::split(&statement, "s").unwrap(), &Views::default());
+    }
+}
+
+fn name(table: &str) -> TableName {
+    TableName::new("s", table)
+}
+
+fn list(config: &Config, history: &[Event], now: &Source, in_target: &[TableName]) -> BTreeMap<String, Existence> {
+    let mut events = FirstEvents::default();
+    history.iter().for_each(|event| event.log(&mut events));
+    let now = Vec::from_iter(now.iter().flatten().copied().map(name));
+    events.into_list(config, &now, &[], in_target).into_iter().map(|row| (row.table.table, row.existence)).collect()
+}
+
+#[test]
+fn the_list_has_the_tables_of_the_start() {
+    let (config, all) = (config(Shape::MariaDb), Event::all());
+    let firsts = [None, Some(&[][..]), Some(&["a"]), Some(&NAMES)].map(|it| it.map(|it| it.iter().copied().collect()));
+    for first in firsts {
+        let mut histories: Vec<(Vec<Event>, Source)> = vec![(Vec::new(), first.clone())];
+        while let Some((history, now)) = histories.pop() {
+            let found = list(&config, &history, &now, &["a", "b", "c", "missing"].map(name));
+            let was_there = |table: &str| first.as_ref().is_some_and(|tables| tables.contains(table));
+            for (table, existence) in &found {
+                let is_open = *existence == Existence::MayExist && history.iter().any(|it| it.is_ambiguous());
+                assert!(is_open || (*existence == Existence::Exists && was_there(table)), "{table}: {history:?}");
+            }
+            // No server tells the tables of a schema that it has dropped.
+            let has_all = !history.iter().any(|it| matches!(it, Event::DropSchema));
+            for table in NAMES.into_iter().filter(|it| was_there(it) && !found.contains_key(*it)) {
+                assert!(!has_all && !now.as_ref().is_some_and(|it| it.contains(table)), "{table}: {history:?}");
+            }
+            for event in all.iter().filter(|_| history.len() < 3) {
+                let mut next = now.clone();
+                if event.apply(&mut next) {
+                    histories.push(([&history[..], &[*event]].concat(), next));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_table_that_may_exist_counts_only_if_its_target_does() {
+    let (config, now) = (config(Shape::MariaDb), Some(NAMES.into()));
+    let history = [Event::Create("IF NOT EXISTS", "a"), Event::Drop("IF EXISTS", "b"), Event::Create("", "b")];
+    let found = list(&config, &history, &now, &[TableName::new("S", "B")]);
+    assert_eq!(found, [("b".to_owned(), Existence::MayExist)].into());
+}
+
+#[test]
+fn what_is_stored_is_not_listed() {
+    let stored = [StoredStructure::new(name("a"), SequenceNumber(7), None)];
+    let found = FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), &stored, &[]);
+    assert_eq!(found, [StoredStructure::without_structure(name("b"), SequenceNumber(0), Existence::Exists)]);
+}
