@@ -197,3 +197,43 @@ on_pairs!(a_task_from_the_past_finds_the_tables_in_the_binlog:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
+
+/// Routes the tables `app.x_*` to `app.x`, for each of these names.
+async fn merge(bench: &mut Bench, names: &[&str], more: &str) -> Result<()> {
+    let route =
+        |it| format!("{it}: {{schema-pattern: app, table-pattern: '{it}_*', target-schema: app, target-table: {it}}}");
+    bench.sections = format!("{more}\nroutes: {{{}}}", Vec::from_iter(names.iter().map(route)).join(", "));
+    bench.instance = format!("route-rules: [{}]", names.join(", "));
+    bench.on_target(&["CREATE DATABASE app"]).await?;
+    bench.on_source(&["CREATE DATABASE app"]).await
+}
+
+async fn replicate(bench: &Bench, operators: Vec<Operator>) -> Result<()> {
+    let run = bench.begin_with(operators).await?;
+    bench.settle(&run).await?;
+    run.drain().await
+}
+
+async fn has_rows(bench: &Bench, expected: &[(&str, u64)]) -> Result<()> {
+    let mut found = Vec::new();
+    for (table, _) in expected {
+        found.push((*table, bench.number_on_target(&format!("SELECT COUNT(*) FROM app.{table}")).await?));
+    }
+    ensure!(found == expected, "{found:?} instead of {expected:?}");
+    Ok(())
+}
+
+async fn shards_that_are_created_later_meet_at_the_lock(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "shard-mode: pessimistic").await?;
+    bench.instance += &meta(&bench).await?;
+    script(
+        &bench,
+        "USE app; CREATE TABLE t_1 (id INT PRIMARY KEY); CREATE TABLE t_2 (id INT PRIMARY KEY); \
+         ALTER TABLE t_1 ADD v INT; ALTER TABLE t_2 ADD v INT; INSERT INTO t_1 VALUES (1, 1); INSERT INTO t_2 VALUES (2, 2)",
+    )
+    .await?;
+    replicate(&bench, Vec::new()).await?;
+    has_rows(&bench, &[("t WHERE v = id", 2)]).await
+}
+
+on_pairs!(shards_that_are_created_later_meet_at_the_lock: mariadb_to_mariadb = (MariaDb, MariaDb, true));

@@ -328,6 +328,11 @@ impl Structures {
         self.without_structure.iter().map(|(table, existence)| (table, *existence))
     }
 
+    /// Whether the table is known to exist, with or without its structure.
+    pub(crate) fn exists(&self, table: &TableName) -> bool {
+        self.table(table).is_some() || self.without_structure.get(table) == Some(&Existence::Exists)
+    }
+
     /// The target may lack these columns.
     fn leave_out(&mut self, columns: &[&str], changed: &[TableName]) {
         for table in changed.iter().filter(|_| !columns.is_empty()) {

@@ -174,11 +174,14 @@ impl Reader {
 
     /// Tables of other streams that are behind, and have the same target as one of `tables` although it is not merged.
     /// The source may have dropped them by now, and their DROP TABLE must not take the rows of the new table along.
+    ///
+    /// A table that exists already is a shard beside them. It must not wait for them, because their lock may wait for it.
     fn former_tables_of_targets(&self, tables: &[TableName]) -> Vec<TableName> {
         let is_merged =
             |target: &TableName| self.config.merges.targets.contains(target) || self.catalog.is_merged(target);
+        let new = tables.iter().filter(|table| !self.structures.exists(table));
         let targets: Vec<TableName> =
-            tables.iter().filter_map(|table| self.target_name(table)).filter(|target| !is_merged(target)).collect();
+            new.filter_map(|table| self.target_name(table)).filter(|target| !is_merged(target)).collect();
         let behind = self.away.going_on().filter(|table| self.away.owner(table, self.intake.current()) == Owner::Other);
         behind.filter(|table| self.target_name(table).is_some_and(|it| targets.contains(&it))).cloned().collect()
     }
