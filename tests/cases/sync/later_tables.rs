@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_model::TableName;
 use dm_tests::contents;
-use dm_worker::assignment::{Operator, OperatorKind};
+use dm_worker::assignment::{Operator, OperatorKind, TableAction};
 
 use crate::{fixture::Bench, on_pairs};
 
@@ -237,3 +237,38 @@ async fn shards_that_are_created_later_meet_at_the_lock(mut bench: Bench) -> Res
 }
 
 on_pairs!(shards_that_are_created_later_meet_at_the_lock: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "").await?;
+    let (routes, only) = (bench.sections.clone(), ", do-tables: [{db-name: app, tbl-name: t_1}]");
+    let sections = |tables| format!("block-allow-list: {{b: {{do-dbs: [app]{tables}}}}}{routes}");
+    (bench.mode, bench.sections) = ("all", sections(only));
+    bench.instance += ", block-allow-list: b";
+    script(&bench, "CREATE TABLE app.t_1 SELECT 1 AS v; CREATE TABLE app.t_2 SELECT 2 AS v").await?;
+    replicate(&bench, Vec::new()).await?;
+    bench.sections = sections("");
+    let run = bench.begin().await?;
+    run.command(TableName::new("app", "t_2"), TableAction::Add).await?;
+    run.until("the copy is over", |view| view.away.iter().all(|it| it.reason.contains("has failed"))).await?;
+    run.drain().await?;
+    has_rows(&bench, &[("t", 2)]).await
+}
+
+on_pairs!(a_shard_is_added_to_the_allow_list: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+async fn a_table_is_copied_after_the_one_before_it_was_dropped(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "").await?;
+    bench.on_target(&["CREATE TABLE app.t (v INT)"]).await?;
+    script(&bench, "CREATE TABLE app.t_1 (v INT)").await?;
+    replicate(&bench, Vec::new()).await?;
+    script(&bench, "USE app; DROP TABLE t_1; CREATE TABLE t_2 (v INT); INSERT INTO t_2 VALUES (1)").await?;
+    replicate(&bench, Vec::new()).await?;
+    bench.on_target(&["INSERT INTO app.t VALUES (7)"]).await?;
+    let run = bench.begin().await?;
+    run.command(TableName::new("app", "t_2"), TableAction::Copy).await?;
+    run.until("the table is back", |view| view.away.is_empty()).await?;
+    run.drain().await?;
+    has_rows(&bench, &[("t", 1)]).await
+}
+
+on_pairs!(a_table_is_copied_after_the_one_before_it_was_dropped: mariadb_to_mariadb = (MariaDb, MariaDb, true));

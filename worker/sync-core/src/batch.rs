@@ -49,6 +49,11 @@ impl StoredStructure {
     pub fn without_structure(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
         Self { table, from_sequence_number, existence, structure: None, tool_table: None }
     }
+
+    /// It comes from the [list](crate::table_list), and does not show that anything of the table was replicated.
+    pub(crate) fn is_only_listed(&self) -> bool {
+        self.from_sequence_number == SequenceNumber(0) && self.structure.is_none()
+    }
 }
 
 /// Stored structures of a table that no successor needs: those of transactions before `before`. What the full copy stored is

@@ -31,7 +31,7 @@ pub use self::{
     refusal::{Reaction, RefusalKind, StreamFailure},
 };
 use crate::{
-    batch::Metadata,
+    batch::{Metadata, StoredStructure},
     catalog::is_replicated,
     engine::{Config, Input, Status},
     family::Families,
@@ -44,8 +44,8 @@ use crate::{
 pub struct Coordinator {
     config: Arc<Config>,
     rows: BTreeMap<TableName, TableStream>,
-    /// The newest stored structure of each table; `None` when it is gone.
-    structures: BTreeMap<TableName, (SequenceNumber, Option<Arc<Table>>)>,
+    /// The newest stored row of each table.
+    structures: BTreeMap<TableName, StoredStructure>,
     merged: BTreeMap<TableName, MergedTable>,
     /// Of merged targets, as the leader has last told them.
     versions: BTreeMap<TableName, u64>,
@@ -90,9 +90,10 @@ impl Coordinator {
     pub fn committed(&mut self, metadata: Metadata) {
         self.revision += 1;
         for entry in metadata.structures.into_iter().filter(|entry| !entry.table.table.is_empty()) {
-            let known = self.structures.entry(Spelling::new(&self.config).of_table(&entry.table)).or_default();
-            if entry.from_sequence_number >= known.0 {
-                *known = (entry.from_sequence_number, entry.structure);
+            let table = Spelling::new(&self.config).of_table(&entry.table);
+            if self.structures.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
+            {
+                self.structures.insert(table, entry);
             }
         }
         for row in metadata.suspended {
@@ -143,7 +144,7 @@ impl Coordinator {
     }
 
     fn existing(&self) -> impl Iterator<Item = (&TableName, &Table)> {
-        self.structures.iter().filter_map(|(table, (_, structure))| Some((table, structure.as_deref()?)))
+        self.structures.iter().filter_map(|(table, row)| Some((table, row.structure.as_deref()?)))
     }
 
     /// These tables and all that foreign keys keep in one stream with them.

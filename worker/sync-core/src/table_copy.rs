@@ -35,7 +35,7 @@ use crate::{
 #[derive(Debug)]
 pub struct CopyOrder {
     pub tables: Vec<DueTable>,
-    /// All tables that the source is known to have, or to have had.
+    /// The tables that the source is known to have, and the former ones whose rows may still be in the target.
     pub known: BTreeSet<TableName>,
     pub n_failures: u32,
     /// How often the target has refused rows.

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_ddl::table::Table;
-use dm_fence::{ReadPoint, TableProgress};
+use dm_fence::{Existence, ReadPoint, TableProgress};
 use dm_model::{
     Pauses, TableName, UnixMillis,
     error::{Report, Retry},
@@ -113,7 +113,7 @@ impl Coordinator {
     /// What the target has of a table that the allow list has taken in.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
         // It was in the task before, and its changes since then were left out.
-        if self.structures.contains_key(table)
+        if self.structures.get(table).is_some_and(|row| !row.is_only_listed())
             || self.rows.get(table).is_some_and(|row| row.reason.rows == TargetRows::Inserted)
         {
             TargetRows::Unknown
@@ -229,8 +229,11 @@ impl Coordinator {
 
     /// All tables of the family must be in the state `Copy`.
     pub fn copy_order(&self, family: &[TableName]) -> Result<CopyOrder, Report> {
-        let known =
-            self.structures.keys().chain(self.rows.keys()).filter(|it| !self.is_tool_table(it) && !is_schema(it));
+        let with_rows = self.structures.iter().filter(|(_, row)| row.existence != Existence::Gone);
+        let known = with_rows
+            .map(|(table, _)| table)
+            .chain(self.rows.keys())
+            .filter(|it| !self.is_tool_table(it) && !is_schema(it));
         let known = known.cloned().collect();
         let mut order = CopyOrder { tables: Vec::new(), known, n_failures: 0, n_refusals: 0 };
         for row in family.iter().filter_map(|table| self.rows.get(table)) {
@@ -248,7 +251,7 @@ impl Coordinator {
             order.n_refusals = order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
             order.tables.push(DueTable {
                 row: row.clone(),
-                stored: self.structures.get(&row.table).and_then(|(_, structure)| structure.clone()),
+                stored: self.structures.get(&row.table).and_then(|it| it.structure.clone()),
                 joined: if let Some(JoinState::Joined(it)) = attempts.map(|it| &it.membership) {
                     Some(it.clone())
                 } else {
