@@ -8,7 +8,7 @@ pub enum Existence {
     MayExist,
     /// Dropped or renamed, in the target, too.
     Gone,
-    /// Dropped in the source only.
+    /// Dropped or renamed in the source only.
     RowsLeft,
 }
 

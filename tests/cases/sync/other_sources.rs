@@ -1,11 +1,13 @@
 //! A task with two sources. A DDL of one source changes the target table, unless the other source writes to it, too.
 
 use anyhow::{Result, ensure};
+use dm_model::TableName;
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     pair::end_of_log,
     subtask::{Run, Subtask},
 };
+use dm_worker::assignment::TableAction;
 
 /// Both sources have the schema `app`. A route merges the tables `orders_*`; the others keep their names.
 fn subtask(source: &Server, id: &str, target: &Server) -> Subtask {
@@ -166,4 +168,43 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
     check(&[("COUNT(*) FROM ab.own WHERE v IS NULL", 0)]).await?;
     first.drain().await?;
     second.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rows_of_a_dropped_shard_stay() -> Result<()> {
+    let start = |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
+    let (one, two, target) = tokio::try_join!(start(1), start(2), start(3))?;
+    let mut lost = Vec::new();
+    for is_renamed in [true, false] {
+        target.execute(&["DROP DATABASE IF EXISTS app", "DROP DATABASE IF EXISTS dm_meta"]).await?;
+        for (server, id) in [(&one, 1), (&two, 2)] {
+            let fill = format!("CREATE TABLE app.orders_1 (id INT PRIMARY KEY) SELECT {id} AS id");
+            server.execute(&["DROP DATABASE IF EXISTS app", "CREATE DATABASE app", &fill]).await?;
+        }
+        let (first, second) = (subtask(&one, "one", &target).run(1)?, subtask(&two, "two", &target).run(1)?);
+        tokio::try_join!(settle(&one, &first), settle(&two, &second))?;
+        if is_renamed {
+            two.execute(&["RENAME TABLE app.orders_1 TO app.orders_old", "DROP TABLE app.orders_old"]).await?;
+        } else {
+            // The copy finds that the shard is gone.
+            let shard = TableName::new("app", "orders_1");
+            second.command(shard.clone(), TableAction::Suspend).await?;
+            two.execute(&["DROP TABLE app.orders_1"]).await?;
+            second.command(shard, TableAction::Copy).await?;
+        }
+        settle(&two, &second).await?;
+        // Later transactions delete the structures that nobody needs.
+        for sql in ["CREATE TABLE app.t (v INT)", "INSERT INTO app.t VALUES (1)", "INSERT INTO app.t VALUES (2)"] {
+            two.execute(&[sql]).await?;
+            settle(&two, &second).await?;
+        }
+        one.execute(&["TRUNCATE app.orders_1"]).await?;
+        settle(&one, &first).await?;
+        tokio::try_join!(first.drain(), second.drain())?;
+        if target.number("SELECT COUNT(*) FROM app.orders WHERE id = 2").await? == 0 {
+            lost.push(if is_renamed { "renamed" } else { "copied" });
+        }
+    }
+    ensure!(lost.is_empty(), "the row of the shard is lost: {lost:?}");
+    Ok(())
 }

@@ -148,7 +148,10 @@ impl CopyJob {
 
     fn put_structure(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
         let (table, structure) = (plan.due.row.table.clone(), plan.structure().map(Arc::new));
-        let stored = StoredStructure::new(table, point.number, structure);
+        let mut stored = StoredStructure::new(table, point.number, structure);
+        if plan.method == Method::Leave {
+            stored.existence = dm_fence::Existence::RowsLeft;
+        }
         structures::put(&self.ownership.target, &[stored], &[])
     }
 

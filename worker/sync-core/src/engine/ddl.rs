@@ -191,8 +191,7 @@ impl Reader {
             }
             for entry in &mut changed {
                 self.catalog.source_changed(&entry.table);
-                let is_drop = entry.existence == Existence::Gone && piece.renamed_to().is_none();
-                if is_drop && !self.is_dropped(&entry.table, &decision.parts) {
+                if entry.existence == Existence::Gone && !self.is_dropped(&entry.table, &decision.parts) {
                     entry.existence = Existence::RowsLeft;
                 }
             }
