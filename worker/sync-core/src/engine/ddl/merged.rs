@@ -172,7 +172,10 @@ impl Judge<'_> {
     pub(super) fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
         let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let merges = &self.config.merges;
+        // The catalog lacks the tables that only may exist.
+        let goes_there = |table| self.target_of(table).ok().flatten().is_some_and(|it| it.schema == target);
         Ok(self.sharing.with_others(&merges.others, &TargetObject::Schema(target.clone()))
+            || self.structures.without_structure().any(|(table, _)| table.schema != schema && goes_there(table))
             || merges.targets.iter().any(|table| table.schema == target)
             || self.catalog.is_schema_shared(schema, &target))
     }

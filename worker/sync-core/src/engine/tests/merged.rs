@@ -239,3 +239,12 @@ fn a_table_that_may_exist_stops_a_task_without_a_lock() {
     let script = read((config, start), &["DROP TABLE one"]);
     assert!(executed(&script).is_empty() && script.log.contains("left out: DROP of `s`.`one`"), "{}", script.log);
 }
+
+#[test]
+fn a_schema_stays_if_a_table_that_may_exist_goes_there() {
+    let (mut config, mut start) = restarted(&[route("a", "t", ("s", "t"))], &["s.u"], &["a.t"]);
+    config.merges.is_listed = true;
+    let table = TableName::new("a", "t");
+    start.structures.push(StoredStructure::without_structure(table, SequenceNumber(0), Existence::MayExist));
+    assert_eq!(executed(&read((config, start), &["DROP DATABASE s"])), ["DROP TABLE IF EXISTS s.u"]);
+}
