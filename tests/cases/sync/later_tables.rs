@@ -272,3 +272,35 @@ async fn a_table_is_copied_after_the_one_before_it_was_dropped(mut bench: Bench)
 }
 
 on_pairs!(a_table_is_copied_after_the_one_before_it_was_dropped: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+async fn a_cascade_spares_a_shard_that_is_created_later(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "").await?;
+    bench.instance += &meta(&bench).await?;
+    script(
+        &bench,
+        "USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1); \
+         CREATE TABLE t_1 (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE); \
+         CREATE TABLE t_2 (id INT PRIMARY KEY, p INT); INSERT INTO t_2 VALUES (2, 1); DELETE FROM p",
+    )
+    .await?;
+    replicate(&bench, Vec::new()).await?;
+    has_rows(&bench, &[("t", 1)]).await
+}
+
+on_pairs!(a_cascade_spares_a_shard_that_is_created_later: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+/// Its foreign keys are looked up at the first DELETE.
+async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "").await?;
+    bench.instance += &meta(&bench).await?;
+    let child = "(id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)";
+    let history = format!(
+        "USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2); CREATE TABLE t_1 {child}; \
+         INSERT INTO t_1 VALUES (1, 1), (2, 2); DELETE FROM p WHERE id = 1; DROP TABLE t_1; CREATE TABLE t_2 {child}"
+    );
+    script(&bench, &history).await?;
+    replicate(&bench, Vec::new()).await?;
+    has_rows(&bench, &[("t", 0)]).await
+}
+
+on_pairs!(a_later_child_shares_nothing: mariadb_to_mariadb = (MariaDb, MariaDb, true));

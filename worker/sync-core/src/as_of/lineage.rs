@@ -30,7 +30,9 @@ pub(crate) struct Lineage {
     /// It is dropped under its first name. The old table of an online schema change is not: its rows live on.
     pub(crate) is_dropped: bool,
     /// No table had the name at the place.
-    pub(super) is_created_later: bool,
+    pub(crate) is_created_later: bool,
+    /// The first statement about it is a CREATE TABLE IF NOT EXISTS.
+    pub(crate) may_be_created_later: bool,
 }
 
 /// What happens to a column on the way.
@@ -45,8 +47,15 @@ pub(super) enum ColumnFate {
 impl Lineage {
     pub(crate) fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
         let (first_name, last_name) = (table.clone(), table.clone());
-        let mut lineage =
-            Self { first_name, last_name, pieces: Vec::new(), last: None, is_dropped: false, is_created_later: false };
+        let mut lineage = Self {
+            first_name,
+            last_name,
+            pieces: Vec::new(),
+            last: None,
+            is_dropped: false,
+            is_created_later: false,
+            may_be_created_later: false,
+        };
         for statement in later {
             if statement.pieces.is_none() && has_word(&statement.sql, &lineage.last_name.table) {
                 return lineage;
@@ -62,6 +71,8 @@ impl Lineage {
                 if (is_own && creates) || (!is_own && piece.renamed_to().as_ref() == Some(name)) {
                     return Self { is_created_later: true, ..lineage };
                 }
+                lineage.may_be_created_later |=
+                    is_own && piece.kind() == StatementKind::CreateTable && lineage.pieces.is_empty();
                 if is_own && !matches!(piece.kind(), StatementKind::CreateTable | StatementKind::TruncateTable) {
                     lineage.last_name = piece.renamed_to().unwrap_or(lineage.last_name);
                     lineage.pieces.push(piece.clone());

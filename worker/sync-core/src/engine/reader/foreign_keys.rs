@@ -174,6 +174,16 @@ impl Reader {
     fn look_up(&mut self, table: &TableName) -> Result<Need<()>, RunError> {
         let Some(routed) = self.replicated(table)? else { return Ok(Need::Here(())) };
         let Knowledge::Answered(answer) = self.structures.knowledge(table) else { return Ok(self.ask_source(table)) };
+        let may_exist = || {
+            !self.config.merges.is_listed
+                || self.structures.without_structure().any(|(name, _)| name == table)
+                || !self.away.applies(table, self.intake.current())
+        };
+        // Its keys would make it a shard of its target before it exists.
+        if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist()) {
+            self.keep_looked_up(table, Arc::default());
+            return Ok(Need::Here(()));
+        }
         let certain = answer.now.as_ref().filter(|_| matches!(answer.since, Since::Unchanged));
         let mut target = None;
         if certain.is_none() || answer.foreign_keys.needs_target() {
@@ -193,12 +203,16 @@ impl Reader {
         if certain.is_some() {
             self.structures.learn(table, structure, self.intake.current());
         } else {
-            // The answer is about this position, and must not be used for later rows.
-            self.structures.forget(table);
-            self.catalog.source_gone(table);
-            self.foreign_keys.looked_up.insert(table.clone(), structure);
+            self.keep_looked_up(table, structure);
         }
         Ok(Need::Here(()))
+    }
+
+    /// The answer is about this position, and must not be used for later rows.
+    fn keep_looked_up(&mut self, table: &TableName, structure: Arc<Table>) {
+        self.structures.forget(table);
+        self.catalog.source_gone(table);
+        self.foreign_keys.looked_up.insert(table.clone(), structure);
     }
 
     fn replicated(&mut self, table: &TableName) -> Result<Option<Arc<Routed>>, RunError> {
@@ -263,9 +277,20 @@ impl Reader {
         if let Some(blocked) = waits_for {
             return Need::Wait(blocked);
         }
+        let mut shards: BTreeMap<TableName, Vec<&TableName>> =
+            links.iter().map(|link| (link.target.clone(), Vec::new())).collect();
+        let unknown = self.structures.without_structure().map(|(name, _)| name);
+        for table in self.structures.tables().map(|(name, _)| name).chain(unknown).take_while(|_| !links.is_empty()) {
+            if let Some(all) =
+                self.catalog.target_of(&self.config, table).ok().flatten().and_then(|target| shards.get_mut(&target))
+            {
+                all.push(table);
+            }
+        }
         links.retain(|link| {
             let others = OtherWriters {
-                in_this_source: merges.targets.contains(&link.target),
+                in_this_source: merges.targets.contains(&link.target)
+                    || shards[&link.target].iter().any(|table| **table != link.child),
                 in_other_sources: self
                     .sharing
                     .with_others(&merges.others, &TargetObject::Table(link.target.clone()))
