@@ -304,3 +304,41 @@ async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
 }
 
 on_pairs!(a_later_child_shares_nothing: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+/// The second shard of each target exists, but the task loses its structure.
+async fn a_shard_without_a_structure_keeps_its_rows(mut bench: Bench) -> Result<()> {
+    let names = ["online", "staged", "old"];
+    merge(&mut bench, &names, "online-ddl: true\nblock-allow-list: {b: {do-dbs: [app]}}").await?;
+    (bench.mode, bench.instance) = ("all", format!("{}, block-allow-list: b", bench.instance));
+    for (name, n) in names.iter().flat_map(|name| [(name, 1), (name, 2)]) {
+        bench.on_source(&[&format!("CREATE TABLE app.{name}_{n} (id INT PRIMARY KEY) SELECT {n} AS id")]).await?;
+    }
+    script(&bench, "CREATE DATABASE stage; CREATE TABLE stage.new SELECT 2 AS id").await?;
+    replicate(&bench, Vec::new()).await?;
+    script(
+        &bench,
+        "USE app; CREATE TABLE _online_2_gho (id INT PRIMARY KEY, v INT); RENAME TABLE online_2 TO _online_2_del, _online_2_gho TO online_2; \
+         RENAME TABLE staged_2 TO stage.old, stage.new TO staged_2; ALTER TABLE old_2 COMMENT 'x'",
+    )
+    .await?;
+    let mut operators = Vec::new();
+    for id in 1..=3 {
+        let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
+        operators.push(Operator { id, kind: OperatorKind::Skip, position: failure.ddl_at.context("no position")? });
+    }
+    replicate(&bench, operators).await?;
+    script(&bench, "TRUNCATE app.online_1; TRUNCATE app.staged_1").await?;
+    replicate(&bench, Vec::new()).await?;
+    // An earlier version stored the same for a structure that is not known as for a table that is gone.
+    let as_before = [
+        "UPDATE dm_meta.dm_table_structure SET create_sql = '' WHERE src_table = 'old_2' AND from_sequence_number > 0",
+        "ALTER TABLE dm_meta.dm_table_structure DROP existence",
+        "ALTER TABLE dm_meta.dm_task_fact DROP listed_rules",
+    ];
+    bench.on_target(&as_before).await?;
+    script(&bench, "TRUNCATE app.old_1").await?;
+    replicate(&bench, Vec::new()).await?;
+    has_rows(&bench, &names.map(|name| (name, 2))).await
+}
+
+on_pairs!(a_shard_without_a_structure_keeps_its_rows: mariadb_to_mariadb = (MariaDb, MariaDb, true));

@@ -47,6 +47,8 @@ pub(crate) struct Rewritten {
     pub(crate) undos: Vec<Undo>,
     /// An operator has to say what the target executes. The pieces are then only good for following structures.
     pub(crate) problem: Option<(TableName, Problem)>,
+    /// The real tables that the pieces drop only to make their structures unknown.
+    pub(crate) living_on: Vec<TableName>,
     /// The result is not valid: the statement must be rewritten again with the structures of this table.
     pub(crate) needs: Option<TableName>,
 }
@@ -177,6 +179,7 @@ impl Rewriter<'_> {
             Err(problem) => {
                 // This is never executed. It makes the structure unknown, so that the source is asked for it.
                 self.emit(&format!("DROP TABLE {real}"))?;
+                self.result.living_on.push(real.clone());
                 Some(problem)
             }
         };

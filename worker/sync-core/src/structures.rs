@@ -274,9 +274,10 @@ impl Structures {
 
     /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns the changed
     /// structures. `seen`: other tables that are known to exist.
-    pub fn follow(
+    pub(crate) fn follow(
         &mut self,
         piece: &Piece,
+        freed: &FreedNames,
         seen: &[TableName],
         transaction: SequenceNumber,
         runs: Runs,
@@ -298,7 +299,6 @@ impl Structures {
         if runs == Runs::Elsewise {
             self.leave_out(&piece.added_columns(), &changed);
         }
-        let freed = FreedNames::by(piece);
         let named = self.without_structure.keys().chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
         // The source renames views with the same statement, so the old name has to be a table's.

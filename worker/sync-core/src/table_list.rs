@@ -11,11 +11,33 @@ use dm_model::TableName;
 
 use crate::{
     batch::StoredStructure, catalog::is_replicated, changed_tables::changed_tables, config::Config,
-    name_case::Spelling, views::Views,
+    name_case::Spelling, table_stream::TableStream, views::Views,
 };
 
 #[cfg(test)]
 mod tests;
+
+/// What the target has about the source's tables.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Stored<'a> {
+    pub structures: &'a [StoredStructure],
+    pub away: &'a [TableStream],
+    /// Of the main stream.
+    pub low_watermark: SequenceNumber,
+}
+
+impl Stored<'_> {
+    /// The tables that are stored as gone at the watermark. That may be wrong: earlier versions stored the same for a
+    /// structure that was not known, and nobody follows a table while the rules leave it out.
+    pub fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
+        let mut rows = newest(spelling, self.structures);
+        rows.retain(|table, row| {
+            let is_away = || self.away.iter().any(|it| it.table == *table);
+            row.existence.is_over() && row.from_sequence_number <= self.low_watermark && !is_away()
+        });
+        rows.into_keys().collect()
+    }
+}
 
 /// What the first event about each name has shown.
 #[derive(Debug, Default)]
@@ -68,19 +90,19 @@ impl FirstEvents {
         self.tables.entry(table).or_insert(shown);
     }
 
-    /// The rows for the replicated tables that were there, or may have been, and of which nothing is stored.
+    /// The rows for the replicated tables that were there, or may have been, and of which nothing or the opposite is stored.
     ///
     /// `now`: the source's tables before the end of the binlog was read. `in_target`: the target's tables.
     pub fn into_list(
         mut self,
         config: &Config,
         now: &[TableName],
-        stored: &[StoredStructure],
+        stored: Stored<'_>,
         in_target: &[TableName],
     ) -> Vec<StoredStructure> {
         let (spelling, any_case) = (Spelling::new(config), Spelling::with_case(false));
         now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
-        let stored: BTreeSet<TableName> = stored.iter().map(|it| spelling.of_table(&it.table)).collect();
+        let (known, gone) = (newest(spelling, stored.structures), stored.seem_gone(spelling));
         let in_target: BTreeSet<TableName> = in_target.iter().map(|it| any_case.of_table(it)).collect();
         let is_needed = |(table, existence): &(TableName, Existence)| match existence {
             Existence::Exists => true,
@@ -90,8 +112,12 @@ impl FirstEvents {
             }
             Existence::Gone | Existence::RowsLeft => false,
         };
-        let row = |(table, existence)| StoredStructure::without_structure(table, SequenceNumber(0), existence);
-        let unknown = self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && !stored.contains(it));
+        let row = |(table, existence)| {
+            let from = if gone.contains(&table) { stored.low_watermark } else { SequenceNumber(0) };
+            StoredStructure::without_structure(table, from, existence)
+        };
+        let is_open = |table: &TableName| !known.contains_key(table) || gone.contains(table);
+        let unknown = self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && is_open(it));
         unknown.filter(is_needed).map(row).collect()
     }
 }

@@ -50,7 +50,11 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
         let _closed = conn.disconnect().await;
         return Ok(true);
     }
+    let (spelling, low_watermark) = (Spelling::new(config), begin.resume.low_watermark);
+    let stored = table_list::Stored { structures: &begin.structures, away: &begin.away, low_watermark };
+    let gone = stored.seem_gone(spelling);
     let is_copied = begin.copied.timeline.oldest().is_some()
+        && !begin.replicated.iter().any(|table| gone.contains(&spelling.of_table(table)))
         && task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
     let in_target = if is_copied { Vec::new() } else { schema::tables(&mut conn, None).await? };
     let _closed = conn.disconnect().await;
@@ -66,7 +70,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
             events => events?,
         };
         let in_target: Vec<TableName> = in_target.into_iter().map(|entry| entry.name).collect();
-        list = events.into_list(config, &begin.replicated, &begin.structures, &in_target);
+        list = events.into_list(config, &begin.replicated, stored, &in_target);
         info!(n_tables = list.len(), location = %begin.resume.location, "found the tables that the source had");
     }
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };

@@ -36,6 +36,7 @@ use super::{
 };
 use crate::{
     batch::{Metadata, StoredStructure},
+    catalog::is_replicated,
     changed_tables::FreedNames,
     graph::Access,
     structures::Runs,
@@ -98,7 +99,7 @@ impl Reader {
         self.sharing.forget();
         let scope = self.scope_before(&decision, event);
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
-        let mut structures = self.follow(&decision, transaction, runs);
+        let mut structures = self.follow(&decision, online.living_on(), transaction, runs);
         structures.extend(self.follow_online_change(&online));
         structures.retain(|entry| self.away.applies(&entry.table, transaction));
         if !structures.is_empty() && self.numbering.was_committed_elsewhere(transaction) {
@@ -173,14 +174,29 @@ impl Reader {
 
     /// Applies every piece about a replicated table to the source's structures, whether it is executed or not. Returns
     /// what has to be stored: if a table has several new structures, only the last one, because one row is stored per
-    /// table and transaction.
-    fn follow(&mut self, decision: &Decision, transaction: SequenceNumber, runs: Runs) -> Vec<StoredStructure> {
+    /// table and transaction. `living_on`: tables that exist afterwards, although a piece drops them.
+    fn follow(
+        &mut self,
+        decision: &Decision,
+        living_on: &[TableName],
+        transaction: SequenceNumber,
+        runs: Runs,
+    ) -> Vec<StoredStructure> {
         let mut newest: BTreeMap<TableName, StoredStructure> = BTreeMap::new();
         for piece in &decision.followed {
             self.note_foreign_keys(piece);
-            let freed = FreedNames::by(piece);
-            let gone = self.catalog.take_sources(&freed);
-            let mut changed = self.structures.follow(piece, &gone, transaction, runs);
+            let lives_on = piece.target().is_some_and(|it| living_on.contains(&it)) && piece.renamed_to().is_none();
+            let freed = if lives_on { FreedNames::None } else { FreedNames::by(piece) };
+            let mut gone = self.catalog.take_sources(&freed);
+            // Nothing is known about a table that is not replicated, until it gets a name that is.
+            if let Some((from, to)) = piece.target().zip(piece.renamed_to())
+                && !is_replicated(&self.config, &from)
+                && is_replicated(&self.config, &to)
+                && !self.views.has_renamed(&from, &to)
+            {
+                gone.push(from);
+            }
+            let mut changed = self.structures.follow(piece, &freed, &gone, transaction, runs);
             for (role, table) in piece.tables() {
                 self.catalog.source_changed(&table);
                 // A foreign key may name a table that is created later.

@@ -91,7 +91,11 @@ fn list(config: &Config, history: &[Event], now: &Source, in_target: &[TableName
     let mut events = FirstEvents::default();
     history.iter().for_each(|event| event.log(&mut events));
     let now = Vec::from_iter(now.iter().flatten().copied().map(name));
-    events.into_list(config, &now, &[], in_target).into_iter().map(|row| (row.table.table, row.existence)).collect()
+    events
+        .into_list(config, &now, Stored::default(), in_target)
+        .into_iter()
+        .map(|row| (row.table.table, row.existence))
+        .collect()
 }
 
 #[test]
@@ -132,7 +136,8 @@ fn a_table_that_may_exist_counts_only_if_its_target_does() {
 
 #[test]
 fn what_is_stored_is_not_listed() {
-    let stored = [StoredStructure::new(name("a"), SequenceNumber(7), None)];
-    let found = FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), &stored, &[]);
+    let structures = [StoredStructure::new(name("a"), SequenceNumber(7), None)];
+    let stored = Stored { structures: &structures, ..Stored::default() };
+    let found = FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), stored, &[]);
     assert_eq!(found, [StoredStructure::without_structure(name("b"), SequenceNumber(0), Existence::Exists)]);
 }

@@ -59,7 +59,7 @@ impl Reader {
         }
         if is_altered {
             let decision = self.decide(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
-            structures.extend(self.follow(&decision, number, Runs::AsInSource));
+            structures.extend(self.follow(&decision, &[], number, Runs::AsInSource));
             structures.retain(|entry| self.away.applies(&entry.table, number));
         }
         self.end_without_statement(Metadata { structures, suspended: Vec::new() }, src_ts);

@@ -30,6 +30,11 @@ impl OnlineChange {
     pub(in crate::engine) fn pieces(&self) -> Option<&[Piece]> {
         (self.rewritten.pieces != self.own).then_some(&self.rewritten.pieces)
     }
+
+    /// See [`Rewritten::living_on`].
+    pub(in crate::engine) fn living_on(&self) -> &[TableName] {
+        &self.rewritten.living_on
+    }
 }
 
 impl Reader {
