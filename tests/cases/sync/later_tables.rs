@@ -342,3 +342,22 @@ async fn a_shard_without_a_structure_keeps_its_rows(mut bench: Bench) -> Result<
 }
 
 on_pairs!(a_shard_without_a_structure_keeps_its_rows: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "").await?;
+    let tables = "USE app; CREATE TABLE p (id INT PRIMARY KEY); \
+                  CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)";
+    script(&bench, tables).await?;
+    bench.on_target(&Vec::from_iter(tables.split("; "))).await?;
+    replicate(&bench, Vec::new()).await?;
+    script(&bench, "RENAME TABLE app.c TO app.d; INSERT INTO app.p VALUES (1)").await?;
+    replicate(&bench, Vec::new()).await?;
+    let run = bench.begin().await?;
+    run.command(TableName::new("app", "p"), TableAction::Suspend).await?;
+    run.until("the parent is away", |view| !view.away.is_empty()).await?;
+    let away = Vec::from_iter(run.view().sync().iter().flat_map(|view| &view.away).map(|it| it.table.table.clone()));
+    ensure!(away == ["d", "p"], "{away:?}");
+    run.drain().await
+}
+
+on_pairs!(a_renamed_child_stays_with_its_parent: mariadb_to_mariadb = (MariaDb, MariaDb, true));

@@ -136,11 +136,11 @@ pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a 
 }
 
 /// The tables whose first structure has to be looked up: those of `now` that are there when replication begins.
-pub fn without_structure(config: &Config, now: &[TableName], stored: &[StoredStructure]) -> Vec<TableName> {
+pub fn without_structure(config: &Config, now: &[TableName], stored: Stored<'_>) -> Vec<TableName> {
     let spelling = Spelling::new(config);
-    let newest = newest(spelling, stored);
+    let newest = newest(spelling, stored.structures);
     let is_there = |table: &TableName| match newest.get(table) {
-        Some(row) if row.structure.is_some() || row.from_sequence_number != SequenceNumber(0) => false,
+        Some(row) if row.structure.is_some() || row.from_sequence_number > stored.low_watermark => false,
         // A lock has to wait for every table that may be a shard.
         Some(row) => row.existence == Existence::Exists || (config.merges.is_sharded && !row.existence.is_over()),
         None => !config.merges.is_listed,

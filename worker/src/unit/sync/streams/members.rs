@@ -47,7 +47,9 @@ pub(super) async fn learn(
         begin.away.iter().map(|row| &row.table).chain(added).map(|table| spelling.of_table(table)).collect();
     let mut source = StructureReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
-    for table in table_list::without_structure(config, replicated, begin.structures) {
+    let stored =
+        table_list::Stored { structures: begin.structures, away: begin.away, low_watermark: resume.low_watermark };
+    for table in table_list::without_structure(config, replicated, stored) {
         if !known.contains(&table) {
             unknown.push((source.read(&table).await?, table));
         }
