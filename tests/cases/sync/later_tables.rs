@@ -361,3 +361,32 @@ async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
 }
 
 on_pairs!(a_renamed_child_stays_with_its_parent: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+/// A dump of a replica has the GTIDs of the source, and a position of its own.
+async fn gtids_are_enough_to_find_the_tables(mut bench: Bench) -> Result<()> {
+    merge(&mut bench, &["t"], "").await?;
+    let routes = bench.instance.clone();
+    let history =
+        "USE app; CREATE TABLE t_1 (v INT); INSERT INTO t_1 VALUES (1); DROP TABLE t_1; CREATE TABLE t_2 (v INT)";
+    for (position, is_behind) in [("", false), ("", true), ("binlog-name: other.000900, binlog-pos: 4, ", true)] {
+        bench.on_target(&["DROP DATABASE IF EXISTS dm_meta", "DROP TABLE IF EXISTS app.t"]).await?;
+        script(&bench, "DROP TABLE IF EXISTS app.t_2").await?;
+        let gtid = bench.source_end().await?.gtid.context("no GTIDs")?;
+        bench.instance = format!("{routes}, meta: {{{position}binlog-gtid: '{gtid}'}}");
+        let run = if is_behind { None } else { Some(bench.begin().await?) };
+        script(&bench, history).await?;
+        let run = if let Some(run) = run { run } else { bench.begin().await? };
+        let sql =
+            "SELECT COUNT(*) FROM dm_meta.dm_table_structure WHERE src_table = 't_2' AND from_sequence_number = 0";
+        ensure!(bench.number_on_target(sql).await? == 0, "t_2 counts from the start on: {}", bench.instance);
+        bench.settle(&run).await?;
+        run.drain().await?;
+        has_rows(&bench, &[("t", 0)]).await?;
+    }
+    Ok(())
+}
+
+on_pairs!(gtids_are_enough_to_find_the_tables:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mysql = (MySql, MySql, true),
+);

@@ -81,9 +81,10 @@ impl LogAhead {
         if !is_here && from.gtid.is_none() {
             return Err(log_error::failed("the source is another server than before", String::new(), Retry::Never));
         }
-        // On another server the stream itself tells where it begins.
-        let position = if is_here { from.position.clone() } else { BinlogPosition::default() };
-        let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, self.end(server).await?);
+        // On another server the stream itself tells where it begins. With GTIDs, `meta` may have any server's position.
+        let end = self.end(server).await?;
+        let position = if is_here && from.position <= end { from.position.clone() } else { BinlogPosition::default() };
+        let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
         if !ahead.is_over() {
             info!(location = %from, "looking in the source's log ahead for the tables that it had");
             self.scan(from.clone(), |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
