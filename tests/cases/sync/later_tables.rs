@@ -166,19 +166,14 @@ async fn a_task_from_the_past_finds_the_tables_in_the_binlog(mut bench: Bench) -
     // TRUNCATE, ALTER and DROP of both doubtful tables need an operator.
     let mut operators = Vec::new();
     for it in &own[n_plain..] {
-        let drop = match it.end.split_once("; ") {
-            Some((drop, _)) => vec!["DROP TABLE old".to_owned(), drop.replace("{s}", &format!("s{}x", it.n))],
-            None => vec![it.end.to_owned()],
-        };
-        for statements in [vec!["TRUNCATE old".to_owned()], vec!["ALTER TABLE old ADD w INT".to_owned()], drop] {
+        for sql in ["TRUNCATE old", "ALTER TABLE old ADD w INT", "DROP TABLE old"] {
             let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
             ensure!(
                 failure.report.code == 60038 && failure.report.message.contains(&it.new.to_string()),
                 "{failure:?}"
             );
             let (id, position) = (operators.len() as u64 + 1, failure.ddl_at.context("no position")?);
-            let in_schema = |sql: &String| sql.replace(" old", &format!(" s{}x.old", it.n));
-            let kind = OperatorKind::Replace(statements.iter().map(in_schema).collect());
+            let kind = OperatorKind::Replace(vec![sql.replace(" old", &format!(" s{}x.old", it.n))]);
             operators.push(Operator { id, kind, position });
         }
     }

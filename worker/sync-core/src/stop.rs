@@ -115,7 +115,7 @@ pub enum Error {
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error(
-        "table {table} shares its target {target} if {other} exists at this position; the binlog does not tell that, because the next statement about {other} also works without it"
+        "cannot tell whether table {table} shares its target {target} with {other}: the binlog does not show whether {other} exists at this position"
     )]
     MaybeMerged { table: TableName, target: TableName, other: TableName },
     #[error("the shard-DDL lock cannot take this statement on the shard {table}: {why}")]
@@ -317,7 +317,7 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "if the target table has no rows of the other table, `binlog replace` the statement with itself; replace a DROP DATABASE with a DROP TABLE for each of its tables, too. Otherwise `binlog skip` it, after you have changed the target by hand if it is an ALTER",
+                "look at the target table. If it has rows of no other table, use `binlog replace` with the same statement. If it has, use `binlog skip`; for an ALTER, change the target by hand first. For a DROP DATABASE or a DROP of several tables, use `binlog replace` with one DROP TABLE for each table that has its target to itself",
             ),
             Self::Merged { .. } => Code::new(
                 60021,

@@ -232,7 +232,7 @@ fn a_table_that_may_exist_stops_a_task_without_a_lock() {
         let mut binlog = Binlog::new(Shape::MariaDb);
         binlog.statement("s", sql);
         let stop = Script::new(config, start, CREATE).run(&binlog).unwrap_err();
-        assert!(stop.report.code == 60038 && stop.report.message.contains("if `s`.`two` exists"), "{stop}");
+        assert!(stop.report.code == 60038 && stop.report.message.contains("whether `s`.`two` exists"), "{stop}");
     }
     let (mut config, start) = listed(&[("one", Existence::Exists), ("two", Existence::MayExist)]);
     config.merges.is_sharded = true;
