@@ -43,6 +43,8 @@ mod other_sources;
 mod refused;
 #[path = "sync/resume.rs"]
 mod resume;
+#[path = "sync/routed_histories.rs"]
+mod routed_histories;
 #[path = "sync/rules.rs"]
 mod rules;
 #[path = "sync/shard_group.rs"]

@@ -128,7 +128,7 @@ fn digits(way: usize) -> String {
     if way == 0 { "[0-9][0-9]?".to_owned() } else { format!("{way}[0-9][0-9]") }
 }
 
-async fn meta(bench: &Bench) -> Result<String> {
+pub(crate) async fn meta(bench: &Bench) -> Result<String> {
     let end = bench.source_end().await?;
     let (position, gtid) = (end.position, end.gtid.map(|it| it.to_string()).unwrap_or_default());
     Ok(format!(", meta: {{binlog-name: {}, binlog-pos: {}, binlog-gtid: '{gtid}'}}", position.file, position.offset))

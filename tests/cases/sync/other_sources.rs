@@ -114,14 +114,16 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
     for (server, id) in [(one, "one"), (two, "two")] {
         let end = end_of_log(server).await?.position;
         let meta = format!("{{binlog-name: {}, binlog-pos: {}}}", end.file, end.offset);
-        instances += &format!("  - {{source-id: {id}, block-allow-list: b, route-rules: [a, b, m], meta: {meta}}}\n");
+        instances +=
+            &format!("  - {{source-id: {id}, block-allow-list: b, route-rules: [a, b, m, o], meta: {meta}}}\n");
     }
     let task = format!(
         "name: i\ntask-mode: incremental\nmeta-schema: dm_meta\n\
          target-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
          mysql-instances:\n{instances}block-allow-list: {{b: {{do-dbs: [a, b]}}}}\n\
          routes:\n  a: {{schema-pattern: a, target-schema: ab}}\n  b: {{schema-pattern: b, target-schema: ab}}\n  \
-         m: {{schema-pattern: a, table-pattern: moved, target-schema: app}}\n",
+         m: {{schema-pattern: a, table-pattern: moved, target-schema: app}}\n  \
+         o: {{schema-pattern: b, table-pattern: 'own*', target-schema: ab, target-table: own}}\n",
         target.port()
     );
     let check = async |expected: &[(&str, u64)]| {
@@ -160,8 +162,8 @@ async fn schemas_with_one_target(one: &Server, two: &Server, target: &Server) ->
     ])
     .await?;
 
-    // A table whose target was dropped shares nothing any more, although the other source has never seen its rows.
-    two.execute(&["DROP TABLE b.own"]).await?;
+    // A table whose target was dropped shares nothing any more, under none of its names.
+    two.execute(&["RENAME TABLE b.own TO b.own_2", "DROP TABLE b.own_2"]).await?;
     settle(two, &second).await?;
     one.execute(&[&fill("a.own", 8), "TRUNCATE a.own", "ALTER TABLE a.own ADD v INT"]).await?;
     settle(one, &first).await?;

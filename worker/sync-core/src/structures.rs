@@ -144,11 +144,15 @@ pub struct Structures {
     tracker: Tracker,
     /// Tables that exist or may exist, and whose structure is not known.
     without_structure: BTreeMap<TableName, Existence>,
+    /// Former tables whose rows have stayed in the target.
+    with_rows_left: BTreeSet<TableName>,
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceStructure>>,
     asked: BTreeSet<TableName>,
     pub(crate) doubts: BTreeMap<TableName, Doubt>,
     pub(crate) unnamed_engine: Option<UnnamedEngine>,
+    /// The DDL for which nothing has to be looked up any more.
+    pub(crate) looked_up_for: Option<SequenceNumber>,
     /// Stored structures that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
     /// The last transaction for which stored structures were taken.
@@ -231,11 +235,13 @@ impl Structures {
         let mut structures = Self {
             tracker: Tracker::new(case_sensitive),
             without_structure: BTreeMap::new(),
+            with_rows_left: BTreeSet::new(),
             tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
             doubts: BTreeMap::new(),
             unnamed_engine: None,
+            looked_up_for: None,
             later: BTreeMap::new(),
             taken_for: None,
             taken: Vec::new(),
@@ -259,13 +265,13 @@ impl Structures {
     }
 
     /// A transaction begins: structures that were stored for it are valid from here on. Returns the tables concerned.
-    pub fn begin(&mut self, transaction: SequenceNumber) -> Vec<TableName> {
+    pub fn begin(&mut self, transaction: SequenceNumber) -> Vec<(TableName, Existence)> {
         let mut tables = Vec::new();
         while let Some(first) = self.later.first_entry().filter(|first| *first.key() <= transaction) {
             self.taken_for = Some(*first.key());
             self.taken = first.get().iter().map(|entry| entry.table.clone()).collect();
             for entry in first.remove() {
-                tables.push(entry.table.clone());
+                tables.push((entry.table.clone(), entry.existence));
                 self.set(entry);
             }
         }
@@ -315,7 +321,16 @@ impl Structures {
         changed.into_iter().map(stored).chain(of_schema).collect()
     }
 
-    fn note_existence(&mut self, entry: &StoredStructure) {
+    pub(crate) fn with_rows_left(&self) -> impl Iterator<Item = &TableName> {
+        self.with_rows_left.iter()
+    }
+
+    pub(crate) fn note_existence(&mut self, entry: &StoredStructure) {
+        if entry.existence == Existence::RowsLeft {
+            self.with_rows_left.insert(entry.table.clone());
+        } else {
+            self.with_rows_left.remove(&entry.table);
+        }
         if entry.structure.is_none() && entry.tool_table.is_none() && !entry.existence.is_over() {
             self.without_structure.insert(entry.table.clone(), entry.existence);
         } else {
@@ -492,6 +507,7 @@ impl Structures {
         let (structure, tool_table) = (structure.map(Arc::new), self.tool_tables.get(table).cloned());
         let existence = match structure.is_some() || tool_table.is_some() {
             true => Existence::Exists,
+            false if self.with_rows_left.contains(table) => Existence::RowsLeft,
             false => self.without_structure.get(table).copied().unwrap_or(Existence::Gone),
         };
         StoredStructure { table: table.clone(), from_sequence_number, existence, structure, tool_table }
@@ -542,7 +558,7 @@ mod tests {
             Structures::new(vec![stored(20, "later"), stored(1, "old"), stored(9, "held")], SequenceNumber(10), true);
         assert_eq!(comment(&structures).as_deref(), Some("held"));
         assert!(structures.begin(SequenceNumber(19)).is_empty());
-        assert_eq!(structures.begin(SequenceNumber(20)), [TableName::new("s", "t")]);
+        assert_eq!(structures.begin(SequenceNumber(20)), [(TableName::new("s", "t"), Existence::Exists)]);
         assert_eq!(comment(&structures).as_deref(), Some("later"));
         assert!(!structures.has_unsaved());
     }

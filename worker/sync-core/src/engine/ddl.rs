@@ -167,8 +167,16 @@ impl Reader {
 
     /// Structures that a former owner stored for the transaction that begins.
     pub(super) fn take_stored_structures(&mut self) {
-        for table in self.structures.begin(self.intake.current()) {
+        self.take_structures_until(self.intake.current());
+    }
+
+    /// Also those that another stream has stored: this one does not follow the DROP of a table that was away.
+    pub(super) fn take_structures_until(&mut self, transaction: SequenceNumber) {
+        for (table, existence) in self.structures.begin(transaction) {
             self.catalog.source_changed(&table);
+            if existence.is_over() {
+                self.catalog.source_gone(&table);
+            }
         }
     }
 
@@ -205,12 +213,8 @@ impl Reader {
                     let _route = self.catalog.route(&self.config, &table);
                 }
             }
-            for entry in &mut changed {
-                self.catalog.source_changed(&entry.table);
-                if entry.existence == Existence::Gone && !self.is_dropped(&entry.table, &decision.parts) {
-                    entry.existence = Existence::RowsLeft;
-                }
-            }
+            changed.iter().for_each(|entry| self.catalog.source_changed(&entry.table));
+            self.note_rows_left(&mut changed, &decision.parts, runs);
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
@@ -218,5 +222,23 @@ impl Reader {
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
         }
         newest.into_values().collect()
+    }
+
+    /// The rows of a table that is gone stay, unless the parts remove its target. That also removes what others have left.
+    fn note_rows_left(&mut self, changed: &mut Vec<StoredStructure>, parts: &[Part], runs: Runs) {
+        let mut removed = BTreeMap::new();
+        for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {
+            let Some(target) = self.target_name(&entry.table) else { continue };
+            if !self.is_dropped(&entry.table, parts) {
+                entry.existence = Existence::RowsLeft;
+            } else if runs == Runs::AsInSource {
+                removed.insert(target, entry.from_sequence_number);
+            }
+        }
+        for table in self.structures.with_rows_left().take_while(|_| !removed.is_empty()) {
+            let at = self.target_name(table).and_then(|target| removed.get(&target));
+            changed.extend(at.map(|at| StoredStructure::new(table.clone(), *at, None)));
+        }
+        changed.iter().for_each(|entry| self.structures.note_existence(entry));
     }
 }

@@ -14,6 +14,7 @@ use super::{Blocked, DdlEvent, DdlObjects, Flow, Need, Part, Reader, RunError, d
 use crate::{
     batch::Metadata,
     catalog::is_reached_by_schema,
+    sharing::TargetObject,
     table_stream::{TableState, is_schema, schema_name},
 };
 
@@ -43,14 +44,17 @@ impl Reader {
             own.clear();
         }
         let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
+        let is_left_out = |table: &&TableName| is_drop && !decision.left_out.is_empty() && table.schema == *schema;
+        let doubtful = self.away.going_on().filter(is_left_out).filter(|it| self.may_be_alone(it));
+        let doubtful = Vec::from_iter(doubtful.cloned());
         if !has_schema {
             decision.parts.clear();
             decision.left_out.clear();
             partners.extend(Some(name.clone()).filter(|name| self.is_behind_ddl(name) && !own.is_empty()));
-        } else if !decision.parts.is_empty() {
+        } else if !decision.parts.is_empty() || !doubtful.is_empty() {
             partners = self.schemas_behind(std::slice::from_ref(&name));
             let behind = self.away.tables().filter(|it| is_drop && it.schema == *schema && self.is_behind_ddl(it));
-            partners.extend(behind.filter(|table| self.is_dropped(table, &decision.parts)).cloned());
+            partners.extend(behind.filter(|it| self.is_dropped(it, &decision.parts) || doubtful.contains(it)).cloned());
             // The coordinator knows whether one of them has a DDL running, and gives the schema a stream afterwards.
             may_meet_ddl = *kind == StatementKind::AlterDatabase
                 && self.config.dialect.alters_schema_under_lock()
@@ -90,6 +94,18 @@ impl Reader {
         let stored = self.structures.tables().map(|(name, _)| name).chain(self.structures.tool_tables().keys());
         let all = routed.chain(stored).chain(self.away.tables());
         all.filter(|it| it.schema == schema && !is_schema(it) && self.is_followed(it)).cloned().collect()
+    }
+
+    /// Whether the table is behind, and only tables that are behind, too, share its target. This stream does not know
+    /// which of them the source has dropped meanwhile.
+    fn may_be_alone(&self, table: &TableName) -> bool {
+        let Some(target) = self.target_name(table).filter(|_| self.is_behind_ddl(table)) else { return false };
+        let merges = &self.config.merges;
+        let is_merged = merges.targets.contains(&target)
+            || self.catalog.is_merged(&target)
+            || self.overlap.is_merged(&target)
+            || self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
+        !is_merged && self.catalog.shards_of(&target).all(|shard| self.is_behind_ddl(&shard.source))
     }
 
     /// A target that other tables share stays.

@@ -282,9 +282,7 @@ impl Reader {
     /// The structures of the tables whose rows name this stream, as of the last transaction that was read.
     pub(in crate::engine) fn own_structures(&mut self) -> Vec<StoredStructure> {
         let number = self.last_read();
-        for table in self.structures.begin(number) {
-            self.catalog.source_changed(&table);
-        }
+        self.take_structures_until(number);
         self.away.tables().filter(|table| self.has_table(table)).map(|it| self.structures.entry(it, number)).collect()
     }
 

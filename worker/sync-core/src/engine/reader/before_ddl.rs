@@ -25,9 +25,13 @@ use crate::{
 impl Reader {
     /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
     pub(in crate::engine) fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
+        let transaction = self.intake.current();
+        // The DDL may wait for something else afterwards, also for another answer about its table. That one must stay.
+        if self.structures.looked_up_for == Some(transaction) {
+            return None;
+        }
         self.structures.doubts.clear();
         self.structures.unnamed_engine = None;
-        let transaction = self.intake.current();
         if self.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
@@ -50,6 +54,7 @@ impl Reader {
         };
         let learned = learned.and_then(|()| self.learn_engine(&table, &piece));
         if learned.is_ok() {
+            self.structures.looked_up_for = Some(transaction);
             // The answers are about this place, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
                 self.structures.forget_answer(asked);
