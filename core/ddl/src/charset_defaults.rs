@@ -1,6 +1,9 @@
 //! Writes out the charsets that a statement leaves to its session, schema or server. Servers differ in these defaults,
 //! so the same text would create a different table elsewhere.
 
+use dm_model::Flavor;
+
+use crate::alter::Change;
 use crate::create_table::TableOption;
 use crate::error::Error;
 use crate::lexer::{Span, Token, TokenKind, unquote_name};
@@ -19,6 +22,13 @@ pub struct CharsetDefaults {
     pub utf8mb4: Option<String>,
 }
 
+/// A collation in another clause, which the table option CHARSET does not replace by the charset's default.
+#[derive(Clone, Copy)]
+enum KeptCollation<'a> {
+    OfOption,
+    OfConversion(&'a str),
+}
+
 impl Piece {
     /// The statement with its charsets and collations written out. `schema`: the defaults of the table's schema.
     ///
@@ -27,8 +37,14 @@ impl Piece {
     pub fn with_charsets(&self, defaults: &CharsetDefaults, schema: Option<&SchemaDefaults>) -> Result<Self, Error> {
         let source = &self.statement.source;
         let mut edits: Vec<(Span, String)> = Vec::new();
+        let options = self.charset_options();
+        let kept = self.kept_collation().filter(|_| !self.names_schema_charset());
         if let Some(collation) = &defaults.utf8mb4 {
-            edits.extend(bare_utf8mb4(source).map(|token| added(source, token, &format!(" COLLATE {collation}"))));
+            let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !options.contains(token));
+            edits.extend(bare.map(|token| added(source, token, &format!(" COLLATE {collation}"))));
+        }
+        if let (Some(KeptCollation::OfConversion(collation)), Some(token)) = (kept, options.last()) {
+            edits.push(added(source, token, &format!(" COLLATE {collation}")));
         }
         edits.extend(self.missing_default(defaults, schema));
         edits.extend(schema.into_iter().flat_map(|schema| self.named_default(schema)));
@@ -42,6 +58,43 @@ impl Piece {
     /// Whether it says `CHARACTER SET DEFAULT` of a table, which means the charset of the table's schema.
     pub fn names_schema_charset(&self) -> bool {
         self.default_words().next().is_some()
+    }
+
+    /// The names of charsets in the table's options.
+    fn charset_options(&self) -> Vec<&Token> {
+        let source = &self.statement.source;
+        let tokens = &source.lexed.tokens;
+        let runs: Vec<_> = match &self.statement.body {
+            Body::CreateTable(create) => {
+                create.element_runs.last().map(|it| it.end..tokens.len()).into_iter().collect()
+            }
+            _ => {
+                let options = self.clauses().iter().filter(|it| matches!(it.change, Change::Options(_)));
+                options.map(|it| it.run.clone()).collect()
+            }
+        };
+        let names = runs.into_iter().flatten().filter(|at| follows_charset(source, *at));
+        names.map(|at| &tokens[at]).collect()
+    }
+
+    /// MySQL 5.7 keeps none, and MariaDB only that of an option.
+    fn kept_collation(&self) -> Option<KeptCollation<'_>> {
+        let context = &self.statement.source.context;
+        let is_mysql = context.flavor != Flavor::MariaDb;
+        if is_mysql && context.version.is_some_and(|version| version < 80_000) {
+            return None;
+        }
+        let has_collation = |options: &[TableOption]| options.iter().any(|it| matches!(it, TableOption::Collation(_)));
+        if matches!(&self.statement.body, Body::CreateTable(create) if has_collation(&create.options))
+            || self.alter_changes().any(|it| matches!(it, Change::Options(options) if has_collation(options)))
+        {
+            return Some(KeptCollation::OfOption);
+        }
+        let conversions = self.alter_changes().filter_map(|change| match change {
+            Change::ConvertCharset { collation, .. } => Some(collation.as_deref()),
+            _ => None,
+        });
+        conversions.last().flatten().filter(|_| is_mysql).map(KeptCollation::OfConversion)
     }
 
     /// The places of this `DEFAULT` among the tokens.
@@ -134,6 +187,13 @@ fn end_of_list(source: &TokenizedText) -> Option<&Token> {
     })
 }
 
+/// Whether the token is the name behind `CHARACTER SET` or `CHARSET`.
+fn follows_charset(source: &TokenizedText, at: usize) -> bool {
+    let tokens = &source.lexed.tokens;
+    let is_word = |token: &Token| ["SET", "CHARSET"].iter().any(|word| source.raw(token).eq_ignore_ascii_case(word));
+    source.raw(&tokens[at]) != "=" && tokens[..at].iter().rev().find(|it| source.raw(it) != "=").is_some_and(is_word)
+}
+
 /// Each `utf8mb4` behind `CHARACTER SET` or `CHARSET` of a definition or an option that names no collation.
 fn bare_utf8mb4(source: &TokenizedText) -> impl Iterator<Item = &Token> {
     let tokens = &source.lexed.tokens;
@@ -141,10 +201,8 @@ fn bare_utf8mb4(source: &TokenizedText) -> impl Iterator<Item = &Token> {
     let ends_item = |token: &Token| matches!(token.kind, TokenKind::Symbol(',' | '(' | ')' | ';'));
     let names_collation = move |token: &Token| is(token, "COLLATE") || is(token, "BINARY");
     tokens.iter().enumerate().filter_map(move |(at, token)| {
-        let before = tokens[..at].iter().rev().find(|token| source.raw(token) != "=")?;
-        let is_charset = is(before, "SET") || is(before, "CHARSET");
         let name = unquote_name(source.raw(token));
-        if !is_charset || !name.trim_matches('\'').eq_ignore_ascii_case("utf8mb4") {
+        if !follows_charset(source, at) || !name.trim_matches('\'').eq_ignore_ascii_case("utf8mb4") {
             return None;
         }
         let mut rest = tokens[at + 1..].iter().take_while(|token| !ends_item(token));
@@ -183,6 +241,24 @@ mod tests {
                 ALTER TABLE `d`.`t` CONVERT TO CHARSET gbk COLLATE gbk_chinese_ci
                 ALTER TABLE `d`.`t` CHARSET = gbk COLLATE gbk_bin
                 ALTER TABLE `d`.`t` ALTER charset SET DEFAULT 1
+            "]],
+        );
+    }
+
+    #[test]
+    fn a_charset_option_keeps_the_collation_of_another_clause() {
+        check(
+            &[
+                "CREATE TABLE t (a CHAR CHARSET utf8mb4) COLLATE utf8mb4_bin, CHARSET = utf8mb4",
+                "ALTER TABLE t COLLATE utf8mb4_bin, ADD a CHAR CHARSET utf8mb4, CHARSET utf8mb4",
+                "ALTER TABLE t CONVERT TO CHARSET utf8mb4, COLLATE utf8mb4_bin",
+                "ALTER TABLE t CONVERT TO CHARSET gbk COLLATE gbk_bin, CHARSET = gbk",
+            ],
+            &expect![[r"
+                CREATE TABLE IF NOT EXISTS `d`.`t` (a CHAR CHARSET utf8mb4 COLLATE utf8mb4_0900_ai_ci) COLLATE utf8mb4_bin, CHARSET = utf8mb4
+                ALTER TABLE `d`.`t` COLLATE utf8mb4_bin, ADD a CHAR CHARSET utf8mb4 COLLATE utf8mb4_0900_ai_ci, CHARSET utf8mb4
+                ALTER TABLE `d`.`t` CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_0900_ai_ci, COLLATE utf8mb4_bin
+                ALTER TABLE `d`.`t` CONVERT TO CHARSET gbk COLLATE gbk_bin, CHARSET = gbk COLLATE gbk_bin
             "]],
         );
     }

@@ -128,9 +128,14 @@ impl Translator {
     /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's structure.
     /// `target`: the table that it changes there.
     pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
-        let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
         (self.servers.is_to_tidb() && piece.needs_keys_added_again(target))
-            || self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
+            || self.needs_structure_for_rows(piece, target)
+    }
+
+    /// As [`needs_structure`](Self::needs_structure), without the keys.
+    pub fn needs_structure_for_rows(&self, piece: &Piece, target: &Table) -> bool {
+        let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
+        self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
     }
 
     /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.
@@ -300,7 +305,7 @@ impl Piece {
         self.target().unwrap_or_else(|| TableName::new("", ""))
     }
 
-    fn clauses(&self) -> &[crate::alter::AlterClause] {
+    pub(crate) fn clauses(&self) -> &[crate::alter::AlterClause] {
         match &self.statement.body {
             Body::AlterTable(alter) => &alter.clauses,
             _ => &[],
