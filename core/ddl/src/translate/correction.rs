@@ -32,11 +32,40 @@ impl Rewrite<'_> {
         let mut editor = Editor::new(translated);
         let mut out =
             Corrected { whole: translated.clone(), earlier: Vec::new(), undoing: Vec::new(), later: Vec::new() };
+        self.follow_implicit_keys(translated, &mut out);
         self.cover_foreign_keys(translated, &mut out);
         self.name_keys(translated, &mut editor, &mut out);
         translated.write_collations(self.servers.source.product, &mut editor, &mut out);
         self.put_off_collations(translated, &mut editor, &mut out)?;
         Ok(Corrected { whole: translated.sibling(&editor.text(editor.all()))?, ..out })
+    }
+
+    /// A foreign key without a key in the structure has an implicit one, which TiDB has named after it. The source drops
+    /// that key when a new one serves the foreign key. And it has not named it `t_ibfk_1`, so it may use this name again.
+    fn follow_implicit_keys(&self, translated: &Piece, out: &mut Corrected) {
+        let (Some(before), Some(after)) = (self.before, self.after) else { return };
+        for key in before.foreign_keys.iter().filter(|key| !before.indexes.iter().any(|it| covers(it, key))) {
+            let Some(name) = key.name.as_deref().filter(|name| before.index(name).is_none()) else { continue };
+            let names_it = |change: &Change| {
+                matches!(change, Change::DropIndex { name: own, .. } | Change::RenameIndex { from: own, .. }
+                    if own.eq_ignore_ascii_case(name))
+            };
+            if translated.alter_changes().any(names_it) {
+                continue;
+            }
+            let is_replaced = translated.new_keys().any(|(_, index)| covers(index, key))
+                && !translated.renamed_columns().any(|(old, new)| !old.eq_ignore_ascii_case(new));
+            let drops_it =
+                |it: &Change| matches!(it, Change::DropForeignKey { name: own } if own.eq_ignore_ascii_case(name));
+            let frees_name = name.contains("_ibfk_") && translated.alter_changes().any(drops_it);
+            let mut own = quote_identifier(name);
+            if after.index(name).is_some() || (frees_name && !is_replaced) {
+                let spare = spare_name(&format!("{name} {}", key.columns.join(", ")));
+                out.earlier.push(format!("RENAME INDEX {own} TO {spare}"));
+                own = spare;
+            }
+            out.later.extend(is_replaced.then(|| (format!("DROP INDEX IF EXISTS {own}"), 0)));
+        }
     }
 
     /// TiDB adds a key for a foreign key unless the old table has one, also if another clause adds one. So the old table
@@ -147,7 +176,11 @@ impl Rewrite<'_> {
 impl Piece {
     /// Whether TiDB gets the source's table only if it adds a key again that the statement does not name.
     pub(super) fn needs_keys_added_again(&self, target: &Table) -> bool {
-        let has_key = |name: &str| target.indexes.iter().any(|key| has(key, name));
+        let is_dropped = |key: &Index| {
+            self.alter_changes()
+                .any(|it| matches!(it, Change::DropIndex { name, .. } if name.eq_ignore_ascii_case(&key.name)))
+        };
+        let has_key = |name: &str| target.indexes.iter().any(|key| has(key, name) && !is_dropped(key));
         // The source keeps the keys of a column that is dropped and added again.
         let is_replaced = |name: &str| has_key(name) && self.column_name_after(name).is_none();
         let gets_default = |(idx, old): (usize, &Column)| {
