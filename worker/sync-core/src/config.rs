@@ -175,8 +175,8 @@ pub struct StreamRole {
     pub before_copy: Option<BeforeCopy>,
     /// Transactions with a statement that an earlier stream has sent, and that the target may still execute.
     pub sent_ddls: BTreeSet<SequenceNumber>,
-    /// The GTIDs of DDLs of which an earlier stream has sent or finished a statement, by their numbers.
-    pub begun_ddls: BTreeMap<SequenceNumber, String>,
+    /// The DDLs of which an earlier stream has sent or finished a statement, with their GTIDs.
+    pub begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
 }
 
 /// A stream that reads up to the snapshot of a table's copy. It executes no DDL, and of its tables only the keys count.

@@ -267,7 +267,7 @@ impl Streams {
         }
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
-        let begun_ddls = begun.filter_map(|it| Some((it.transaction, it.gtid.clone()?))).collect();
+        let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
         let (stream, role) =
             (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), sent_ddls, begun_ddls, ..role });
         let start = Start {

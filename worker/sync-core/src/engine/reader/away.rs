@@ -39,7 +39,7 @@ pub(in crate::engine) struct AwayTables {
     /// [`StreamRole::sent_ddls`].
     pub(in crate::engine) sent_ddls: BTreeSet<SequenceNumber>,
     /// [`StreamRole::begun_ddls`].
-    pub(super) begun_ddls: BTreeMap<SequenceNumber, String>,
+    pub(super) begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
 }
 
 impl AwayTables {

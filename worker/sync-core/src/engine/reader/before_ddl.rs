@@ -11,6 +11,7 @@ use dm_ddl::{
     statement::{Body, TableRole},
     table::Table,
     tracker::Tracker,
+    translate::Translator,
 };
 use dm_fence::StreamId;
 use dm_model::{KnownFault, Location, TableName};
@@ -89,9 +90,12 @@ impl Reader {
             let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
             with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
         });
+        // If an earlier owner has begun the ALTER, the target may show keys that the ALTER itself has added.
+        let is_begun = self.away.begun_ddls.contains_key(&self.intake.current());
+        let needs = if is_begun { Translator::needs_structure_for_rows } else { Translator::needs_structure };
         match found {
             Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
-            Err(why) if target.is_some_and(|target| self.config.translator.needs_structure(piece, &target)) => {
+            Err(why) if target.is_some_and(|target| needs(&self.config.translator, piece, &target)) => {
                 self.structures.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             Ok(None) | Err(_) => {}

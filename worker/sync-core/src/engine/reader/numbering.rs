@@ -137,11 +137,12 @@ impl Reader {
         let Some(gtid) = self.stream.place().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
             return Ok(());
         };
-        let is_other = begun.get(&transaction).is_some_and(|own| *own != gtid);
+        let known = begun.get(&transaction).and_then(Option::as_ref);
+        let is_other = known.is_some_and(|own| *own != gtid);
         // A DDL inside a transaction has the GTID of its other slices.
         let is_early = !self.stream.is_open()
-            && !begun.contains_key(&transaction)
-            && begun.range(transaction..).any(|(_, own)| *own == gtid);
+            && known.is_none()
+            && begun.range(transaction..).any(|(_, own)| own.as_ref() == Some(&gtid));
         if (is_other || is_early) && !self.numbering.is_handed_over(transaction) {
             return Err(self.error(&Error::OtherOrder { transaction }));
         }
