@@ -113,6 +113,11 @@ impl Piece {
         })
     }
 
+    /// Whether an ALTER has the clause CONVERT TO.
+    pub fn converts_charset(&self) -> bool {
+        self.alter_changes().any(|change| matches!(change, Change::ConvertCharset { .. }))
+    }
+
     /// The columns that an ALTER renames: the old name and the new one.
     pub fn renamed_columns(&self) -> impl Iterator<Item = (&str, &str)> {
         self.alter_changes().filter_map(|change| match change {

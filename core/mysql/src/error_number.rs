@@ -104,9 +104,9 @@ pub fn may_be_name_in_use(number: u16) -> bool {
 }
 
 /// True when a refused ALTER may work in steps. They help neither if somebody has ended it, nor against missing
-/// privileges. They may help against duplicates: TiDB checks a new key with the collation that its column had before.
-pub fn may_work_in_steps(number: u16) -> bool {
-    !matches!(number, 1317 | 8214 | 1044 | 1142)
+/// privileges. They help against duplicates only after CONVERT TO: TiDB checks a new key with the old collation.
+pub fn may_work_in_steps(number: u16, converts_charset: bool) -> bool {
+    !matches!(number, 1317 | 8214 | 1044 | 1142) && (number != 1062 || converts_charset)
 }
 
 /// True when the connection cannot be used any more, although the server answered.

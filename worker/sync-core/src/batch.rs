@@ -180,6 +180,8 @@ pub struct DdlCommand {
     pub if_unsupported: Option<dm_ddl::translate::Unsupported>,
     /// The next pieces do the same in steps, if the answer is [`FallBack`](crate::engine::DdlOutcome::FallBack).
     pub has_fallback: bool,
+    /// It has the clause CONVERT TO.
+    pub converts_charset: bool,
     /// Those of the DDL's translation; only its first piece has them.
     pub warnings: Vec<String>,
     /// The progress in the transaction that marks the piece as done. Its `transactions` is empty except for the last

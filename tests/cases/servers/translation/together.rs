@@ -280,7 +280,10 @@ impl Plan {
             let goes_on = error_number::number(&error).is_some_and(|number| match n_fallbacks {
                 // A step has nothing to drop.
                 0 => number == 1091 && self.steps.len() > 1,
-                _ => error_number::kind(number) == FailureKind::Statement && error_number::may_work_in_steps(number),
+                _ => {
+                    error_number::kind(number) == FailureKind::Statement
+                        && error_number::may_work_in_steps(number, sql.contains("CONVERT TO"))
+                }
             });
             if !goes_on {
                 return Ok(Outcome { answers, facts: Err(format!("{sql}: {error}")) });

@@ -363,7 +363,9 @@ impl ApplierTask {
                     self.row.apply(&update, Some(batch_crc));
                     break DdlOutcome::Committed;
                 }
-                ApplierOutcome::Data { number, .. } if command.has_fallback && may_work_in_steps(number) => {
+                ApplierOutcome::Data { number, .. }
+                    if command.has_fallback && may_work_in_steps(number, command.converts_charset) =>
+                {
                     info!(table = %piece.target, error_number = number, "the target refused a whole ALTER: sending it in steps");
                     break DdlOutcome::FallBack;
                 }

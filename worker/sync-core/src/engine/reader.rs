@@ -158,6 +158,7 @@ pub(super) struct Part {
     pub(super) if_unsupported: Option<dm_ddl::translate::Unsupported>,
     /// As in [`Step`](dm_ddl::translate::Step).
     pub(super) n_fallbacks: u32,
+    pub(super) converts_charset: bool,
 }
 
 /// Whether the source's log still comes from the same server.

@@ -214,8 +214,8 @@ impl Streams {
         };
         applier::log_translation(&warnings);
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
-        let n_fallbacks: Vec<usize> = steps.iter().map(|step| step.n_fallbacks as usize).collect();
-        let pieces: Vec<(DdlPiece, usize)> = (0..)
+        let fallbacks: Vec<_> = steps.iter().map(|step| (step.n_fallbacks as usize, step.converts_charset)).collect();
+        let pieces: Vec<_> = (0..)
             .zip(steps)
             .map(|(piece, step)| DdlPiece {
                 transaction,
@@ -228,7 +228,7 @@ impl Streams {
                 settings: applier::settings(&session, step.zone_use, &self.source_zone),
                 ignorable: step.ignorable,
             })
-            .zip(n_fallbacks)
+            .zip(fallbacks)
             .collect();
         let mut conn = self.control.connect().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
@@ -268,16 +268,17 @@ impl Streams {
     }
 }
 
-/// Executes the pieces that are not done yet, in order. Each comes with the number of its fallbacks.
+/// Executes the pieces that are not done yet, in order. Each comes with the number of its fallbacks, and whether it
+/// has the clause CONVERT TO.
 async fn run(
     writer: &mut Writer,
-    pieces: &[(DdlPiece, usize)],
+    pieces: &[(DdlPiece, (usize, bool))],
     intents: &[Intent],
     shown: &DdlStatuses,
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     let mut rest = pieces.iter();
-    while let Some((piece, n_fallbacks)) = rest.next() {
+    while let Some((piece, (n_fallbacks, converts))) = rest.next() {
         let is_it = |it: &&Intent| {
             (it.transaction, it.piece, &it.statement) == (piece.transaction, piece.piece, &piece.statement)
         };
@@ -293,7 +294,9 @@ async fn run(
             let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
             shown.end(applier);
             match executed {
-                Err(WriteRefusal::Data { number, .. }) if *n_fallbacks > 0 && may_work_in_steps(number) => continue,
+                Err(WriteRefusal::Data { number, .. }) if *n_fallbacks > 0 && may_work_in_steps(number, *converts) => {
+                    continue;
+                }
                 executed => executed?,
             }
         }

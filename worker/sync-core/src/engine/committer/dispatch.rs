@@ -118,6 +118,7 @@ impl Committer {
                 ignorable: part.ignorable,
                 if_unsupported: part.if_unsupported.clone(),
                 has_fallback: part.n_fallbacks > 0,
+                converts_charset: part.converts_charset,
                 warnings,
                 done,
                 structures,

@@ -33,6 +33,7 @@ pub struct MergedStep {
     pub ignorable: &'static [u16],
     /// As in [`Step`](dm_ddl::translate::Step).
     pub n_fallbacks: u32,
+    pub converts_charset: bool,
 }
 
 /// Translates what the lock has decided. Also returns the warnings of the translation.
@@ -55,6 +56,7 @@ pub fn merged_steps(config: &Config, execution: &Execution) -> Result<(Vec<Merge
                 zone_use: step.piece.zone_use(),
                 ignorable: ignorable(&step.piece),
                 n_fallbacks: step.n_fallbacks,
+                converts_charset: step.piece.converts_charset(),
             }));
             tracker.apply(&piece);
         }
@@ -166,6 +168,7 @@ impl Judge<'_> {
             ignorable: &[],
             if_unsupported: None,
             n_fallbacks: 0,
+            converts_charset: false,
         }]
     }
 

@@ -29,6 +29,7 @@ impl Judge<'_> {
                     ignorable: &[1007],
                     if_unsupported: None,
                     n_fallbacks: 0,
+                    converts_charset: false,
                 });
             }
         }

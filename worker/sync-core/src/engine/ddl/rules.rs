@@ -132,6 +132,7 @@ impl Judge<'_> {
                 ignorable: ignorable(piece),
                 if_unsupported: None,
                 n_fallbacks: 0,
+                converts_charset: false,
             });
         }
         let mut names = std::collections::BTreeMap::new();
@@ -158,6 +159,7 @@ impl Judge<'_> {
             ignorable: ignorable(piece),
             if_unsupported: None,
             n_fallbacks: 0,
+            converts_charset: false,
         })
     }
 

@@ -38,6 +38,7 @@ impl Judge<'_> {
             let mut part = Part {
                 if_unsupported: step.if_unsupported,
                 n_fallbacks: step.n_fallbacks,
+                converts_charset: step.piece.converts_charset(),
                 ..self.routed(&step.piece)?
             };
             if step.piece.statement().queried_table().is_some() {
