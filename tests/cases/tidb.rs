@@ -3,6 +3,8 @@
 
 #[path = "tidb/cluster.rs"]
 mod cluster;
+#[path = "tidb/corrections.rs"]
+mod corrections;
 #[path = "tidb/jobs.rs"]
 mod jobs;
 #[path = "tidb/long_ddls.rs"]

@@ -215,3 +215,33 @@ async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()>
     }
     group.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tidb_corrects_an_alter_of_a_merged_table() -> Result<()> {
+    dm_tests::require_tidb!();
+    let mut group = Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
+    let keys = "SELECT GROUP_CONCAT(index_name, ':', non_unique, ':', column_name ORDER BY index_name, seq_in_index) \
+                FROM information_schema.statistics WHERE table_name = 'orders' AND index_name <> 'PRIMARY'";
+    for (clauses, wanted) in [
+        ("ADD KEY (v), ADD KEY (note)", "note:1:note,v:1:v"),
+        ("ADD w INT, DROP KEY v, ADD UNIQUE (v, id)", "note:1:note,v:0:v,v:0:id"),
+        ("COLLATE utf8mb4_general_ci, MODIFY note VARCHAR(30)", "note:1:note,v:0:v,v:0:id"),
+    ] {
+        let mut blocker = group.target.root().await?;
+        blocker.query_drop("BEGIN; SELECT * FROM app.orders").await?;
+        for shard in group.shards() {
+            group.on(shard, &format!("ALTER TABLE orders_# {clauses}")).await?;
+        }
+        until_number(&group, "SELECT COUNT(*) FROM mysql.tidb_ddl_job", 1).await?;
+        group.fail_over(0).await?;
+        group.fail_over(1).await?;
+        blocker.query_drop("COMMIT").await?;
+        group.write().await?;
+        group.same().await?;
+        until_number(&group, &format!("SELECT ({keys}) <=> '{wanted}'"), 1).await?;
+    }
+    let changed = "SELECT COUNT(*) FROM information_schema.columns WHERE table_name = 'orders' \
+                   AND collation_name = 'utf8mb4_general_ci'";
+    until_number(&group, changed, 1).await?;
+    group.finish().await
+}

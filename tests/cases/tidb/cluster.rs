@@ -10,7 +10,7 @@ use dm_tests::{
 };
 use serde_json::Value;
 
-use super::setup::{blocker, job, n_finished, nonzero, pair};
+use super::setup::{blocker, job, n_finished, nonzero, pair, same_structure};
 
 /// Waits until the running subtask shows `text`, and returns its worker.
 async fn shows(dmctl: &Dmctl, text: &str) -> Result<String> {
@@ -81,5 +81,36 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server(
     shows(&dmctl, r#""synced":true"#).await?;
     assert_eq!(n_finished(&pair.target, "ALTER TABLE `app`.`t` ADD").await?, 1);
     pair.on_target(&["ADMIN CHECK INDEX app.t v"]).await?;
+    pair.same(&["app"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_alter_whose_key_tidb_would_lose_waits_for_the_structure() -> Result<()> {
+    require_tidb!();
+    let mut pair = pair(Version::TIDB).await?;
+    let key = ["ALTER TABLE app.t ADD KEY (v)"];
+    tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;
+    let at = pair.source_end().await?.position;
+    pair.on_source(&["ALTER TABLE app.t DROP v, ADD v INT", "INSERT INTO app.t VALUES (3, 3)"]).await?;
+    pair.gtid = false;
+    pair.instance = format!("block-allow-list: app, meta: {{binlog-name: {}, binlog-pos: {}}}", at.file, at.offset);
+    pair.sections = "block-allow-list: {app: {do-dbs: [app]}}".to_owned();
+    let folder = tempfile::tempdir()?;
+    let cluster = Cluster::start(folder.path(), Options { n_masters: 1, ..Options::default() }).await?;
+    let [source, task, table] = ["s.yaml", "t.yaml", "t.sql"].map(|it| folder.path().join(it).display().to_string());
+    std::fs::write(&source, pair.source_yaml())?;
+    std::fs::write(&task, pair.task_yaml())?;
+    std::fs::write(&table, "CREATE TABLE t (id INT PRIMARY KEY, v INT, KEY v (v)) COLLATE utf8mb4_general_ci")?;
+    let dmctl = cluster.dmctl();
+    dmctl.ok(&["operate-source", "create", &source]).await?;
+    dmctl.json(&["start-task", &task]).await?;
+    wait::until("the stop", LIMIT, || async {
+        Ok(dmctl.json(&["query-status", "t"]).await?.to_string().contains("60640").then_some(()))
+    })
+    .await?;
+    dmctl.ok(&["binlog-schema", "update", "t", "app", "t", &table]).await?;
+    dmctl.ok(&["resume-task", "t"]).await?;
+    nonzero(&pair.target, "SELECT v FROM app.t WHERE id = 3").await?;
+    same_structure(&pair, "the way out").await?;
     pair.same(&["app"]).await
 }

@@ -1,14 +1,12 @@
 //! DDL jobs that wait, fail, or lose their client or their server.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Result, ensure};
 use dm_model::TableName;
 use dm_tests::{Version, require_tidb};
 use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 
-use super::setup::{blocker, job, n_finished, nonzero, pair, shows, stops_with};
+use super::setup::{blocker, job, n_finished, nonzero, pair, same_structure, shows, stops_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
@@ -107,18 +105,7 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
         pair.settle_same(&run, &["app"]).await?;
         run.drain().await?;
         assert_eq!(n_finished(&pair.target, &format!("ADD w{number} %, ")).await?, 1, "{clauses}");
-        for (what, view) in [
-            ("index_name, non_unique, column_name", "statistics"),
-            ("column_name, collation_name", "columns"),
-            ("table_collation", "tables"),
-        ] {
-            let sql = format!(
-                "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} WHERE table_schema = 'app' AND table_name = 't'"
-            );
-            let there: Vec<String> = pair.source.root().await?.query(&sql).await?;
-            let here: Vec<String> = pair.target.root().await?.query(&sql).await?;
-            assert_eq!(BTreeSet::from_iter(here), BTreeSet::from_iter(there), "{clauses}");
-        }
+        same_structure(&pair, clauses).await?;
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! The tables with which the cases begin, and what the cases wait for.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use dm_model::error::Report;
 use dm_tests::{
@@ -57,4 +59,21 @@ pub(crate) async fn stops_with(run: Run, number: u16) -> Result<Report> {
     let report = run.failure().await?.report;
     ensure!(report.raw_cause.contains(&format!("Error {number} ")), "expected {number}: {report:?}");
     Ok(report)
+}
+
+/// Both servers have the same keys and collations in `app.t`.
+pub(crate) async fn same_structure(pair: &Pair, after: &str) -> Result<()> {
+    for (what, view) in [
+        ("index_name, non_unique, column_name", "statistics"),
+        ("column_name, collation_name", "columns"),
+        ("table_collation", "tables"),
+    ] {
+        let sql = format!(
+            "SELECT CONCAT_WS(' ', {what}) FROM information_schema.{view} WHERE table_schema = 'app' AND table_name = 't'"
+        );
+        let there: Vec<String> = pair.source.root().await?.query(&sql).await?;
+        let here: Vec<String> = pair.target.root().await?.query(&sql).await?;
+        assert_eq!(BTreeSet::from_iter(here), BTreeSet::from_iter(there), "{after}");
+    }
+    Ok(())
 }

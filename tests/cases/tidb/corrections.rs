@@ -1,0 +1,114 @@
+//! The statements before and after a whole ALTER (ADR 17), and its fallback.
+
+use anyhow::{Result, ensure};
+use dm_tests::{
+    Pair, ServerKind, Version, require_tidb,
+    server::{Loss, LossyProxy},
+};
+
+use super::setup::{TABLES, n_finished, pair, same_structure, stops_with};
+
+/// Each owner dies when one more statement is done. The task has not seen the structure before the first ALTER.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() -> Result<()> {
+    require_tidb!();
+    let mut pair = Pair::start(ServerKind::MariaDb, Version::TIDB, false).await?;
+    pair.on_source(&TABLES).await?;
+    pair.on_target(&TABLES).await?;
+    let proxy = LossyProxy::start(pair.target.port()).await?;
+    pair.target_port = Some(proxy.port());
+    pair.begin().await?.drain().await?;
+    let refers = |name, column| {
+        format!(
+            "ADD CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES app.other (id), ADD KEY k{name} ({column}, id)"
+        )
+    };
+    for (clauses, n_deaths) in [
+        ("DROP v, ADD v INT, ADD KEY (v), ADD p INT, ADD q INT".to_owned(), 5),
+        (format!("DROP KEY v, ADD UNIQUE (v), {}", refers("f", "p")), 3),
+        (format!("DROP KEY v, ADD KEY (v), {}", refers("g", "q")), 0),
+    ] {
+        pair.on_source(&[&format!("ALTER TABLE app.t {clauses}")]).await?;
+        for n_done in 0..n_deaths {
+            // An owner also records the statements of earlier owners as done.
+            proxy.play("SET state = 'done'", std::iter::repeat_n(Loss::Pass, n_done).chain([Loss::Hang]));
+            let run = pair.spawn().await?;
+            proxy.hung().await?;
+            run.abort().await;
+            proxy.wake();
+        }
+        proxy.play("ALTER TABLE", [Loss::Answer, Loss::Pass].repeat(if n_deaths == 0 { 6 } else { 0 }));
+        let run = pair.begin().await?;
+        pair.settle_same(&run, &["app"]).await?;
+        run.drain().await?;
+        same_structure(&pair, &clauses).await?;
+    }
+    assert_eq!(n_finished(&pair.target, "DROP KEY v, ").await?, 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_alter_that_drops_the_key_itself_needs_no_structure() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    let key = ["ALTER TABLE app.t ADD KEY k (v)"];
+    tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;
+    let run = pair.begin().await?;
+    pair.on_source(&["ALTER TABLE app.t DROP KEY k, DROP v, ADD v INT, ADD KEY k (v)"]).await?;
+    pair.settle_same(&run, &["app"]).await?;
+    same_structure(&pair, "the new column").await?;
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_duplicate_starts_the_steps_only_after_a_conversion() -> Result<()> {
+    require_tidb!();
+    let pair = pair(Version::TIDB).await?;
+    let run = pair.begin().await?;
+    pair.on_source(&["ALTER TABLE app.t ADD s CHAR(1), ADD c INT, ADD KEY k (v)"]).await?;
+    pair.settle(&run).await?;
+    pair.on_source(&[
+        "UPDATE app.t SET s = ELT(id, 'a', 'A')",
+        "ALTER TABLE app.t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin, ADD UNIQUE (s)",
+    ])
+    .await?;
+    pair.settle_same(&run, &["app"]).await?;
+    pair.on_target(&["INSERT INTO app.t (id, v) VALUES (9, 1)"]).await?;
+    pair.on_source(&["ALTER TABLE app.t DROP c, DROP KEY k, ADD UNIQUE u (v)"]).await?;
+    stops_with(run, 1062).await?;
+    ensure!(pair.number_on_target("SELECT COUNT(c) FROM app.t FORCE INDEX (k)").await? == 0);
+    pair.on_target(&["DELETE FROM app.t WHERE id = 9"]).await?;
+    let run = pair.begin().await?;
+    pair.settle_same(&run, &["app"]).await?;
+    same_structure(&pair, "the duplicate").await?;
+    run.drain().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> {
+    require_tidb!();
+    for source in [ServerKind::MariaDb.into(), Version::MYSQL_9_7] {
+        let pair = Pair::start(source, Version::TIDB, true).await?;
+        let run = pair.begin().await?;
+        pair.on_source(&[TABLES[0], TABLES[2]]).await?;
+        for script in [
+            "CONSTRAINT f FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t ADD UNIQUE f (p)",
+            "CONSTRAINT f FOREIGN KEY (p) REFERENCES other (id)); CREATE INDEX k ON t (p, q)",
+            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t ADD UNIQUE (p)",
+            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t DROP FOREIGN KEY t_ibfk_1, ADD KEY k (p)",
+            "FOREIGN KEY (p) REFERENCES other (id)); ALTER TABLE t DROP FOREIGN KEY t_ibfk_1; ALTER TABLE t DROP KEY p; \
+             ALTER TABLE t ADD FOREIGN KEY (q) REFERENCES other (id); ALTER TABLE t ADD KEY k (q), DROP p",
+            "s CHAR(1)) COLLATE utf8mb4_bin, CHARSET utf8mb4",
+            "s CHAR(1)); ALTER TABLE t COLLATE utf8mb4_bin, CHARSET utf8mb4, ADD x CHAR(1)",
+            "s CHAR(1)); ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin, CHARSET utf8mb4",
+        ] {
+            let all =
+                format!("USE app; DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, p INT, q INT, {script}");
+            pair.on_source(&all.split("; ").collect::<Vec<_>>()).await?;
+            pair.settle(&run).await?;
+            same_structure(&pair, script).await?;
+        }
+        run.drain().await?;
+    }
+    Ok(())
+}
