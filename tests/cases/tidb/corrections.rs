@@ -112,3 +112,26 @@ async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> 
     }
     Ok(())
 }
+
+/// A new TEXT with a default in TiDB, and a conversion of a table with JSON in MariaDB, need a later statement.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_statement_does_not_take_the_rename_out_of_the_alter() -> Result<()> {
+    require_tidb!();
+    for target in [Version::TIDB, ServerKind::MariaDb.into()] {
+        let pair = Pair::start(Version::MYSQL_9_7, target, true).await?;
+        let run = pair.begin().await?;
+        pair.on_source(&[
+            TABLES[0],
+            "CREATE TABLE app.a (id INT PRIMARY KEY, j JSON)",
+            "INSERT INTO app.a VALUES (1, '1')",
+            "ALTER TABLE app.a ADD w TEXT DEFAULT ('x'), RENAME TO app.b",
+            "ALTER TABLE app.b CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin, RENAME TO app.c",
+            "INSERT INTO app.c VALUES (2, '2', REPEAT('y', 300))",
+        ])
+        .await?;
+        pair.settle(&run).await?;
+        ensure!(pair.number_on_target("SELECT SUM(LENGTH(w) + LENGTH(j)) FROM app.c").await? == 303);
+        run.drain().await?;
+    }
+    Ok(())
+}

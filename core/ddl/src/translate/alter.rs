@@ -44,8 +44,7 @@ impl<'a> Rewrite<'a> {
         let head = format!("ALTER {ignore}TABLE {guard}{table}");
 
         let Clauses { mut earlier, mut main, mut later } = self.clauses()?;
-        // With later clauses, the last of them renames the table.
-        let new_name = self.piece.renamed_to().filter(|_| later.is_empty());
+        let new_name = self.piece.renamed_to();
         let later_head = format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
         for (old_name, column) in self.columns_that_join_keys() {
             // No two clauses of a statement may change one column.
@@ -93,16 +92,9 @@ impl<'a> Rewrite<'a> {
         let all = self.piece.clauses();
         self.table_options(all.iter().filter(|it| matches!(it.change, Change::Options(_))).map(|it| it.run.clone()))?;
         let mut clauses = Clauses::default();
-        let mut rename = None;
         for clause in all {
             self.clause(clause, &mut clauses)?;
-            if matches!(clause.change, Change::RenameTable { .. }) {
-                rename = Some(clauses.main.len());
-            }
             clauses.main.push(self.editor.text(clause.run.clone()));
-        }
-        if let Some(at) = rename.filter(|_| !clauses.later.is_empty()) {
-            clauses.later.push(clauses.main.remove(at));
         }
         Ok(clauses)
     }
