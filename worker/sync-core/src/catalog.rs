@@ -58,6 +58,8 @@ pub struct Catalog {
     routes: BTreeMap<TableName, Route>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
     asked: BTreeSet<TableName>,
+    /// Changed by a DDL while answers were expected. An answer about one of their children must be ignored.
+    changed: BTreeSet<TableName>,
     /// Requested before a DDL changed the table, so the answer must be ignored.
     stale: BTreeSet<TableName>,
     mappings: BTreeMap<TableName, Compiled>,
@@ -153,14 +155,24 @@ impl Catalog {
 
     /// The target's answer. Ignored when nothing was requested, or when a DDL ran in the meantime.
     pub fn answer(&mut self, table: TableName, structure: Option<Table>) {
-        if self.asked.remove(&table) && !self.stale.remove(&table) {
+        let is_old =
+            structure.as_ref().is_some_and(|it| self.changed.iter().any(|parent| refers_to(&table, it, parent)));
+        if self.asked.remove(&table) && !self.stale.remove(&table) && !is_old {
             self.targets.insert(table, structure.map(Arc::new));
+        }
+        if self.asked.is_empty() {
+            self.changed.clear();
         }
     }
 
     /// A DDL changed the target table: its structure has to be read again before its next row.
     pub fn target_changed(&mut self, table: &TableName) {
         self.targets.remove(table);
+        // The foreign keys of its children follow its new names.
+        self.targets.retain(|child, structure| !structure.as_ref().is_some_and(|it| refers_to(child, it, table)));
+        if !self.asked.is_empty() {
+            self.changed.insert(table.clone());
+        }
         if self.asked.contains(table) {
             self.stale.insert(table.clone());
         }
@@ -266,6 +278,10 @@ impl Catalog {
     fn next_resource(&self) -> Resource {
         Resource((self.resources.len() + self.ddl_resources.len()) as u32)
     }
+}
+
+fn refers_to(child: &TableName, structure: &Table, parent: &TableName) -> bool {
+    structure.foreign_keys.iter().any(|key| key.parent(child) == *parent)
 }
 
 /// Whether the rows of a source table go to the target.

@@ -61,6 +61,10 @@ pub enum Error {
     #[error("the source changed the foreign keys of {table} later, and nothing shows what they were at this position")]
     ForeignKeysUnknown { table: TableName },
     #[error(
+        "only the target shows the foreign keys that {table} had at this position, and nothing tells which source table its parent {parent} stands for"
+    )]
+    ParentUnknown { table: TableName, parent: TableName },
+    #[error(
         "a foreign key changes rows of {table}, but they cannot be found: the copy read them and their parents at different times"
     )]
     FamilyApart { table: TableName },
@@ -202,6 +206,13 @@ impl Coded for Error {
                 Upstream,
                 Level::High,
                 "give the target table the foreign keys that the source table had at this position, then resume the task",
+            ),
+            Self::ParentUnknown { .. } => Code::new(
+                60036,
+                SyncUnit,
+                Upstream,
+                Level::High,
+                "give `binlog-schema update` a file with the source's CREATE TABLE as it was at this position, with its foreign keys, then resume the task",
             ),
             Self::FamilyApart { .. } => Code::new(
                 60036,

@@ -49,6 +49,8 @@ pub struct SourceStructure {
     pub now: Option<Table>,
     pub(crate) since: Since,
     pub(crate) foreign_keys: KeysThen,
+    /// The statements since the place. Empty unless the target has to show the foreign keys.
+    pub(crate) later: Vec<LaterStatement>,
     pub(crate) lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub(crate) change_of_schema: Option<String>,
@@ -74,9 +76,11 @@ pub(crate) struct UnnamedEngine {
 impl SourceStructure {
     /// `now`: the table in the source. `later`: the statements from the asked place to the end of the binlog.
     pub fn new(table: &TableName, now: Option<Table>, later: &[LaterStatement]) -> Self {
+        let foreign_keys = KeysThen::of(table, now.as_ref(), later);
         Self {
             since: Since::of(table, later),
-            foreign_keys: KeysThen::of(table, now.as_ref(), later),
+            later: if foreign_keys.needs_target() { later.to_vec() } else { Vec::new() },
+            foreign_keys,
             lineage: Lineage::of(table, now.as_ref(), later),
             change_of_schema: change_of_schema(&table.schema, later),
             now,

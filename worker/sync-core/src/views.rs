@@ -25,6 +25,11 @@ impl Views {
         all
     }
 
+    /// The tables that the source had at the start of the run.
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.others.iter()
+    }
+
     pub fn created(&mut self, view: TableName) {
         self.others.remove(&view);
         self.views.insert(view);

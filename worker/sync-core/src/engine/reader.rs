@@ -14,6 +14,7 @@ mod events;
 mod foreign_keys;
 mod numbering;
 mod online_ddl;
+mod parents;
 mod postponing;
 mod prepare_search;
 mod query;

@@ -86,6 +86,9 @@ impl Reader {
             target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
         }
         let answer = self.answer_from(table, self.stream.transaction_location())?;
+        if let Some(blocked) = self.renamed_parent(table) {
+            return Err(blocked);
+        }
         let found = answer.columns_and_keys(table, target.as_ref(), &self.config).and_then(|structure| {
             let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
             with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())

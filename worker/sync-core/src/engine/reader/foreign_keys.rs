@@ -19,14 +19,14 @@ use dm_rules::{
     shard_marks::{OtherWriters, ShardMarks},
 };
 
-use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling};
+use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling, parents};
 use crate::{
     as_of::{
         LaterStatement, Since,
         foreign_keys::{self, KeysThen},
     },
     cascade::{Cascades, Link},
-    catalog::{Route, Routed},
+    catalog::{Route, Routed, TargetKnowledge},
     family::Families,
     sharing::TargetObject,
     structures::{Knowledge, SourceStructure},
@@ -39,6 +39,8 @@ pub(super) struct ForeignKeys {
     children: BTreeSet<TableName>,
     /// Tables that may have had some, and are dropped later.
     dropped: BTreeSet<TableName>,
+    /// Tables whose name, or the name of a column, a DDL of this run has changed.
+    renamed: BTreeSet<TableName>,
     /// Tables of which only the keys are certain, not the columns. Valid until the next DDL.
     looked_up: BTreeMap<TableName, Arc<Table>>,
     /// The version of the structures from which `cascades` was made.
@@ -79,6 +81,9 @@ impl Reader {
         keys.looked_up.clear();
         keys.version = None;
         let Some(table) = piece.target() else { return };
+        if piece.renamed_to().is_some() || piece.renamed_columns().next().is_some() {
+            keys.renamed.extend(piece.renamed_to().into_iter().chain([table.clone()]));
+        }
         keys.dropped.remove(&table);
         let was_listed = keys.children.remove(&table);
         let had_keys = self.structures.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
@@ -115,7 +120,9 @@ impl Reader {
         // All questions are asked at once.
         let mut waits_for = None;
         for table in unknown {
-            if let Need::Wait(blocked) = self.look_up(&table)? {
+            if let Some(blocked) = self.renamed_parent(&table) {
+                waits_for = Some(blocked);
+            } else if let Need::Wait(blocked) = self.look_up(&table)? {
                 waits_for = Some(blocked);
             }
         }
@@ -152,23 +159,55 @@ impl Reader {
             (_, Some(target)) if target.foreign_keys.is_empty() && had_keys && self.config.cascades => {
                 return Err(self.error(&Error::ForeignKeysUnknown { table: routed.source.clone() }));
             }
-            (_, Some(target)) => target.foreign_keys.iter().map(|key| self.in_source_names(routed, key)).collect(),
+            (_, Some(target)) => {
+                let keys = target.foreign_keys.iter().map(|key| self.in_source_names(routed, key, answer));
+                keys.collect::<Result<_, _>>()?
+            }
             (_, None) => Vec::new(),
         };
         Ok(Arc::new(Table { foreign_keys, ..structure.clone() }))
     }
 
     /// A key of the target table, with the source table whose route leads to its parent.
-    fn in_source_names(&self, child: &Routed, key: &ForeignKey) -> ForeignKey {
+    fn in_source_names(
+        &self,
+        child: &Routed,
+        key: &ForeignKey,
+        answer: &SourceStructure,
+    ) -> Result<ForeignKey, RunError> {
         let (mut key, target) = (key.clone(), key.parent(&child.target));
-        let leads_there =
-            |it: &&TableName| self.catalog.target_of(&self.config, it).ok().flatten() == Some(target.clone());
-        let same_name = key.parent(&child.source);
-        let known = self.structures.tables().map(|(name, _)| name);
-        if let Some(parent) = [&same_name].into_iter().chain(known).find(leads_there) {
-            key.set_parent(&child.source, parent);
-        }
-        key
+        let routed = self.catalog.shards_of(&target).map(|routed| &routed.source);
+        let seen = self.structures.tables().map(|(name, _)| name).chain(routed);
+        let parent = match parents::source_of(&target, seen, &answer.later, &self.config) {
+            Some(parent) => parent,
+            None if self.config.cascades && key.changes_rows() => {
+                return Err(self.error(&Error::ParentUnknown { table: child.source.clone(), parent: target }));
+            }
+            // The key only keeps DDLs in their order, and that goes by the names in the target.
+            None => {
+                let same_name = key.parent(&child.source);
+                let shards = self.catalog.shards_of(&target).map(|routed| routed.source.clone());
+                let leads_there = |it: &TableName| {
+                    self.catalog.target_of(&self.config, it).is_ok_and(|to| to.as_ref() == Some(&target))
+                };
+                [same_name].into_iter().chain(shards).find(leads_there).unwrap_or_else(|| target.clone())
+            }
+        };
+        key.set_parent(&child.source, &parent);
+        Ok(key)
+    }
+
+    /// The target's keys cannot be read while a DDL there gives a new name to their parent or to its columns.
+    pub(super) fn renamed_parent(&self, child: &TableName) -> Option<Blocked> {
+        self.structures.answer_of(child).filter(|answer| self.config.cascades && answer.foreign_keys.needs_target())?;
+        let target_of = |table: &TableName| self.catalog.target_of(&self.config, table).ok().flatten();
+        let child = target_of(child)?;
+        let TargetKnowledge::Known(Some(structure)) = self.catalog.target(&child) else { return None };
+        let is_running = |table: &TableName| self.catalog.uses(table).iter().any(|it| self.running_ddls.change(*it));
+        let mut parents = structure.foreign_keys.iter().map(|key| key.parent(&child));
+        let is_renamed =
+            |parent: &TableName| self.foreign_keys.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent));
+        parents.find(|parent| is_running(parent) && is_renamed(parent)).map(Blocked::Ddl)
     }
 
     fn look_up(&mut self, table: &TableName) -> Result<Need<()>, RunError> {

@@ -418,6 +418,9 @@ impl Reader {
                 return Ok(self.ask_source(&routed.source));
             }
         };
+        if let Some(blocked) = self.renamed_parent(&routed.source) {
+            return Ok(Need::Wait(blocked));
+        }
         let structure = answer.structure(&routed.source, map, target, &self.config).map_err(|why| {
             let table = routed.source.clone();
             // Such a table has hidden columns, so no structure fits its rows.

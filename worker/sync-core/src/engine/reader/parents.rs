@@ -1,0 +1,146 @@
+//! Which source table is the parent of a foreign key that only the target table still shows.
+//!
+//! The key names a target table, so the routes have to be read backwards. Every table that the source may have had at
+//! the position is tried. If several lead there, or one that nobody knows may, there is no answer.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{Piece, StatementKind};
+use dm_model::TableName;
+use dm_rules::{
+    CaseSensitivity,
+    block_allow::{self, BlockAllowList},
+    route::Reachability,
+};
+
+use crate::{
+    as_of::{LaterStatement, foreign_keys::pieces},
+    catalog::is_replicated,
+    changed_tables::changed_tables,
+    config::Config,
+    name_case::Spelling,
+};
+
+/// The source table behind `parent`, which is a name in the target.
+///
+/// `seen`: the source tables that the run has met. `later`: the statements from the position on.
+pub(super) fn source_of<'a>(
+    parent: &TableName,
+    seen: impl Iterator<Item = &'a TableName>,
+    later: &[LaterStatement],
+    config: &Config,
+) -> Option<TableName> {
+    // A target may store names in lower case.
+    let lower = |name: &TableName| Spelling::with_case(false).of_table(name);
+    // A key keeps the name of a parent that is not replicated.
+    let leads_there = |name: &TableName| match is_replicated(config, name) {
+        true => config.router.route_table(name, "").is_ok_and(|to| lower(&to.table) == lower(parent)),
+        false => lower(name) == lower(parent),
+    };
+    let names = seen.cloned().chain(config.views.tables().cloned()).chain(pieces(later).flat_map(changed_tables));
+    let mut found: BTreeSet<_> = names.map(|it| Spelling::new(config).of_table(&it)).filter(leads_there).collect();
+    // DROP DATABASE does not name its tables.
+    let dropped = pieces(later).filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database);
+    for schema in dropped.filter(|schema| may_lead_from(schema, parent, config)) {
+        if !found.iter().any(|name| name.schema == schema) {
+            let same_name = Spelling::new(config).of_table(&TableName::new(schema, parent.table.as_str()));
+            found.insert(Some(same_name).filter(leads_there)?);
+        }
+    }
+    match (found.pop_first(), found.is_empty()) {
+        // If the table gets this name later, the target is newer than the position.
+        (Some(only), true) => Some(only).filter(|only| !gets_name_later(only, later)),
+        (Some(_), false) => None,
+        // The source has no such table, and a later one can only have this name.
+        (None, _) => {
+            let is_routed = config.router.way_to(parent, &config.block_allow) == Reachability::Route;
+            (!is_routed && leads_there(parent)).then(|| parent.clone())
+        }
+    }
+}
+
+/// Whether a table of this source schema can have this target.
+fn may_lead_from(schema: &str, target: &TableName, config: &Config) -> bool {
+    let rule = block_allow::Rule { do_dbs: vec![schema.to_owned()], ..block_allow::Rule::default() };
+    let is_apart = |only: BlockAllowList| config.router.way_to(target, &only) == Reachability::None;
+    config.block_allow.allows_schema(schema)
+        && !BlockAllowList::compile(&rule, CaseSensitivity::Insensitive).is_ok_and(is_apart)
+}
+
+fn gets_name_later(table: &TableName, later: &[LaterStatement]) -> bool {
+    let first = pieces(later).find(|piece| changed_tables(piece).contains(table));
+    first.is_some_and(|it| it.renamed_to().as_ref() == Some(table) && it.target().as_ref() != Some(table))
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::ParseContext;
+    use dm_model::BinlogPosition;
+    use dm_rules::route::{Router, Rule};
+
+    use super::*;
+    use crate::engine::{
+        Views,
+        testbed::{Shape, config},
+    };
+
+    fn name(text: &str) -> TableName {
+        let (schema, table) = text.split_once('.').unwrap_or((text, ""));
+        TableName::new(schema, table)
+    }
+
+    fn route(text: &str) -> Rule {
+        let (from, to) = text.split_once('>').map(|(from, to)| (name(from), name(to))).unwrap();
+        Rule {
+            schema_pattern: from.schema,
+            table_pattern: from.table,
+            target_schema: to.schema,
+            target_table: to.table,
+            ..Rule::default()
+        }
+    }
+
+    fn statement(sql: &str) -> LaterStatement {
+        let pieces = Some(dm_ddl::pieces(sql, &ParseContext::default(), "d").unwrap().into());
+        LaterStatement { end: BinlogPosition::default(), sql: sql.into(), renamed_table: None, pieces }
+    }
+
+    #[test]
+    fn a_parent_is_the_only_table_that_can_lead_to_its_target() {
+        for (routes, today, later, parent, expected) in [
+            ("", "a.p b.p", "", "a.p", Some("a.p")),
+            ("", "a.Parent", "", "a.parent", Some("a.Parent")),
+            ("", "", "", "a.p", Some("a.p")),
+            ("", "a.p", "RENAME TABLE a.old TO a.p", "a.p", None),
+            ("", "a.p a.old", "RENAME TABLE a.p TO a.old, a.new TO a.p", "a.p", Some("a.p")),
+            ("b>a", "b.p a.q", "", "a.p", Some("b.p")),
+            ("b>a", "a.p b.q", "", "a.p", Some("a.p")),
+            ("b>a a>b", "a.p b.p", "", "a.p", Some("b.p")),
+            ("b.q>a.p", "b.q b.p", "", "a.p", Some("b.q")),
+            ("b>a", "b.q", "RENAME TABLE b.p TO b.q", "a.p", Some("b.p")),
+            ("b>a", "", "DROP TABLE b.p", "a.p", Some("b.p")),
+            ("b>a", "", "DROP DATABASE b", "a.p", Some("b.p")),
+            ("b>a", "b.p", "DROP DATABASE c", "a.p", Some("b.p")),
+            ("b>a", "", "", "a.p", None),
+            ("b>a", "b.p", "", "b.p", None),
+            ("b>a", "a.p b.p", "", "a.p", None),
+            ("b>a", "a.p", "DROP TABLE b.p", "a.p", None),
+            ("b>a", "a.p", "DROP DATABASE b", "a.p", None),
+            ("s*.p*>a.all", "s2.p2", "DROP DATABASE s1", "a.all", None),
+            ("b>a", "ignored.p b.p", "", "ignored.p", Some("ignored.p")),
+            ("b>ignored", "ignored.p b.p", "", "ignored.p", None),
+        ] {
+            let rules: Vec<_> = routes.split_whitespace().map(route).collect();
+            let allowed = block_allow::Rule { ignore_dbs: vec!["ignored".into()], ..block_allow::Rule::default() };
+            let config = Config {
+                router: Router::compile(&rules, CaseSensitivity::Sensitive).unwrap(),
+                block_allow: BlockAllowList::compile(&allowed, CaseSensitivity::Sensitive).unwrap(),
+                views: Views::new(today.split_whitespace().map(|table| (name(table), false))),
+                ..config(Shape::MariaDb)
+            };
+            let statements: Vec<_> = later.split_terminator("; ").map(statement).collect();
+            let found = source_of(&name(parent), [].iter(), &statements, &config);
+            assert_eq!(found, expected.map(name), "{routes}; {today}; {later}; {parent}");
+        }
+    }
+}
