@@ -19,6 +19,7 @@ use dm_mysql::{
     schema,
 };
 use dm_proto::pb::{OperateSchemaRequest, OperateSchemaResponse, SchemaOp};
+use dm_rules::route::Reachability;
 use dm_state::State;
 use tokio::time::timeout;
 
@@ -138,6 +139,23 @@ async fn new_structure(
         parse_create(&text, SqlMode::default()).map_err(|error| refusal(table, error.to_string()))?;
     if !structure.charsets_resolved() {
         return Err(refusal(table, "the statement must name the charset of its text columns; add `DEFAULT CHARSET=…`"));
+    }
+    // The target's keys name target tables. Only the worker knows which tables the source had at its position.
+    for key in structure.foreign_keys.iter_mut().filter(|_| request.from_target && !request.from_source) {
+        let parent = key.parent(&routed.table);
+        let keeps_name = match rules.router.way_to(&parent, &rules.block_allow) {
+            Reachability::None => !rules.block_allow.allows_table(&parent),
+            Reachability::SameName => true,
+            Reachability::Route => false,
+        };
+        if keeps_name {
+            key.set_parent(table, &parent);
+        } else if key.changes_rows() {
+            let why = format!(
+                "a foreign key refers to {parent}, which may have another name in the source; give a file with the source's CREATE TABLE"
+            );
+            return Err(refusal(table, why));
+        }
     }
     // The binlog does not have the columns that the route adds.
     let is_added = |name: &str| routed.extracted.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));

@@ -67,6 +67,17 @@ async fn with_mariadb() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// With MariaDB, because newer MySQL writes its cascades into the binlog.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_parent() -> anyhow::Result<()> {
+    let mut cases = Cases::begin("from DM");
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    bench.create_source("src").await?;
+    cases.run("binlog-schema names a parent", Box::pin(binlog_schema::names_a_parent(&bench))).await;
+    cases.end();
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn recorded_states_on_tidb() -> anyhow::Result<()> {
     dm_tests::require_tidb!();

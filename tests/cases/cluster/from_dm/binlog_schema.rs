@@ -49,3 +49,35 @@ pub(super) async fn tells_what_rows_mean(bench: &Bench) -> Result<()> {
     // a task with a checkpoint does not need the binlog of its `meta` any more
     dmctl.ok(&["check-task", &bench.file("told.yaml", &task.replace(&at.file, "purged.000001"))?]).await.map(drop)
 }
+
+/// Two source tables lead to the parent in the target, and the source has dropped the key that told which one it was.
+pub(super) async fn names_a_parent(bench: &Bench) -> Result<()> {
+    let dmctl = bench.dmctl();
+    let child = |parent: &str| {
+        format!(
+            "CREATE TABLE kin.t (id INT PRIMARY KEY, v INT, CONSTRAINT f FOREIGN KEY (id) REFERENCES {parent} (id) ON DELETE CASCADE)"
+        )
+    };
+    let tables = ["CREATE DATABASE kin", "CREATE TABLE kin.p (id INT PRIMARY KEY)"];
+    let rows = "INSERT INTO kin.t VALUES (1, 1), (2, 2)";
+    bench.at_source(&[tables[0], tables[1], "CREATE TABLE kin.q LIKE kin.p", &child("kin.q")]).await?;
+    bench.at_source(&["INSERT INTO kin.q VALUES (1), (2)", rows]).await?;
+    bench.at_target(&[tables[0], tables[1], &child("kin.p"), "INSERT INTO kin.p VALUES (1), (2)", rows]).await?;
+    let at = end_of_log(&bench.source).await?.position;
+    bench.at_source(&["DELETE FROM kin.q WHERE id = 1", "ALTER TABLE kin.t DROP FOREIGN KEY f"]).await?;
+    let keys = format!(
+        "    meta: {{binlog-name: {}, binlog-pos: {}}}\n    route-rules: [q]\n    block-allow-list",
+        at.file, at.offset
+    );
+    let task = bench.task("kin", "incremental", &["src"], "kin").replace("    block-allow-list", &keys)
+        + "\nroutes: {q: {schema-pattern: kin, table-pattern: q, target-schema: kin, target-table: p}}\n";
+    dmctl.json(&["start-task", &bench.file("kin.yaml", &task)?]).await?;
+    says(&bench.wait_error("kin").await?, &["60036", "`kin`.`p`", "binlog-schema update"])?;
+
+    let answer = dmctl.json(&["binlog-schema", "update", "kin", "kin", "t", "--from-target"]).await?;
+    says(&answer["sources"][0], &["60569", "may have another name in the source"])?;
+    dmctl.ok(&["binlog-schema", "update", "kin", "kin", "t", &bench.file("t.sql", &child("kin.q"))?]).await?;
+    dmctl.ok(&["resume-task", "kin"]).await?;
+    bench.same_rows("kin").await?;
+    dmctl.ok(&["stop-task", "kin"]).await.map(drop)
+}
