@@ -63,7 +63,11 @@ fn server_error(text: &str) -> Option<&str> {
 
 /// The statements that an error offers in place of a DDL. Those for a new AUTO_INCREMENT column lack its values.
 fn offer(Failure { report, .. }: &Failure) -> Option<Vec<String>> {
-    let (_, quoted) = report.workaround.split_once("binlog replace <task> '")?;
+    let (advice, quoted) = report.workaround.split_once("binlog replace <task> '")?;
+    // A history cannot copy a table again.
+    if advice.contains("Only the source knows the rows") {
+        return None;
+    }
     let script = quoted.strip_suffix('\'').filter(|_| !report.message.contains("cannot add AUTO_INCREMENT"))?;
     Some(dm_ddl::statements(&script.replace(r"'\''", "'")).into_iter().map(str::to_owned).collect())
 }

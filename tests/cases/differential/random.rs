@@ -10,7 +10,7 @@ use super::{
     history::History,
     play::{Outcome, play},
     step::Step,
-    switches::{Switches, may_refuse},
+    switches::{Switches, may_refuse, needs_rebuild},
     world::Servers,
 };
 
@@ -108,8 +108,13 @@ struct Tally {
 }
 
 impl Tally {
-    async fn play(&mut self, pair: &Pair, seed: u64, history: History) -> Result<()> {
-        let outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
+    async fn play(&mut self, pair: &Pair, seed: u64, mut history: History) -> Result<()> {
+        let mut outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
+        if matches!(&outcome, Outcome::Refused { error, .. } if needs_rebuild(error, &history)) {
+            println!("seed {seed} is played again, with the commands that its errors offer");
+            history.steps.insert(0, Step::TakeOffers);
+            outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
+        }
         if outcome == Outcome::Same {
             self.n_equal += 1;
         } else if let Outcome::Refused { error, .. } = &outcome

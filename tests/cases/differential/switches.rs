@@ -83,13 +83,40 @@ impl Switches {
 pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str> {
     if let Some((_, rest)) = error.split_once("be trusted to compute the same values for ") {
         let (columns, _) = rest.split_once(" as the source")?;
-        let is_doubtful = columns.split(" or ").any(|column| may_be_converted(column.trim_matches('`'), history));
+        let mut columns = columns.split(" or ").map(|column| column.trim_matches('`'));
+        let is_doubtful = columns.any(|it| may_be_converted(it, history) || may_lose_characters(it, error, history));
         return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
     }
     if let Some(why) = undecided::why(error, history) {
         return Some(why);
     }
     REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
+}
+
+/// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with the command that the error offers.
+pub(crate) fn needs_rebuild(error: &str, history: &History) -> bool {
+    let has_text_key = |sql: &str| {
+        [" k CHAR", "(k CHAR", " k VARCHAR", "(k VARCHAR"].iter().any(|text| sql.contains(text))
+            && ["PRIMARY KEY (k)", "PRIMARY KEY (id, k)"].iter().any(|key| sql.contains(key))
+    };
+    let converts_key = error.contains("TiDB cannot drop or change a clustered primary key")
+        && error.contains(" CONVERT TO ")
+        && undecided::statements(&history.steps).into_iter().any(has_text_key);
+    converts_key || error.contains("Error 8200 (HY000): Unsupported modify charset from gbk to ")
+}
+
+/// Whether the error is about a CONVERT TO that makes a `?` of characters of this column, and the target's charset has them.
+fn may_lose_characters(column: &str, error: &str, history: &History) -> bool {
+    let all = undecided::statements(&history.steps);
+    let Some(at) = all.iter().position(|sql| error.contains(&format!("[{sql}]"))) else { return false };
+    let Some((_, charset)) = all[at].split_once(" CONVERT TO CHARACTER SET ") else { return false };
+    let mut before = all[..at].iter().rev();
+    let mode = before.clone().find(|sql| sql.starts_with("SET sql_mode = '"));
+    let data_type = before.find_map(|sql| undecided::type_of(sql, column));
+    history.servers.target == Version::TIDB
+        && !["utf8mb4", "utf16", "utf32", "gb18030"].iter().any(|whole| charset.starts_with(whole))
+        && mode.is_some_and(|mode| !mode.contains("STRICT") && !mode.contains("TRADITIONAL"))
+        && data_type.is_some_and(|it| it.ends_with("CHAR") || it.ends_with("TEXT"))
 }
 
 /// Whether the history does something to this column on which its servers may disagree (docs/operations/translation.md).
@@ -120,4 +147,20 @@ fn only_columns_that_servers_may_convert_differently_excuse_a_refusal() {
     assert_eq!(of("mysql-8.0 to mariadb-10.11"), [false, true, true]);
     assert_eq!(of("mysql-8.0 to mysql-9.7"), [false, false, true]);
     assert_eq!(of("mariadb-10.11 to mariadb-11.8"), [false; 3]);
+}
+
+#[test]
+fn only_a_lenient_conversion_of_text_to_a_smaller_charset_excuses_a_refusal() {
+    let is_excused = |mode: &str, charset: &str, column: &str| {
+        let alter = format!("ALTER TABLE t CONVERT TO CHARACTER SET {charset}");
+        let script =
+            format!("-- mysql-8.0 to tidb\nSET sql_mode = '{mode}'\nCREATE TABLE t (c1 TEXT, c2 INT)\n{alter}");
+        let error =
+            format!("[{alter}]: TiDB cannot be trusted to compute the same values for `{column}` as the source");
+        may_refuse(&error, &History::parse(&script).unwrap()).is_some()
+    };
+    assert!(is_excused("", "cp1251", "c1"));
+    assert!(!is_excused("STRICT_ALL_TABLES", "cp1251", "c1"));
+    assert!(!is_excused("", "utf8mb4", "c1"));
+    assert!(!is_excused("", "cp1251", "c2"));
 }

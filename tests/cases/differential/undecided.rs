@@ -53,12 +53,12 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         .then_some("a column was redefined, and the target's collation is the substitute for several charsets")
 }
 
-fn statements(steps: &[Step]) -> Vec<&str> {
+pub(crate) fn statements(steps: &[Step]) -> Vec<&str> {
     steps.iter().filter_map(|step| if let Step::Sql(sql) = step { Some(sql.as_str()) } else { None }).collect()
 }
 
 /// The first word of the type that a DDL gives to the column.
-fn type_of<'a>(sql: &'a str, column: &str) -> Option<&'a str> {
+pub(crate) fn type_of<'a>(sql: &'a str, column: &str) -> Option<&'a str> {
     let words: Vec<&str> = sql.split([' ', '(', ')', ',']).collect();
     let is_type = |word: &str| word.len() > 2 && word != "ADD" && word.starts_with(|c: char| c.is_ascii_uppercase());
     let found = words.windows(2).find(|pair| pair[0] == column && is_type(pair[1]));
