@@ -98,7 +98,7 @@ impl Target {
             true => wanted.is_subset(found.as_ref().unwrap_or(&BTreeSet::new())),
             false => found.as_ref() == Some(&wanted).filter(|_| !self.tables.is_empty()),
         };
-        ensure!(is_right, "the source has {wanted:?} and the target {found:?} after {:#?}", self.history);
+        ensure!(is_right, "the source has {wanted:?}, and {name} has {found:?}");
         from.disconnect().await?;
         Ok(to.disconnect().await?)
     }
@@ -117,9 +117,8 @@ async fn round(bench: &Bench, targets: &mut [Target], dice: &mut StdRng, may_gua
     Ok(())
 }
 
-async fn play(bench: &mut Bench, seed: u64) -> Result<()> {
+async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()> {
     let dice = &mut StdRng::seed_from_u64(seed);
-    let mut targets = Vec::from_iter((0..N_TARGETS).map(|n| Target::new(seed, n)));
     let route = |Target { name, .. }: &Target| {
         format!("{name}: {{schema-pattern: '{name}*', table-pattern: '*', target-schema: far, target-table: {name}}}")
     };
@@ -129,10 +128,10 @@ async fn play(bench: &mut Bench, seed: u64) -> Result<()> {
     bench.sections =
         format!("{shard_mode}\nblock-allow-list: {{b: {{do-dbs: ['h{seed}n*']}}}}\nroutes: {{{}}}", routes.join(", "));
     bench.on_target(&["DROP DATABASE IF EXISTS dm_meta"]).await?;
-    for Target { name, .. } in &targets {
+    for Target { name, .. } in &*targets {
         bench.on_source(&[&format!("CREATE DATABASE {name}0"), &format!("CREATE DATABASE {name}1")]).await?;
     }
-    round(bench, &mut targets, dice, true).await?;
+    round(bench, targets, dice, true).await?;
     bench.mode = "all";
     let run = bench.begin().await?;
     bench.settle(&run).await?;
@@ -143,12 +142,12 @@ async fn play(bench: &mut Bench, seed: u64) -> Result<()> {
         bench.mode = "incremental";
         bench.instance += &crate::later_tables::meta(bench).await?;
     }
-    round(bench, &mut targets, dice, false).await?;
+    round(bench, targets, dice, false).await?;
     let mut run = bench.begin().await?;
     for _ in 0..N_ROUNDS {
         bench.settle(&run).await?;
         let mut suspended = Vec::new();
-        for target in &mut targets {
+        for target in &mut *targets {
             target.compare(bench).await?;
             if let Some(table) = target.tables.iter().choose(dice).filter(|_| dice.random_bool(0.4)).cloned() {
                 run.command(table.clone(), TableAction::Suspend).await?;
@@ -160,10 +159,10 @@ async fn play(bench: &mut Bench, seed: u64) -> Result<()> {
         targets.iter_mut().for_each(|it| it.history.push(format!("-- stopped: {stops_before}, killed: {stops_after}")));
         if stops_before {
             run.drain().await?;
-            round(bench, &mut targets, dice, true).await?;
+            round(bench, targets, dice, true).await?;
             run = bench.begin().await?;
         } else {
-            round(bench, &mut targets, dice, true).await?;
+            round(bench, targets, dice, true).await?;
         }
         let end = bench.source_end().await?.position;
         run.until("the main stream has read all", |view| view.source.position >= end).await?;
@@ -177,7 +176,7 @@ async fn play(bench: &mut Bench, seed: u64) -> Result<()> {
         bench.settle(&run).await?;
         run.until("all tables are back", |view| view.away.is_empty()).await?;
     }
-    for target in &targets {
+    for target in &*targets {
         target.compare(bench).await?;
     }
     run.drain().await
@@ -187,7 +186,10 @@ async fn no_row_is_lost_and_none_is_left_over(mut bench: Bench) -> Result<()> {
     let number = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
     let first = number("DM_SEED", 2);
     for seed in first..first + number("DM_SEEDS", 2) {
-        Box::pin(play(&mut bench, seed)).await.with_context(|| format!("seed {seed}"))?;
+        let mut targets = Vec::from_iter((0..N_TARGETS).map(|n| Target::new(seed, n)));
+        let outcome = Box::pin(play(&mut bench, seed, &mut targets)).await;
+        let histories = || Vec::from_iter(targets.iter().map(|it| it.history.join("\n"))).join("\n\n");
+        outcome.with_context(|| format!("seed {seed}:\n{}", histories()))?;
     }
     Ok(())
 }

@@ -215,6 +215,10 @@ impl Reader {
             }
             changed.iter().for_each(|entry| self.catalog.source_changed(&entry.table));
             self.note_rows_left(&mut changed, &decision.parts, runs);
+            if matches!(freed, FreedNames::AllOfSchema(_)) {
+                // A shard that is behind still needs its target for its last rows.
+                self.route_known_tables();
+            }
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }

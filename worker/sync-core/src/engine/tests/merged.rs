@@ -248,3 +248,12 @@ fn a_schema_stays_if_a_table_that_may_exist_goes_there() {
     start.structures.push(StoredStructure::without_structure(table, SequenceNumber(0), Existence::MayExist));
     assert_eq!(executed(&read((config, start), &["DROP DATABASE s"])), ["DROP TABLE IF EXISTS s.u"]);
 }
+
+#[test]
+fn a_shard_that_is_behind_keeps_its_target_after_its_schema_is_dropped() {
+    let (config, mut start) = restarted(&[route("*", "t", ("o", "t"))], &["a.t", "s.t"], &[]);
+    start.role.tables =
+        vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
+    let script = read((config, start), &["DROP DATABASE s", "DROP TABLE a.t"]);
+    assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS s"]);
+}
