@@ -184,9 +184,7 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
 
 async fn no_row_is_lost_and_none_is_left_over(mut bench: Bench) -> Result<()> {
     let number = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    // TODO(sync): seed 2 leaves a row over if the target is slow (`DM_TARGET=tidb`). One catch-up stream counts a table
-    // that the other one has dropped, and leaves out the DROP of its successor.
-    let first = number("DM_SEED", 3);
+    let first = number("DM_SEED", 2);
     for seed in first..first + number("DM_SEEDS", 2) {
         let mut targets = Vec::from_iter((0..N_TARGETS).map(|n| Target::new(seed, n)));
         let outcome = Box::pin(play(&mut bench, seed, &mut targets)).await;

@@ -257,13 +257,13 @@ impl Catalog {
         self.merged.contains(target)
     }
 
-    /// True when a table of another known source schema has the same target schema.
-    pub fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
-        self.merged.iter().any(|table| table.schema == target)
-            || self.replicated().any(|routed| routed.source.schema != schema && routed.target.schema == target)
+    /// See [`is_merged`](Self::is_merged).
+    pub(crate) fn merged(&self) -> impl Iterator<Item = &TableName> {
+        self.merged.iter()
     }
 
-    fn replicated(&self) -> impl Iterator<Item = &Routed> {
+    /// The replicated tables that this stream has met, and has not seen go.
+    pub(crate) fn replicated(&self) -> impl Iterator<Item = &Routed> {
         self.routes.values().filter_map(|route| match route {
             Route::Ignored => None,
             Route::To(routed) => Some(&**routed),

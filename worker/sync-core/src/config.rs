@@ -123,7 +123,8 @@ impl Default for Limits {
 /// one shard needs the shard-DDL lock.
 #[derive(Debug, Clone, Default)]
 pub struct Merges {
-    /// Targets of several tables of this source, when the subtask started.
+    /// Targets of several tables of this source, when the subtask started. With a list and without a lock, no DDL
+    /// depends on it.
     pub targets: BTreeSet<TableName>,
     /// Replicated tables that the source had when the subtask started, and that had no stored structure. Spelled as in the binlog.
     pub unseen: Vec<TableName>,

@@ -33,9 +33,10 @@ pub use self::{
 use crate::{
     batch::{Metadata, StoredStructure},
     catalog::is_replicated,
-    engine::{Config, Input, Status},
+    engine::{Config, Input, Reached, Status},
     family::Families,
     name_case::Spelling,
+    table_list::History,
     table_stream::{TableState, TableStream, is_schema},
 };
 
@@ -46,6 +47,8 @@ pub struct Coordinator {
     rows: BTreeMap<TableName, TableStream>,
     /// The newest stored row of each table.
     structures: BTreeMap<TableName, StoredStructure>,
+    /// Which of them existed when. Catch-up streams get it.
+    history: Arc<History>,
     merged: BTreeMap<TableName, MergedTable>,
     /// Of merged targets, as the leader has last told them.
     versions: BTreeMap<TableName, u64>,
@@ -74,6 +77,7 @@ impl Coordinator {
             config,
             rows: BTreeMap::new(),
             structures: BTreeMap::new(),
+            history: Arc::default(),
             versions: merged.iter().map(|it| (it.target.clone(), 0)).collect(),
             merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
             waits: BTreeMap::new(),
@@ -91,6 +95,7 @@ impl Coordinator {
         self.revision += 1;
         for entry in metadata.structures.into_iter().filter(|entry| !entry.table.table.is_empty()) {
             let table = Spelling::new(&self.config).of_table(&entry.table);
+            Arc::make_mut(&mut self.history).note(table.clone(), entry.from_sequence_number, entry.existence);
             if self.structures.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
             {
                 self.structures.insert(table, entry);
@@ -129,6 +134,11 @@ impl Coordinator {
     /// The rows that name this stream.
     pub fn tables_of(&self, stream: StreamId) -> impl Iterator<Item = &TableStream> {
         self.rows().filter(move |row| row.stream() == Some(stream))
+    }
+
+    /// For a catch-up stream that waits for the main stream. All commits up to `reached` must have been told here.
+    pub fn main_watermark(&self, reached: Reached) -> Input {
+        Input::MainWatermark { reached, tables: self.rows().cloned().collect(), history: Arc::clone(&self.history) }
     }
 
     /// What a catch-up stream has to know besides the main stream's watermark. Only tasks with shards need it.
@@ -260,10 +270,27 @@ impl Coordinator {
             _ if !is_schema(&row.table) && (late_copies.contains(&row.table) || late_copies.contains(partner)) => false,
             // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
             TableState::SetAside(_) if by_keys.neighbours(&row.table).is_empty() => false,
+            // The lock may wait for this very table.
+            TableState::Ready
+                if self.is_wait_for_target_over(row, partner) && by_keys.neighbours(&row.table).is_empty() =>
+            {
+                false
+            }
             // A partner in the main stream is only missed by a DDL that names it.
             _ => self.stream_of(partner) != Some(StreamId::MAIN),
         };
         Families::new(self.partners().filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())))
+    }
+
+    /// A DDL waits for a table that is behind to learn whether they share a target. If that table has come to the lock,
+    /// the target is merged for good.
+    fn is_wait_for_target_over(&self, row: &TableStream, partner: &TableName) -> bool {
+        let is_at_lock = self.rows.get(partner).is_some_and(|it| matches!(it.reason.state, TableState::AtShardDdl(_)));
+        is_at_lock
+            && match is_schema(&row.table) {
+                true => row.table.schema != partner.schema,
+                false => self.target_of(&row.table) == self.target_of(partner),
+            }
     }
 
     fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
@@ -306,6 +333,9 @@ impl Coordinator {
     pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
         let n_before = self.rows.len();
         self.rows.retain(|_, row| row.is_away() || row.progress.last() > main_watermark);
+        if self.rows.is_empty() && self.history.has_old_entries() {
+            Arc::make_mut(&mut self.history).forget_up_to(main_watermark);
+        }
         self.rows.len() < n_before
     }
 

@@ -145,7 +145,9 @@ impl Engine {
             Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
             Input::ReadUntil(limit) => self.limit = limit,
             Input::Returned(tables) => self.reader.take_back(tables),
-            Input::MainWatermark { reached, tables } => self.reader.away.main_has_reached(reached, tables),
+            Input::MainWatermark { reached, tables, history } => {
+                self.reader.away.main_has_reached(reached, tables, history)
+            }
             Input::Behind(tables) => (self.reader.away.behind, self.reader.away.has_foreign_keys) = (tables, true),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
             Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),

@@ -109,9 +109,9 @@ impl OverlapFilter {
         self.filters.is_empty() && self.uncopied.is_empty()
     }
 
-    /// True when several tables were copied to the target, whether they still exist or not.
-    pub fn is_merged(&self, target: &TableName) -> bool {
-        self.merged.contains(target)
+    /// The targets to which several tables were copied, whether these still exist or not.
+    pub fn merged(&self) -> impl Iterator<Item = &TableName> {
+        self.merged.iter()
     }
 
     /// Sets the position of the next change and returns its rank. Drops the filters when they skip nothing from here
@@ -290,7 +290,7 @@ mod tests {
         assert_eq!((enter(&mut shards, 5), enter(&mut shards, 9)), (at(5), at(9)));
         assert!(!shards.is_empty() && shards.filters.len() == 2);
         enter(&mut shards, 10);
-        assert!(shards.is_empty() && shards.is_merged(&name("m")));
+        assert!(shards.is_empty() && shards.merged().eq([&name("m")]));
         assert_eq!(fates(&shards, "s3"), "++++");
     }
 }

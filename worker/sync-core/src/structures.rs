@@ -214,10 +214,6 @@ impl Trial<'_> {
         self.structures.tables().map(|(name, _)| name)
     }
 
-    pub(crate) fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
-        self.structures.without_structure()
-    }
-
     /// Applies a piece, for the pieces after it.
     pub fn follow(&mut self, piece: &Piece) {
         if self.is_followed {
@@ -345,11 +341,6 @@ impl Structures {
     /// The tables that exist or may exist, and whose structure is not known.
     pub(crate) fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
         self.without_structure.iter().map(|(table, existence)| (table, *existence))
-    }
-
-    /// Whether the table is known to exist, with or without its structure.
-    pub(crate) fn exists(&self, table: &TableName) -> bool {
-        self.table(table).is_some() || self.without_structure.get(table) == Some(&Existence::Exists)
     }
 
     /// The target may lack these columns.

@@ -3,19 +3,21 @@
 //! A source only lists the tables that it has now. The first event about a name after the place tells whether the table
 //! was there before. A name that no event has is as it was. The result is stored once; after that each DDL keeps it true.
 
+mod history;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::{Piece, Statement, StatementKind, statement::Body};
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
 
+pub use self::history::History;
 use crate::{
     batch::StoredStructure, catalog::is_replicated, changed_tables::changed_tables, config::Config,
     name_case::Spelling, table_stream::TableStream, views::Views,
 };
-
-#[cfg(test)]
-mod tests;
 
 /// What the target has about the source's tables.
 #[derive(Debug, Clone, Copy, Default)]

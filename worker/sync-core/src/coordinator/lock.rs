@@ -157,8 +157,8 @@ impl Coordinator {
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 
-    /// For a catch-up stream without a lock. It must not empty the target of a table that the main stream has created
-    /// meanwhile, because that table's rows are there already.
+    /// For a catch-up stream without a lock. Its cascades must not reach the rows of a table that the main stream has
+    /// created meanwhile.
     pub fn targets_of_several(&self) -> BTreeSet<TableName> {
         let mut targets = table_list::merged_targets(&self.config, self.existing().map(|(table, _)| table));
         targets.extend(self.config.merges.targets.iter().cloned());

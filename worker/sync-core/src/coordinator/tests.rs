@@ -14,7 +14,7 @@ use crate::{
         testbed::{Shape, config, structure},
     },
     literal::Dialect,
-    table_stream::TargetRows,
+    table_stream::{ShardDdl, TargetRows},
 };
 
 const NOW: UnixMillis = UnixMillis(1_000);
@@ -212,6 +212,18 @@ fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl(
     assert_eq!(held_back(vec![shard.clone(), row("m1", TableState::Ready, &[])]), "");
     assert_eq!(held_back(vec![shard, row("m1", TableState::AtJointDdl, &["m1", "m2"])]), "m1<m2");
     assert_eq!(held_back(vec![child, row("parent", TableState::Ready, &[])]), "parent<child");
+}
+
+#[test]
+fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
+    let (number, after) = (SequenceNumber(7), structure("CREATE TABLE t (id INT)"));
+    let ddl = ShardDdl { number, statements: Vec::new(), session: Default::default(), before: None, after };
+    let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
+    let waiting = |table| row(table, TableState::Ready, &["m2"]);
+    let schema = |name| TableStream { table: TableName::new(name, ""), ..waiting("") };
+    assert_eq!(held_back(vec![waiting("m1"), row("m2", refused(), &[])]), "m1<m2");
+    assert_eq!(held_back(vec![waiting("m1"), schema("other"), at_lock.clone()]), "");
+    assert_eq!(held_back(vec![waiting("a"), schema("s"), at_lock]), "<m2 a<m2");
 }
 
 fn long_ddl(table: &str, holds_back_others: bool) -> [LongDdl; 1] {

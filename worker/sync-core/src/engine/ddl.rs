@@ -9,6 +9,7 @@ mod before_copy;
 mod decision;
 mod dependencies;
 mod dropped_schema;
+mod existing;
 mod merged;
 mod missing_schemas;
 mod parent_names;
@@ -156,6 +157,7 @@ impl Reader {
             config: &self.config,
             catalog: &self.catalog,
             sharing: &self.sharing,
+            existing: &self.existing_around(&streams::pieces(event)),
             views: &self.views,
             overlap: &self.overlap,
             rank,
@@ -176,6 +178,9 @@ impl Reader {
             self.catalog.source_changed(&table);
             if existence.is_over() {
                 self.catalog.source_gone(&table);
+            } else if existence == Existence::Exists {
+                // A table without a route stops the run at its first change.
+                let _route = self.catalog.route(&self.config, &table);
             }
         }
     }
@@ -215,10 +220,6 @@ impl Reader {
             }
             changed.iter().for_each(|entry| self.catalog.source_changed(&entry.table));
             self.note_rows_left(&mut changed, &decision.parts, runs);
-            if matches!(freed, FreedNames::AllOfSchema(_)) {
-                // A shard that is behind still needs its target for its last rows.
-                self.route_known_tables();
-            }
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }

@@ -1,5 +1,7 @@
 //! What a driver tells the engine. Each variant describes what happens when it is repeated, late or missing.
 
+use std::sync::Arc;
+
 use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
@@ -11,6 +13,7 @@ use crate::{
     binlog_operator::Operator,
     savepoints::Rollback,
     sharing::TargetObject,
+    table_list::History,
     table_stream::TableStream,
     xa::{PreparedTransactions, UnknownCommit},
 };
@@ -52,9 +55,9 @@ pub enum Input {
     ReadUntil(Option<SequenceNumber>),
     /// These tables are back in the main stream, with these structures. Only valid while reading is held.
     Returned(Vec<StoredStructure>),
-    /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` as of then or later.
-    /// Without it, it stops at the DDL of its tables' schemas.
-    MainWatermark { reached: Reached, tables: Vec<TableStream> },
+    /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` and the history of all
+    /// tables as of then or later. Without it, it stops at the DDL of its tables' schemas, and of tables that may share a target.
+    MainWatermark { reached: Reached, tables: Vec<TableStream>, history: Arc<History> },
     /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the tables that
     /// are away, and where each goes on.
     Behind(Vec<(TableName, SequenceNumber)>),

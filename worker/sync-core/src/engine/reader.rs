@@ -65,6 +65,7 @@ use crate::{
     sharing::{Sharing, TargetObject},
     stream::Stream,
     structures::Structures,
+    table_list::History,
     transaction::{Intake, Savepoint, Slice, Transaction},
     views::Views,
     watermark::Boundary,
@@ -243,6 +244,7 @@ impl Reader {
             // A table without a route stops the run at its first row.
             config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
         });
+        let history = History::of(&structures);
         let structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
         let slice = Slice { n_rows: config.slicing.slice_rows, n_bytes: config.limits.slice_bytes };
         let intake = Intake::new(resume.low_watermark, slice);
@@ -269,7 +271,7 @@ impl Reader {
             found: PreparedTransactions::default(),
             catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
             before_copy: role.before_copy.clone(),
-            away: AwayTables::new(role, has_foreign_keys),
+            away: AwayTables::new(role, history, has_foreign_keys),
             structures,
             numbering: Numbering::new(resume),
             undos: Vec::new(),

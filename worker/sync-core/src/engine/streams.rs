@@ -13,7 +13,7 @@ pub struct ReaderPause {
     pub resumed: CommittedAbove,
     /// The tables of a catch-up stream, as of `point`.
     pub structures: Vec<StoredStructure>,
-    /// Its next statement is the DDL of a schema, and it needs a newer [`Input::MainWatermark`](super::Input::MainWatermark).
+    /// Its next statement is a DDL that needs a newer [`Input::MainWatermark`](super::Input::MainWatermark).
     pub waits_for_main: bool,
 }
 

@@ -82,8 +82,7 @@ impl Streams {
             if let Some(behind) = self.core.behind(&main.status) {
                 handle.feed(behind);
             }
-            let (reached, tables) = (main.status.reached.clone(), self.core.rows().cloned().collect());
-            handle.feed(Input::MainWatermark { reached, tables });
+            handle.feed(self.core.main_watermark(main.status.reached.clone()));
         }
         // After a restart the main stream may be behind.
         let can_meet = main.last_read() >= held.point.number && !held.waits_for_main;

@@ -9,7 +9,7 @@ use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statemen
 use dm_fence::DdlEffect;
 use dm_model::{KnownFault, TableName};
 
-use super::{DdlEvent, Part, renames::together};
+use super::{DdlEvent, Part, existing::Existing, renames::together};
 use crate::{
     catalog::Catalog,
     changed_tables::changed_tables,
@@ -58,6 +58,7 @@ pub(super) struct Judge<'a> {
     pub(super) config: &'a Config,
     pub(super) catalog: &'a Catalog,
     pub(super) sharing: &'a Sharing,
+    pub(super) existing: &'a Existing,
     pub(super) views: &'a Views,
     pub(super) overlap: &'a OverlapFilter,
     /// The position of the DDL among the snapshot positions of the copy.

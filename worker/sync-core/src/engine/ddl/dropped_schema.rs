@@ -9,6 +9,7 @@ use dm_fence::DdlEffect;
 use super::{
     Part,
     decision::{Decision, Judge},
+    existing::Presence,
     merged::stays,
 };
 use crate::engine::Error;
@@ -17,20 +18,25 @@ impl Judge<'_> {
     pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, decision: &mut Decision) -> Result<Vec<Part>, Error> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let (mut drops, mut schema_stays) = (Vec::new(), self.is_schema_shared(schema)?);
-        for routed in self.catalog.tables_of(schema) {
-            for drop in dm_ddl::pieces(&format!("DROP TABLE {}", routed.source), &ParseContext::default(), schema)? {
+        for (table, target) in self.existing.of_schema(schema) {
+            // A merged table stays, also if all its shards are in this schema.
+            let is_shard = |(other, presence)| other != table && presence == Presence::Exists;
+            schema_stays |= target.schema == target_schema && self.existing.of_target(target).any(is_shard);
+            for drop in dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), schema)? {
                 if self.is_in_snapshot(&drop)? || self.was_executed_by_dm(&drop) {
                     // The target has the table that was created afterwards.
-                    schema_stays |= routed.target.schema == target_schema;
+                    schema_stays |= target.schema == target_schema;
                 } else {
-                    drops.push((routed, drop));
+                    drops.push((table, target, drop));
                 }
             }
         }
         let mut parts = Vec::new();
-        for (routed, drop) in drops.iter().filter(|(routed, _)| schema_stays || routed.target.schema != target_schema) {
-            if self.is_shared(&routed.source, &routed.target, &[])? {
-                decision.left_out.push(stays("DROP", &routed.source, &routed.target));
+        for (table, target, drop) in
+            drops.iter().filter(|(_, target, _)| schema_stays || target.schema != target_schema)
+        {
+            if self.is_shared(table, target, &[])? {
+                decision.left_out.push(stays("DROP", table, target));
             } else if let Some(drop) = self.kept(drop, drop.text())? {
                 // A successor may know other tables, so it must not take one piece's effect for that of another.
                 parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
-use dm_fence::{DdlEffect, Existence};
+use dm_fence::DdlEffect;
 use dm_model::{KnownFault, TableName};
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_shard::Execution;
@@ -14,6 +14,7 @@ use dm_shard::Execution;
 use super::{
     Part,
     decision::{Decision, Judge, ShardChange},
+    existing::Presence,
     rules::{effect, ignorable},
 };
 use crate::{
@@ -144,8 +145,7 @@ impl Judge<'_> {
             Some(routed.extracted)
         };
         let mut marks = ShardMarks::default();
-        let known = self.catalog.shards_of(&target).map(|routed| &routed.source);
-        let known = known.chain(self.structures.without_structure().map(|(name, _)| name));
+        let known = self.existing.of_target(&target).map(|(shard, _)| shard);
         for (shard, mark) in self.structures.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
         {
             marks.add(shard, &target, &mark);
@@ -175,12 +175,8 @@ impl Judge<'_> {
     pub(super) fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
         let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let merges = &self.config.merges;
-        // The catalog lacks the tables that only may exist.
-        let goes_there = |table| self.target_of(table).ok().flatten().is_some_and(|it| it.schema == target);
         Ok(self.sharing.with_others(&merges.others, &TargetObject::Schema(target.clone()))
-            || self.structures.without_structure().any(|(table, _)| table.schema != schema && goes_there(table))
-            || merges.targets.iter().any(|table| table.schema == target)
-            || self.catalog.is_schema_shared(schema, &target))
+            || self.existing.is_schema_shared(schema, &target))
     }
 
     /// # Errors
@@ -188,25 +184,21 @@ impl Judge<'_> {
     pub(super) fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
         let merges = &self.config.merges;
         if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
-            || merges.targets.contains(target)
-            || self.overlap.is_merged(target)
-            || self.catalog.is_merged(target)
+            || self.existing.stays_merged(target)
             || KnownFault::AllTargetsShared.is_back()
         {
             return Ok(true);
         }
-        let mut others: BTreeMap<&TableName, Existence> = BTreeMap::new();
-        others.extend(self.catalog.shards_of(target).map(|routed| (&routed.source, Existence::Exists)));
+        let mut others: BTreeMap<&TableName, Presence> = self.existing.of_target(target).collect();
         for other in named {
-            others.extend((self.target_of(other)?.as_ref() == Some(target)).then_some((other, Existence::Exists)));
+            if self.target_of(other)?.as_ref() == Some(target) {
+                others.entry(other).or_insert(Presence::Exists);
+            }
         }
-        // A table without a route stops the run at its own first change.
-        let goes_there = |other: &TableName| self.target_of(other).is_ok_and(|it| it.as_ref() == Some(target));
-        others.extend(self.structures.without_structure().filter(|(other, _)| goes_there(other)));
         others.remove(table);
         match others.first_key_value() {
             None => Ok(false),
-            Some(_) if merges.is_sharded || others.values().any(|it| *it == Existence::Exists) => Ok(true),
+            Some(_) if merges.is_sharded || others.values().any(|it| *it != Presence::MayExist) => Ok(true),
             Some((other, _)) => {
                 Err(Error::MaybeMerged { table: table.clone(), target: target.clone(), other: (*other).clone() })
             }

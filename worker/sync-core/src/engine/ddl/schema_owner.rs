@@ -44,17 +44,19 @@ impl Reader {
             own.clear();
         }
         let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
-        let is_left_out = |table: &&TableName| is_drop && !decision.left_out.is_empty() && table.schema == *schema;
-        let doubtful = self.away.going_on().filter(is_left_out).filter(|it| self.may_be_alone(it));
-        let doubtful = Vec::from_iter(doubtful.cloned());
+        let is_replicated = !decision.parts.is_empty() || !decision.left_out.is_empty();
+        let awaited = if has_schema && is_replicated { self.awaited_by_schema(*kind, schema) } else { Vec::new() };
         if !has_schema {
             decision.parts.clear();
             decision.left_out.clear();
             partners.extend(Some(name.clone()).filter(|name| self.is_behind_ddl(name) && !own.is_empty()));
-        } else if !decision.parts.is_empty() || !doubtful.is_empty() {
+        } else if !decision.parts.is_empty() || !awaited.is_empty() {
             partners = self.schemas_behind(std::slice::from_ref(&name));
             let behind = self.away.tables().filter(|it| is_drop && it.schema == *schema && self.is_behind_ddl(it));
-            partners.extend(behind.filter(|it| self.is_dropped(it, &decision.parts) || doubtful.contains(it)).cloned());
+            partners.extend(behind.filter(|it| self.is_dropped(it, &decision.parts)).cloned());
+            partners.extend(awaited);
+            partners.sort();
+            partners.dedup();
             // The coordinator knows whether one of them has a DDL running, and gives the schema a stream afterwards.
             may_meet_ddl = *kind == StatementKind::AlterDatabase
                 && self.config.dialect.alters_schema_under_lock()
@@ -96,16 +98,20 @@ impl Reader {
         all.filter(|it| it.schema == schema && !is_schema(it) && self.is_followed(it)).cloned().collect()
     }
 
-    /// Whether the table is behind, and only tables that are behind, too, share its target. This stream does not know
-    /// which of them the source has dropped meanwhile.
-    fn may_be_alone(&self, table: &TableName) -> bool {
-        let Some(target) = self.target_name(table).filter(|_| self.is_behind_ddl(table)) else { return false };
-        let merges = &self.config.merges;
-        let is_merged = merges.targets.contains(&target)
-            || self.catalog.is_merged(&target)
-            || self.overlap.is_merged(&target)
-            || self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()));
-        !is_merged && self.catalog.shards_of(&target).all(|shard| self.is_behind_ddl(&shard.source))
+    /// The tables that are behind, and on which it depends what the DDL removes or alters in the target.
+    fn awaited_by_schema(&self, kind: StatementKind, schema: &str) -> Vec<TableName> {
+        let Ok(target_schema) = self.config.router.route_schema(schema) else { return Vec::new() };
+        let existing = self.existing(|_| kind != StatementKind::CreateDatabase);
+        let is_ours = |object| !self.sharing.with_others(&self.config.merges.others, &object);
+        let mut awaited = Vec::new();
+        if is_ours(TargetObject::Schema(target_schema.clone())) {
+            awaited = existing.awaited_by_schema(schema, &target_schema);
+        }
+        let dropped = existing.of_schema(schema).into_values().filter(|_| kind == StatementKind::DropDatabase);
+        for target in BTreeSet::from_iter(dropped.filter(|it| is_ours(TargetObject::Table((*it).clone())))) {
+            awaited.extend(existing.awaited(target, |table| table.schema == schema));
+        }
+        awaited
     }
 
     /// A target that other tables share stays.

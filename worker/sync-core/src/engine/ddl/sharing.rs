@@ -20,7 +20,6 @@ impl Reader {
         }
         let pieces = event.pieces(statement).ok()?;
         for schema in pieces.iter().filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database) {
-            self.route_known_tables();
             // If these exist, they go with their schema.
             for (table, _) in self.structures.without_structure().filter(|(table, _)| table.schema == schema) {
                 let _route = self.catalog.route(&self.config, table);
@@ -40,11 +39,10 @@ impl Reader {
         unknown.into_iter().next_back()
     }
 
-    /// A table that has no rows in this run still shares its target, and is dropped with its schema.
+    /// The catalog has to know each table that exists, also one without rows in this run.
     pub(in crate::engine) fn route_known_tables(&mut self) {
-        let away = self.away.in_other_streams(self.intake.current());
         let listed = self.structures.without_structure().filter(|(_, existence)| *existence == Existence::Exists);
-        for table in self.structures.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)).chain(away) {
+        for table in self.structures.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)) {
             // A table without a route stops the run at its first change.
             let _route = self.catalog.route(&self.config, table);
         }
@@ -54,8 +52,8 @@ impl Reader {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).ok();
             let target = target.filter(|_| self.config.block_allow.allows_schema(schema));
-            let dropped = self.catalog.tables_of(schema).filter(|_| piece.kind() == StatementKind::DropDatabase);
-            let dropped = dropped.map(|routed| TargetObject::Table(routed.target.clone()));
+            let existing = self.existing(|_| piece.kind() == StatementKind::DropDatabase);
+            let dropped = existing.of_schema(schema).into_values().cloned().map(TargetObject::Table);
             return dropped.chain(target.map(TargetObject::Schema)).collect();
         }
         let target = |table| self.catalog.target_of(&self.config, &table).ok().flatten().map(TargetObject::Table);

@@ -11,7 +11,7 @@ use std::{
 use dm_ddl::{Piece, StatementKind, Treatment, statement::TableRole, tracker::Tracker};
 use dm_fence::StreamId;
 use dm_model::{TableName, UnixMillis};
-use dm_rules::online_ddl::TableKind;
+use dm_rules::{online_ddl::TableKind, route::Reachability};
 
 use super::{
     Blocked, DdlEvent, Flow, Need, Reader, RunError, Work,
@@ -131,7 +131,10 @@ impl Reader {
         }
         let mut former = Vec::new();
         if !is_committed {
-            former = [self.former_tables_of_targets(&own), self.schemas_behind(&own)].concat();
+            match self.awaited_by_tables(named, &own) {
+                Need::Here(awaited) => former = [awaited, self.schemas_behind(&own)].concat(),
+                Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
+            }
             former.iter().for_each(|table| self.away.pass(table));
         }
         if let Some(first) = own.first().filter(|_| !is_committed && own.len() == tables.len() && former.is_empty()) {
@@ -172,18 +175,20 @@ impl Reader {
         Ok(Some(Flow::Done))
     }
 
-    /// Tables of other streams that are behind, and have the same target as one of `tables` although it is not merged.
-    /// The source may have dropped them by now, and their DROP TABLE must not take the rows of the new table along.
-    ///
-    /// A table that exists already is a shard beside them. It must not wait for them, because their lock may wait for it.
-    fn former_tables_of_targets(&self, tables: &[TableName]) -> Vec<TableName> {
-        let is_merged =
-            |target: &TableName| self.config.merges.targets.contains(target) || self.catalog.is_merged(target);
-        let new = tables.iter().filter(|table| !self.structures.exists(table));
-        let targets: Vec<TableName> =
-            new.filter_map(|table| self.target_name(table)).filter(|target| !is_merged(target)).collect();
-        let behind = self.away.going_on().filter(|table| self.away.owner(table, self.intake.current()) == Owner::Other);
-        behind.filter(|table| self.target_name(table).is_some_and(|it| targets.contains(&it))).cloned().collect()
+    /// The tables that are behind, and have to come to this DDL first because of their targets. See [`existing`](super::existing).
+    fn awaited_by_tables(&self, named: &DdlObjects, own: &[TableName]) -> Need<Vec<TableName>> {
+        let (router, allowed) = (&self.config.router, &self.config.block_allow);
+        let changed = own.iter().filter(|table| !named.parents.contains(table) && !named.loose_parents.contains(table));
+        let mut targets: BTreeSet<TableName> = changed.filter_map(|table| self.target_name(table)).collect();
+        targets.retain(|target| router.way_to(target, allowed) == Reachability::Route);
+        let existing = self.existing(|target| targets.contains(target));
+        targets.retain(|target| !existing.stays_merged(target));
+        // Then the main stream has applied the older rows of its tables, and has told which tables are behind.
+        let waits_for_main = !targets.is_empty() && self.away.stream() != StreamId::MAIN && !self.has_main_passed_ddl();
+        if let Some(first) = own.first().filter(|_| waits_for_main) {
+            return Need::Wait(Blocked::SchemaDdl(first.clone()));
+        }
+        Need::Here(targets.iter().flat_map(|target| existing.awaited(target, |it| named.includes(it))).collect())
     }
 
     /// The first shard creates the target. Later ones have to ask the lock.

@@ -4,7 +4,10 @@
 //! every transaction that lacks such a change waits for it. Otherwise a successor could find the transaction committed
 //! and the table not suspended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis, gtid::Gtid};
@@ -16,6 +19,7 @@ use crate::{
     config::StreamRole,
     engine::Reached,
     graph::{Access, Resource},
+    table_list::History,
     table_stream::{Owner, TableState, TableStream, is_schema},
 };
 
@@ -32,6 +36,8 @@ pub(in crate::engine) struct AwayTables {
     has_other_order: bool,
     /// In a catch-up stream: how far the main stream has committed.
     main_watermark: Option<Reached>,
+    /// What all streams had stored when this one began, or when it got `main_watermark`.
+    pub(in crate::engine) history: Arc<History>,
     /// In a catch-up stream: [`Input::Behind`](crate::engine::Input::Behind). `rows` lacks tables that have left later.
     pub(in crate::engine) behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
@@ -43,7 +49,7 @@ pub(in crate::engine) struct AwayTables {
 }
 
 impl AwayTables {
-    pub(super) fn new(role: StreamRole, has_foreign_keys: bool) -> Self {
+    pub(super) fn new(role: StreamRole, history: History, has_foreign_keys: bool) -> Self {
         let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
         Self {
             stream: role.stream,
@@ -52,6 +58,7 @@ impl AwayTables {
             waits_for: BTreeSet::new(),
             has_other_order: false,
             main_watermark: None,
+            history: Arc::new(history),
             behind: Vec::new(),
             has_foreign_keys,
             sent_ddls: role.sent_ddls,
@@ -81,21 +88,14 @@ impl AwayTables {
         self.rows.keys()
     }
 
-    /// The tables of other streams that have left by this transaction. Any other row may be that of a table that does not
-    /// exist here: one that this stream has dropped, or one that the source creates later.
-    pub(in crate::engine) fn in_other_streams(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
-        let has_left = move |row: &&TableStream| row.stream() != Some(self.stream) && row.progress.since <= transaction;
-        self.rows.values().filter(has_left).map(|row| &row.table)
+    /// The rows of the tables and schemas that are away, and not in this stream.
+    pub(in crate::engine) fn elsewhere(&self) -> impl Iterator<Item = &TableStream> {
+        self.rows.values().filter(|row| row.is_away() && row.stream() != Some(self.stream))
     }
 
     /// The tables that a stream applies, or that only wait for one.
     pub(in crate::engine) fn catching_up(&self) -> impl Iterator<Item = &TableName> {
         self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
-    }
-
-    /// The tables that are away and will read the binlog from where they left, also if an operator has to help first.
-    pub(in crate::engine) fn going_on(&self) -> impl Iterator<Item = &TableName> {
-        self.rows.values().filter(|row| row.next_transaction().is_some()).map(|row| &row.table)
     }
 
     /// The tables that are away and may still execute a DDL before this transaction.
@@ -129,11 +129,19 @@ impl AwayTables {
     }
 
     /// Takes the rows of other streams' tables. The coordinator may not have heard yet of this stream's suspensions.
-    pub(in crate::engine) fn main_has_reached(&mut self, reached: Reached, mut rows: Vec<TableStream>) {
+    pub(in crate::engine) fn main_has_reached(
+        &mut self,
+        reached: Reached,
+        mut rows: Vec<TableStream>,
+        history: Arc<History>,
+    ) {
         let is_own = |row: &TableStream| row.stream() == Some(self.stream);
+        let told: BTreeSet<&TableName> = rows.iter().map(|row| &row.table).collect();
+        // The others have returned.
+        self.rows.retain(|table, row| is_own(row) || told.contains(table));
         rows.retain(|row| !is_own(row) && !self.rows.get(&row.table).is_some_and(is_own));
         self.rows.extend(rows.into_iter().map(|row| (row.table.clone(), row)));
-        self.main_watermark = Some(reached);
+        (self.main_watermark, self.history) = (Some(reached), history);
     }
 
     pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {

@@ -5,6 +5,7 @@
 //! In some seeds, no long DDL of one schema ends before the other schema has all its changes.
 //! The steps of a seed that fails are printed.
 
+mod routed;
 mod source;
 mod target;
 
@@ -23,7 +24,7 @@ use dm_shard::{LockAnswer, Verdict};
 use proptest::prelude::ProptestConfig;
 
 use self::{
-    source::{SHAPE, Source, TABLES, Variant, name},
+    source::{SHAPE, Source, Variant},
     target::{N_APPLIERS, Target},
 };
 use super::Dice;
@@ -46,9 +47,43 @@ const FAILOVER_ERRORS: [u32; 2] = [60027, 60025];
 
 #[test]
 fn every_change_arrives_once_whichever_stream_has_its_table() {
+    play(
+        World::new,
+        n_seeds(),
+        &[
+            "crash",
+            "refusal",
+            "lock passed",
+            "joint DDL",
+            "archive",
+            "return",
+            "DDL of a schema that is away",
+            "failover",
+            "other order",
+            "long DDL",
+            "long DDL again",
+        ],
+    );
+}
+
+#[test]
+fn tables_share_their_target_as_in_a_task_without_lag() {
+    play(
+        World::routed,
+        n_seeds() / 3,
+        &["crash", "refusal", "joint DDL", "return", "DDL of a schema that is away", "long DDL again"],
+    );
+}
+
+fn n_seeds() -> u32 {
+    ProptestConfig::default().cases.max(SEEDS)
+}
+
+/// Each of `kinds` must happen in some seed.
+fn play(world: fn(u32) -> World, n_seeds: u32, kinds: &[&str]) {
     let (mut counts, mut failures) = (BTreeMap::<&str, u32>::new(), Vec::new());
-    for seed in 0..ProptestConfig::default().cases.max(SEEDS) {
-        let mut world = World::new(seed);
+    for seed in 0..n_seeds {
+        let mut world = world(seed);
         if let Err(what) = world.run() {
             world.trace.iter().for_each(|(kind, details)| println!("#{seed} {kind}: {details}"));
             failures.push(format!("seed {seed}: {what}"));
@@ -59,19 +94,7 @@ fn every_change_arrives_once_whichever_stream_has_its_table() {
     }
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    for kind in [
-        "crash",
-        "refusal",
-        "lock passed",
-        "joint DDL",
-        "archive",
-        "return",
-        "DDL of a schema that is away",
-        "failover",
-        "other order",
-        "long DDL",
-        "long DDL again",
-    ] {
+    for kind in kinds {
         assert!(counts.contains_key(kind), "no {kind} in any seed");
     }
 }
@@ -95,6 +118,7 @@ struct World {
     /// The catch-up stream for which the main stream is held.
     meeting: Option<StreamId>,
     may_fail_over: bool,
+    n_faults: u32,
     /// How often an operator still resumes tables that are refused because of the failover.
     patience: u32,
     trace: Vec<(&'static str, String)>,
@@ -129,13 +153,32 @@ impl World {
         if has_long_ddls && dice.one_in(2) {
             config.limits.memory_bytes = 500;
         }
-        let (config, source, mut target) = (Arc::new(config), Source::random(&mut dice, variant), Target::new());
+        let (source, mut target) = (Source::random(&mut dice, variant), Target::new());
         target.blocks_d = blocks_d;
         target.long_ddl_period = if has_long_ddls { 1 + dice.roll(3) as u64 } else { 0 };
+        Self { may_fail_over: seed % 2 == 1, ..Self::of(dice, config, source, target) }
+    }
+
+    /// With `shard-mode` no target has two tables at one time, because the lock would keep it merged.
+    fn routed(seed: u32) -> Self {
+        let (mut dice, mut config) = (Dice(u64::from(seed) ^ 0x2545_f491), config(SHAPE));
+        config.router = route::Router::compile(&routed::routes(), CaseSensitivity::Sensitive).unwrap();
+        config.dialect = [Dialect::MySql, Dialect::MariaDb][dice.roll(2)];
+        (config.merges.is_listed, config.merges.is_sharded) = (true, seed.is_multiple_of(3));
+        (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, 1 + dice.roll(4));
+        let (source, mut target) = (routed::history(&mut dice, seed % 3 == 1), Target::new());
+        target.contents = Some(routed::Contents::default());
+        target.long_ddl_period = [0, 0, 3, 7][dice.roll(4)];
+        Self { n_faults: 20, ..Self::of(dice, config, source, target) }
+    }
+
+    fn of(dice: Dice, config: Config, source: Source, mut target: Target) -> Self {
+        let config = Arc::new(config);
         target.reset(MAIN, &TableProgress::of_stream(&start(SHAPE, &config).resume).start, config.slicing);
         Self {
             core: Coordinator::new(Arc::clone(&config), target.metadata(), Vec::new()),
-            may_fail_over: seed % 2 == 1,
+            may_fail_over: false,
+            n_faults: 8,
             trace: vec![("start", format!("slices of {} rows, {}", config.slicing.slice_rows, source.describe()))],
             dice,
             now: UnixMillis(0),
@@ -149,11 +192,11 @@ impl World {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        let (mut n_faults, laziness) = (8, 1 + self.dice.roll(6));
+        let laziness = 1 + self.dice.roll(6);
         for _ in 0..MAX_STEPS {
             self.now.0 += self.dice.roll(100) as i64;
-            if n_faults > 0 && self.dice.one_in(100) {
-                n_faults -= 1;
+            if self.n_faults > 0 && self.dice.one_in(100) {
+                self.n_faults -= 1;
                 self.fault()?;
             }
             if self.dice.one_in(8) {
@@ -171,6 +214,9 @@ impl World {
                 return Ok(());
             }
             if is_read && self.target.tables.is_empty() {
+                if let Some((found, wanted)) = self.target.contents.as_ref().zip(self.source.wanted.as_ref()) {
+                    found.compare(wanted)?;
+                }
                 let (found, wanted) = (self.target.versions, self.source.versions);
                 return if found == wanted { Ok(()) } else { Err(format!("{found:?} instead of {wanted:?}")) };
             }
@@ -234,7 +280,7 @@ impl World {
     fn fault(&mut self) -> Result<(), String> {
         let kind = self.dice.roll(5);
         if kind > 1 {
-            let table = name(self.dice.roll(TABLES.len()));
+            let table = self.source.any_table(&mut self.dice);
             return self.refuse(table.clone(), Report::of(&Error::TargetMissing { table }, Retry::Never));
         }
         if kind == 0 {
@@ -295,7 +341,11 @@ impl World {
             },
             ..start(SHAPE, &self.config)
         };
-        let engine = Engine::new((*self.config).clone(), start);
+        let mut config = (*self.config).clone();
+        if config.merges.is_listed {
+            config.merges.targets = self.core.merged_targets();
+        }
+        let engine = Engine::new(config, start);
         self.running.insert(
             stream,
             Running { engine, events: VecDeque::new(), commands: Vec::new(), answers: Vec::new(), error: None },
@@ -343,7 +393,7 @@ impl World {
             if let Some(behind) = behind {
                 self.feed(stream, behind);
             }
-            self.feed(stream, Input::MainWatermark { reached, tables: self.core.rows().cloned().collect() });
+            self.feed(stream, self.core.main_watermark(reached));
             self.feed(stream, Input::ReadUntil(Some(last_read)));
             if self.dice.one_in(6) {
                 self.meeting = Some(stream);
@@ -363,7 +413,7 @@ impl World {
         for row in self.core.left_behind(watermark) {
             self.commit("set aside", vec![row]);
         }
-        let table = name(self.dice.roll(TABLES.len()));
+        let table = self.source.any_table(&mut self.dice);
         self.end_wait(table);
         // These names exist only inside a RENAME.
         let spare: Vec<TableName> = self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();

@@ -257,3 +257,44 @@ fn a_shard_that_is_behind_keeps_its_target_after_its_schema_is_dropped() {
     let script = read((config, start), &["DROP DATABASE s", "DROP TABLE a.t"]);
     assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS s"]);
 }
+
+/// `two` is away since transaction `since`, in this state.
+fn with_two_away(tables: &[(&str, Existence)], since: u64, state: TableState) -> (Config, Start) {
+    let (config, mut start) = listed(tables);
+    let progress = TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
+    start.role.tables = vec![TableStream::new(TableName::new("s", "two"), progress, state, UnixMillis(0))];
+    (config, start)
+}
+
+#[test]
+fn a_ddl_waits_only_if_all_other_tables_of_its_target_are_behind() {
+    let [one, two, three] = ["one", "two", "three"].map(|table| (table, Existence::Exists));
+    for sql in ["TRUNCATE one", "CREATE TABLE new LIKE one"] {
+        let waits = |tables: &[_], state| {
+            let mut script = read(with_two_away(tables, 1, state), &[sql]);
+            assert!(executed(&script).is_empty(), "{}", script.log);
+            !script.engine.take_committed().suspended.is_empty()
+        };
+        assert!(waits(&[one, two], TableState::Ready), "{sql}");
+        assert!(waits(&[one, ("two", Existence::Gone)], TableState::Ready), "{sql}: it may have been created again");
+        assert!(!waits(&[one, two, three], TableState::Ready), "{sql}");
+        assert!(!waits(&[one, two], TableState::SetAside(String::new())), "{sql}: it would wait for ever");
+    }
+}
+
+#[test]
+fn rows_that_a_later_copy_has_brought_are_not_removed() {
+    let first = || with_two_away(&[("one", Existence::Exists)], 6, TableState::Ready);
+    assert_eq!(executed(&read(first(), &["TRUNCATE one"])), ["TRUNCATE TABLE o.t"]);
+    let (config, mut start) = first();
+    let two = TableName::new("s", "two");
+    start.structures.push(StoredStructure::new(two, SequenceNumber(5), Some(structure(CREATE).into())));
+    assert!(executed(&read((config, start), &["TRUNCATE one"])).is_empty());
+}
+
+#[test]
+fn a_merged_table_keeps_the_schema_that_has_all_its_shards() {
+    let (mut config, start) = restarted(&[route("s", "t?", ("s", "t"))], &["s.t1", "s.t2", "s.u"], &[]);
+    config.merges.is_listed = true;
+    assert_eq!(executed(&read((config, start), &["DROP DATABASE s"])), ["DROP TABLE IF EXISTS s.u"]);
+}

@@ -222,7 +222,7 @@ fn a_catch_up_stream_hears_of_a_parent_that_has_left_after_its_start() {
         assert_eq!(script.engine.blocked_on(), Some(Blocked::SchemaDdl(child.clone())));
         script.input(Input::Behind(vec![(parent.clone(), SequenceNumber(parent_goes_on_at))])).unwrap();
         let main = Reached { low_watermark: SequenceNumber(1), ..script.engine.watermark().clone() };
-        script.input(Input::MainWatermark { reached: main, tables: Vec::new() }).unwrap();
+        script.input(Input::MainWatermark { reached: main, tables: Vec::new(), history: Default::default() }).unwrap();
         finish_ddls(&mut script).unwrap();
         assert_eq!(suspended(&mut script) == [(child.clone(), 1)], waits, "{}", script.log);
         assert_eq!(script.log.contains("REFERENCES"), !waits, "{}", script.log);

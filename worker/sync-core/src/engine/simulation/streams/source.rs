@@ -3,7 +3,10 @@
 use dm_binlog::EventType;
 use dm_model::{Flavor, GtidSet, Location, TableName};
 
-use super::Dice;
+use super::{
+    Dice,
+    routed::{Contents, ROUTED},
+};
 use crate::engine::testbed::{Binlog, Shape};
 
 pub(super) const SHAPE: Shape = Shape::MySqlGtid;
@@ -17,11 +20,12 @@ pub(super) const FIRST_OF_D: usize = 4;
 pub(super) const LATE_TABLE: usize = 5;
 const SCHEMA: usize = 6;
 /// Table `t` has the ids `2t` and `2t + 1`.
-pub(super) const N_ROWS: usize = 2 * TABLES.len();
+pub(super) const N_ROWS: usize = 2 * (TABLES.len() + ROUTED.len());
 pub(super) const MAX_COLUMNS: usize = 6;
 
 pub(super) fn name(table: usize) -> TableName {
-    TableName::new(TABLES[table].0, TABLES[table].1)
+    let (schema, table) = TABLES.get(table).unwrap_or_else(|| &ROUTED[table - TABLES.len()]);
+    TableName::new(*schema, *table)
 }
 
 pub(super) fn add_column(table: &TableName, n_columns_before: usize, number: i32) -> String {
@@ -62,9 +66,11 @@ pub(super) struct Variant {
 #[derive(Debug, Default)]
 pub(super) struct Source {
     log: Vec<Transaction>,
-    n_added_columns: [usize; TABLES.len()],
+    n_added_columns: [usize; N_ROWS / 2],
     pub(super) versions: [i32; N_ROWS],
     pub(super) has_failed_over: bool,
+    /// For a history of the routed tables: what the target must have in the end.
+    pub(super) wanted: Option<Contents>,
 }
 
 impl Source {
@@ -118,7 +124,16 @@ impl Source {
         source
     }
 
-    fn ddl(&mut self, sql: String, changed: &[usize], read: &[usize]) {
+    /// One of the tables and schemas of this history.
+    pub(super) fn any_table(&self, dice: &mut Dice) -> TableName {
+        name(if self.wanted.is_some() { TABLES.len() + dice.roll(ROUTED.len()) } else { dice.roll(TABLES.len()) })
+    }
+
+    pub(super) fn rows(&mut self, id: usize) {
+        self.push(Kind::Rows, &[id], &[]);
+    }
+
+    pub(super) fn ddl(&mut self, sql: String, changed: &[usize], read: &[usize]) {
         let ids: Vec<usize> = changed.iter().flat_map(|table| [2 * table, 2 * table + 1]).collect();
         self.push(Kind::Statement(sql), &ids, read);
     }

@@ -6,7 +6,10 @@ use dm_ddl::table::Table;
 use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
 
-use super::source::{FIRST_OF_D, LATE_TABLE, MAX_COLUMNS, N_ROWS, Source, add_column, name};
+use super::{
+    routed::Contents,
+    source::{FIRST_OF_D, LATE_TABLE, MAX_COLUMNS, N_ROWS, Source, add_column, name},
+};
 use crate::{
     batch::{Batch, Metadata, ObsoleteVersions, StoredStructure},
     change::Edit,
@@ -32,6 +35,8 @@ pub(super) struct Target {
     pub(super) long_ddl_period: u64,
     /// Only DDLs in `d` take long, and they do not end before `s` has all its changes.
     pub(super) blocks_d: bool,
+    /// Only kept for a history of the routed tables.
+    pub(super) contents: Option<Contents>,
     /// All target tables have all columns from the start.
     widest: Table,
 }
@@ -91,11 +96,16 @@ impl Target {
                 } else if self
                     .long_ddls
                     .entry(ddl.transaction)
-                    .or_insert(Some((ddl.origin_sql, N_LONG_STEPS)))
+                    .or_insert(Some((ddl.origin_sql.clone(), N_LONG_STEPS)))
                     .is_some()
                 {
                     return Ok(None);
                 }
+                self.contents.iter_mut().try_for_each(|it| it.ddl(&ddl.sql, &ddl.origin_sql))?;
+                self.commit((stream, ddl.applier), ddl.done, ddl.structures, &ddl.obsolete)?;
+                Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
+            }
+            Command::SkipDdl(ddl) if self.contents.is_some() => {
                 self.commit((stream, ddl.applier), ddl.done, ddl.structures, &ddl.obsolete)?;
                 Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
             }
@@ -139,6 +149,9 @@ impl Target {
         }
         for row in &batch.suspended {
             if let TableState::AtShardDdl(ddl) = &row.reason.state {
+                if self.contents.is_some() {
+                    return Err(format!("{} is taken for a shard", row.table));
+                }
                 self.execute_ddl(&add_column(&row.table, ddl.after.columns.len() - 1, 0), source)?;
             }
             self.tables.insert(row.table.clone(), row.clone());
@@ -162,6 +175,7 @@ impl Target {
     }
 
     fn change(&mut self, id: usize, version: i32) -> Result<(), String> {
+        self.contents.iter_mut().try_for_each(|it| it.row(id, version))?;
         let before = std::mem::replace(&mut self.versions[id], version);
         if version == before + 1 { Ok(()) } else { Err(format!("row {id} gets version {version} after {before}")) }
     }

@@ -1,0 +1,159 @@
+//! Which tables of this source go to a target at the place of a DDL (ADR 30). Only this module answers that.
+//!
+//! A stream knows its own tables from the binlog, and those of other streams from what these have stored. Of a table that
+//! is behind, nobody knows yet whether it exists here, and its older rows have still to arrive. So the DDL waits for it,
+//! unless another table makes the target a shared one anyway. A new table waits by the same rule. Then no DDL that is
+//! behind can empty the target after the new table's rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::{Piece, StatementKind};
+use dm_fence::{Existence, StreamId};
+use dm_model::TableName;
+
+use super::Reader;
+use crate::{changed_tables::changed_tables, table_stream::TableState};
+
+/// Why a table counts for its target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Presence {
+    Exists,
+    /// See [`Existence::MayExist`].
+    MayExist,
+    /// Another stream has still to bring it to this place.
+    Behind,
+    /// It never comes to this place, because only a copy brings it back.
+    Stuck,
+    /// It does not exist here, but a copy may have put its later rows into the target already.
+    Later,
+}
+
+/// The tables of some targets, before the DDL that is being read.
+#[derive(Debug, Default)]
+pub(super) struct Existing {
+    by_target: BTreeMap<TableName, BTreeMap<TableName, Presence>>,
+    /// Targets that stay merged, whichever tables are left.
+    merged: BTreeSet<TableName>,
+}
+
+impl Existing {
+    pub(super) fn stays_merged(&self, target: &TableName) -> bool {
+        self.merged.contains(target)
+    }
+
+    pub(super) fn of_target(&self, target: &TableName) -> impl Iterator<Item = (&TableName, Presence)> {
+        self.by_target.get(target).into_iter().flatten().map(|(table, presence)| (table, *presence))
+    }
+
+    /// The tables that go with their schema, each with its target.
+    pub(super) fn of_schema(&self, schema: &str) -> BTreeMap<&TableName, &TableName> {
+        let own = self.all().filter(|(table, _, presence)| table.schema == schema && *presence != Presence::Later);
+        own.map(|(table, target, _)| (table, target)).collect()
+    }
+
+    /// Whether the target's schema holds more than the tables of this one.
+    pub(super) fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
+        self.has_merged_in(target) || self.guests(schema, target).next().is_some()
+    }
+
+    /// The tables that a DDL waits for if it creates or changes a table of this target. `is_named`: by that DDL.
+    pub(super) fn awaited(&self, target: &TableName, is_named: impl Fn(&TableName) -> bool) -> Vec<TableName> {
+        let is_certain = |(table, presence): (&TableName, Presence)| presence == Presence::Exists && !is_named(table);
+        let is_shared = self.stays_merged(target) || self.of_target(target).any(is_certain);
+        if is_shared { Vec::new() } else { behind(self.of_target(target)) }
+    }
+
+    /// The tables of other schemas that a DDL waits for if it drops or alters the target of this schema.
+    pub(super) fn awaited_by_schema(&self, schema: &str, target: &str) -> Vec<TableName> {
+        let is_shared = self.has_merged_in(target) || self.guests(schema, target).any(|(_, it)| it == Presence::Exists);
+        if is_shared { Vec::new() } else { behind(self.guests(schema, target)) }
+    }
+
+    fn has_merged_in(&self, target_schema: &str) -> bool {
+        self.merged.iter().any(|target| target.schema == target_schema)
+    }
+
+    /// The tables of other schemas that go to the target of this one.
+    fn guests(&self, schema: &str, target_schema: &str) -> impl Iterator<Item = (&TableName, Presence)> {
+        let all = self.all().filter(move |(table, target, _)| table.schema != schema && target.schema == target_schema);
+        all.map(|(table, _, presence)| (table, presence))
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&TableName, &TableName, Presence)> {
+        self.by_target.keys().flat_map(|target| self.of_target(target).map(move |(table, it)| (table, target, it)))
+    }
+
+    fn tables(&mut self, target: TableName) -> &mut BTreeMap<TableName, Presence> {
+        self.by_target.entry(target).or_default()
+    }
+
+    fn set(&mut self, table: &TableName, target: TableName, existence: Existence) {
+        match existence {
+            Existence::Exists => self.tables(target).insert(table.clone(), Presence::Exists),
+            Existence::MayExist => self.tables(target).insert(table.clone(), Presence::MayExist),
+            Existence::Gone | Existence::RowsLeft => self.tables(target).remove(table),
+        };
+    }
+}
+
+impl Reader {
+    /// For all targets that decide about these pieces.
+    pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
+        let needs_all = |it: &Piece| matches!(it.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase);
+        if pieces.iter().any(needs_all) {
+            return self.existing(|_| true);
+        }
+        let targets: BTreeSet<TableName> =
+            pieces.iter().flat_map(changed_tables).filter_map(|table| self.target_name(&table)).collect();
+        self.existing(|target| targets.contains(target))
+    }
+
+    /// For the targets that are wanted. In a catch-up stream it is only complete when the main stream has passed the DDL.
+    pub(super) fn existing(&self, is_wanted: impl Fn(&TableName) -> bool) -> Existing {
+        let (number, mut existing) = (self.intake.current(), Existing::default());
+        let target_of = |table: &TableName| self.target_name(table).filter(&is_wanted);
+        existing.merged = self.merged_for_good().filter(&is_wanted).collect();
+        for routed in self.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
+            existing.set(&routed.source, routed.target.clone(), Existence::Exists);
+        }
+        for (table, existence) in self.structures.without_structure() {
+            target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
+        }
+        if self.numbering.was_committed(number) {
+            // All that decided about it was stored before this stream began.
+            return existing;
+        }
+        // The main stream follows every table, or gets it back with its structure.
+        if self.away.stream() != StreamId::MAIN {
+            for (table, existence) in self.away.history.before(number).filter(|(table, _)| !self.has_table(table)) {
+                target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
+            }
+        }
+        let copied = self.away.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
+        for table in self.away.history.existing_after(number).chain(copied) {
+            let Some(target) = target_of(table) else { continue };
+            existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
+        }
+        for row in self.away.elsewhere() {
+            let is_behind = || row.progress.since <= number || self.check_passed(&row.table).is_err();
+            let Some(target) = target_of(&row.table).filter(|_| is_behind()) else { continue };
+            let presence = if row.next_transaction().is_some() { Presence::Behind } else { Presence::Stuck };
+            existing.tables(target).insert(row.table.clone(), presence);
+        }
+        existing
+    }
+
+    /// The targets that the full copy has merged, and those of the shard-DDL lock. Without a list, all that is known is
+    /// which targets had several tables when the stream began.
+    fn merged_for_good(&self) -> impl Iterator<Item = TableName> {
+        let merges = &self.config.merges;
+        let at_start = merges.targets.iter().take_while(|_| merges.is_sharded || !merges.is_listed);
+        let at_lock = self.away.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
+        let known = at_start.chain(self.catalog.merged()).chain(self.overlap.merged());
+        known.cloned().chain(at_lock.filter_map(|row| self.target_name(&row.table)))
+    }
+}
+
+fn behind<'a>(tables: impl Iterator<Item = (&'a TableName, Presence)>) -> Vec<TableName> {
+    tables.filter(|(_, presence)| *presence == Presence::Behind).map(|(table, _)| table.clone()).collect()
+}

@@ -1,0 +1,63 @@
+//! When each table existed, as far as its stream has stored that.
+//!
+//! A stream only follows the DDL of its own tables. About all others it asks this history.
+
+use std::collections::BTreeMap;
+
+use dm_fence::{Existence, SequenceNumber};
+use dm_model::TableName;
+
+use crate::batch::StoredStructure;
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    /// By the transaction after which it holds.
+    tables: BTreeMap<TableName, BTreeMap<SequenceNumber, Existence>>,
+    /// Some table has several entries.
+    has_old_entries: bool,
+}
+
+impl History {
+    pub(crate) fn of(stored: &[StoredStructure]) -> Self {
+        let mut history = Self::default();
+        stored.iter().for_each(|it| history.note(it.table.clone(), it.from_sequence_number, it.existence));
+        history
+    }
+
+    /// Entries may come twice, and in any order.
+    pub(crate) fn note(&mut self, table: TableName, from: SequenceNumber, existence: Existence) {
+        let entries = self.tables.entry(table).or_default();
+        entries.insert(from, existence);
+        self.has_old_entries |= entries.len() > 1;
+    }
+
+    /// Every table that is known at any time, as it was before this transaction.
+    pub(crate) fn before(&self, transaction: SequenceNumber) -> impl Iterator<Item = (&TableName, Existence)> {
+        self.tables.iter().map(move |(table, entries)| {
+            (table, entries.range(..transaction).next_back().map_or(Existence::Gone, |(_, existence)| *existence))
+        })
+    }
+
+    /// The tables of which a later transaction has stored that they exist.
+    pub(crate) fn existing_after(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
+        let later = move |entries: &BTreeMap<_, _>| {
+            entries.range(transaction.next()..).any(|(_, existence)| *existence == Existence::Exists)
+        };
+        self.tables.iter().filter(move |(_, entries)| later(entries)).map(|(table, _)| table)
+    }
+
+    pub(crate) fn has_old_entries(&self) -> bool {
+        self.has_old_entries
+    }
+
+    /// No stream reads this transaction or an earlier one again.
+    pub(crate) fn forget_up_to(&mut self, transaction: SequenceNumber) {
+        for entries in self.tables.values_mut() {
+            if let Some((&newest, _)) = entries.range(..=transaction).next_back() {
+                entries.retain(|from, _| *from >= newest);
+            }
+        }
+        self.has_old_entries = self.tables.values().any(|entries| entries.len() > 1);
+    }
+}
