@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::TableName;
+use dm_tests::{ServerKind, ServerOptions};
 use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
@@ -109,8 +110,15 @@ fn has_lock(seed: u64) -> bool {
 }
 
 async fn round(bench: &Bench, targets: &mut [Target], dice: &mut StdRng, may_guard: bool) -> Result<()> {
+    let mut conn = bench.source.root().await?;
+    let ignores_case = conn.query_first("SELECT @@lower_case_table_names").await? == Some(1);
+    conn.disconnect().await?;
     for target in targets {
-        let statements = Vec::from_iter((0..STATEMENTS_IN_ROUND).flat_map(|_| target.statement(dice, may_guard)));
+        let mut statements = Vec::from_iter((0..STATEMENTS_IN_ROUND).flat_map(|_| target.statement(dice, may_guard)));
+        // The binlog has statements as they were typed, and rows under names in lower case.
+        for sql in statements.iter_mut().step_by(2).filter(|_| ignores_case) {
+            *sql = sql.replace(&target.name, &target.name.to_uppercase()).replace("`t", "`T");
+        }
         bench.on_source(&Vec::from_iter(statements.iter().map(String::as_str))).await?;
         target.history.extend(statements);
     }
@@ -182,16 +190,26 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
     run.drain().await
 }
 
-async fn no_row_is_lost_and_none_is_left_over(mut bench: Bench) -> Result<()> {
+async fn play_seeds(mut bench: Bench, n_seeds: u64) -> Result<()> {
     let number = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
     let first = number("DM_SEED", 2);
-    for seed in first..first + number("DM_SEEDS", 2) {
+    for seed in first..first + number("DM_SEEDS", n_seeds) {
         let mut targets = Vec::from_iter((0..N_TARGETS).map(|n| Target::new(seed, n)));
         let outcome = Box::pin(play(&mut bench, seed, &mut targets)).await;
         let histories = || Vec::from_iter(targets.iter().map(|it| it.history.join("\n"))).join("\n\n");
         outcome.with_context(|| format!("seed {seed}:\n{}", histories()))?;
     }
     Ok(())
+}
+
+async fn no_row_is_lost_and_none_is_left_over(bench: Bench) -> Result<()> {
+    play_seeds(bench, 2).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_is_the_same_in_any_spelling_if_the_source_ignores_case() -> Result<()> {
+    let ignoring = ServerOptions::default().with("--lower-case-table-names=1");
+    play_seeds(Bench::start_with(ServerKind::MariaDb, ignoring, ServerKind::MariaDb).await?, 1).await
 }
 
 on_pairs!(no_row_is_lost_and_none_is_left_over:
