@@ -291,6 +291,12 @@ pub fn is_replicated(config: &Config, source: &TableName) -> bool {
         && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
 }
 
+/// `None` for a table that is not replicated, or has no route. That stops the run at its first change.
+pub(crate) fn target_of(config: &Config, source: &TableName) -> Option<TableName> {
+    let routed = config.router.route_table(source, config.source.as_str()).ok()?;
+    is_replicated(config, source).then_some(routed.table)
+}
+
 /// Whether a DDL of the schema may change the target of `name`, which is a table or another schema.
 pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> bool {
     let target = match is_schema(name) {

@@ -32,7 +32,7 @@ pub use self::{
 };
 use crate::{
     batch::{Metadata, StoredStructure},
-    catalog::is_replicated,
+    catalog::target_of,
     engine::{Config, Input, Reached, Status},
     family::Families,
     name_case::Spelling,
@@ -149,8 +149,7 @@ impl Coordinator {
 
     /// `None` when the table is not replicated.
     pub fn target_of(&self, table: &TableName) -> Option<TableName> {
-        let routed = self.config.router.route_table(table, self.config.source.as_str()).ok()?;
-        is_replicated(&self.config, table).then_some(routed.table)
+        target_of(&self.config, table)
     }
 
     fn existing(&self) -> impl Iterator<Item = (&TableName, &Table)> {

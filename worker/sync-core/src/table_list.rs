@@ -15,8 +15,13 @@ use dm_model::TableName;
 
 pub use self::history::History;
 use crate::{
-    batch::StoredStructure, catalog::is_replicated, changed_tables::changed_tables, config::Config,
-    name_case::Spelling, table_stream::TableStream, views::Views,
+    batch::StoredStructure,
+    catalog::{is_replicated, target_of},
+    changed_tables::changed_tables,
+    config::Config,
+    name_case::Spelling,
+    table_stream::TableStream,
+    views::Views,
 };
 
 /// What the target has about the source's tables.
@@ -110,7 +115,7 @@ impl FirstEvents {
             Existence::Exists => true,
             // Without a target table it has no rows to lose.
             Existence::MayExist => {
-                target(config, table).is_some_and(|target| in_target.contains(&any_case.of_table(&target)))
+                target_of(config, table).is_some_and(|target| in_target.contains(&any_case.of_table(&target)))
             }
             Existence::Gone | Existence::RowsLeft => false,
         };
@@ -134,7 +139,7 @@ pub fn newest(spelling: Spelling, stored: &[StoredStructure]) -> BTreeMap<TableN
 /// The targets of several of these source tables.
 pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
     let mut seen = BTreeSet::new();
-    tables.into_iter().filter_map(|it| target(config, it)).filter(|target| !seen.insert(target.clone())).collect()
+    tables.into_iter().filter_map(|it| target_of(config, it)).filter(|target| !seen.insert(target.clone())).collect()
 }
 
 /// The tables whose first structure has to be looked up: those of `now` that are there when replication begins.
@@ -148,10 +153,4 @@ pub fn without_structure(config: &Config, now: &[TableName], stored: Stored<'_>)
         None => !config.merges.is_listed,
     };
     now.iter().map(|table| spelling.of_table(table)).filter(|it| is_replicated(config, it) && is_there(it)).collect()
-}
-
-/// A table without a route stops the run at its first change.
-fn target(config: &Config, table: &TableName) -> Option<TableName> {
-    let routed = config.router.route_table(table, config.source.as_str()).ok()?;
-    is_replicated(config, table).then_some(routed.table)
 }
