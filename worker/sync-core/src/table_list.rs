@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::{Piece, Statement, StatementKind, statement::Body};
 use dm_fence::{Existence, SequenceNumber};
-use dm_model::TableName;
+use dm_model::{BinlogPosition, Location, TableName};
 
 pub use self::history::History;
 use crate::{
@@ -20,6 +20,7 @@ use crate::{
     changed_tables::changed_tables,
     config::Config,
     name_case::Spelling,
+    overlap_filter::Copied,
     table_stream::TableStream,
     views::Views,
 };
@@ -33,10 +34,26 @@ pub struct Stored<'a> {
     pub low_watermark: SequenceNumber,
 }
 
+/// What the target has about the task's full copy.
+#[derive(Debug, Clone, Copy)]
+pub struct FullCopy<'a> {
+    pub copied: &'a Copied,
+    /// It was made with the task's present allow list and routes.
+    pub has_same_rules: bool,
+}
+
 impl Stored<'_> {
+    /// Whether the full copy has stored all tables, so that the binlog need not be read. `now`: the source's tables.
+    pub fn is_listed_by(&self, copy: FullCopy<'_>, spelling: Spelling, now: &[TableName]) -> bool {
+        let gone = self.seem_gone(spelling);
+        copy.copied.timeline.oldest().is_some()
+            && copy.has_same_rules
+            && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
+    }
+
     /// The tables that are stored as gone at the watermark. That may be wrong: earlier versions stored the same for a
     /// structure that was not known, and nobody follows a table while the rules leave it out.
-    pub fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
+    fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
         let mut rows = newest(spelling, self.structures);
         rows.retain(|table, row| {
             let is_away = || self.away.iter().any(|it| it.table == *table);
@@ -126,6 +143,17 @@ impl FirstEvents {
         let is_open = |table: &TableName| !known.contains_key(table) || gone.contains(table);
         let unknown = self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && is_open(it));
         unknown.filter(is_needed).map(row).collect()
+    }
+}
+
+/// The position from which the first events are read in the log of `server`, which ends at `end`. `counted_in`: the server
+/// that the position of `from` belongs to; empty if that is not known. `None`: nothing finds the place in this log.
+pub fn first_position(from: &Location, counted_in: &str, server: &str, end: &BinlogPosition) -> Option<BinlogPosition> {
+    let is_here = counted_in.is_empty() || counted_in == server;
+    match is_here && from.position <= *end {
+        true => Some(from.position.clone()),
+        // The stream itself tells where it begins. With GTIDs, `meta` may have any server's position.
+        false => (is_here || from.gtid.is_some()).then(BinlogPosition::default),
     }
 }
 

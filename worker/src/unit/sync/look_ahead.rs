@@ -14,7 +14,7 @@ use dm_mysql::{facts, schema};
 use dm_sync_core::{
     as_of::LaterStatement,
     engine::{Config, Input, LookAhead, RollbackSearch},
-    table_list::FirstEvents,
+    table_list::{FirstEvents, first_position},
 };
 use tokio::sync::mpsc;
 use tracing::info;
@@ -77,13 +77,10 @@ impl LogAhead {
     /// that is this one.
     pub(super) async fn first_events(&self, from: &Location, counted_in: &str) -> Result<FirstEvents, Report> {
         let server = &self.source.facts.server_uuid;
-        let is_here = counted_in.is_empty() || counted_in == server;
-        if !is_here && from.gtid.is_none() {
-            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Never));
-        }
-        // On another server the stream itself tells where it begins. With GTIDs, `meta` may have any server's position.
         let end = self.end(server).await?;
-        let position = if is_here && from.position <= end { from.position.clone() } else { BinlogPosition::default() };
+        let Some(position) = first_position(from, counted_in, server, &end) else {
+            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Never));
+        };
         let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
         if !ahead.is_over() {
             info!(location = %from, "looking in the source's log ahead for the tables that it had");

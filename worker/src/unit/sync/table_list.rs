@@ -52,10 +52,9 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     }
     let (spelling, low_watermark) = (Spelling::new(config), begin.resume.low_watermark);
     let stored = table_list::Stored { structures: &begin.structures, away: &begin.away, low_watermark };
-    let gone = stored.seem_gone(spelling);
-    let is_copied = begin.copied.timeline.oldest().is_some()
-        && !begin.replicated.iter().any(|table| gone.contains(&spelling.of_table(table)))
-        && task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
+    let has_same_rules = task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
+    let copy = table_list::FullCopy { copied: &begin.copied, has_same_rules };
+    let is_copied = stored.is_listed_by(copy, spelling, &begin.replicated);
     let in_target = if is_copied { Vec::new() } else { schema::tables(&mut conn, None).await? };
     let _closed = conn.disconnect().await;
     let mut list = Vec::new();

@@ -378,7 +378,7 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
 }
 
 /// The state of a copy that was read from `server` when its binlog ended at these offsets.
-pub(super) fn copied(server: &str, ends: &[u64], filters: Vec<(TableName, TableFilter<Rank>)>) -> Copied {
+pub(crate) fn copied(server: &str, ends: &[u64], filters: Vec<(TableName, TableFilter<Rank>)>) -> Copied {
     let snapshot_position = |end: &u64| SnapshotPosition {
         server: server.to_owned(),
         location: Location::new(BinlogPosition::new(FILE, *end), None),

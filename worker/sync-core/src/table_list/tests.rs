@@ -3,7 +3,7 @@
 use dm_ddl::ParseContext;
 
 use super::*;
-use crate::engine::testbed::{Shape, config};
+use crate::engine::testbed::{Shape, config, copied};
 
 const NAMES: [&str; 2] = ["a", "b"];
 
@@ -140,4 +140,27 @@ fn what_is_stored_is_not_listed() {
     let stored = Stored { structures: &structures, ..Stored::default() };
     let found = FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), stored, &[]);
     assert_eq!(found, [StoredStructure::without_structure(name("b"), SequenceNumber(0), Existence::Exists)]);
+}
+
+#[test]
+fn a_copy_is_the_list_only_if_it_knows_every_table() {
+    let structures = [StoredStructure::new(name("a"), SequenceNumber(0), None)];
+    let (stored, copied) = (Stored { structures: &structures, ..Stored::default() }, copied("one", &[4], Vec::new()));
+    let is_listed = |copy, now| stored.is_listed_by(copy, Spelling::with_case(false), &[name(now)]);
+    let copy = FullCopy { copied: &copied, has_same_rules: true };
+    assert!(is_listed(copy, "b"));
+    assert!(!is_listed(copy, "A"), "it is stored as gone");
+    assert!(!is_listed(FullCopy { has_same_rules: false, ..copy }, "b"));
+    assert!(!is_listed(FullCopy { copied: &Copied::default(), ..copy }, "b"));
+}
+
+#[test]
+fn only_a_position_in_this_log_says_where_the_first_events_begin() {
+    let (at, gtids) =
+        (|offset| BinlogPosition::new("b.000001", offset), dm_model::GtidSet::empty(dm_model::Flavor::MySql));
+    let first = |offset, gtid, counted_in| first_position(&Location::new(at(offset), gtid), counted_in, "one", &at(90));
+    assert_eq!([first(50, None, "one"), first(50, None, "")], [Some(at(50)), Some(at(50))]);
+    assert_eq!(first(99, Some(gtids.clone()), ""), Some(BinlogPosition::default()));
+    assert_eq!(first(50, Some(gtids), "two"), Some(BinlogPosition::default()));
+    assert_eq!(first(50, None, "two"), None);
 }
