@@ -18,7 +18,9 @@ use dm_mysql::{
     Connector, Error, Purpose, facts,
     fence::{
         Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
-        TakeoverReport, remove_meta, take_over,
+        TakeoverReport,
+        current_structure::{self, StructureOutcome},
+        remove_meta, take_over,
     },
 };
 use dm_tests::{
@@ -567,6 +569,20 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET low_watermark = 1 WHERE applier = 1").await?;
     let error = take_over(&bench.target(5), OPTIONS).await.expect_err("accepted once");
     assert!(matches!(error, Error::EditedRow { applier: 1, .. }), "{error:?}");
+    Ok(())
+}
+
+/// In a rolling upgrade, the masters are newer than the worker that has made the meta tables.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_structure_is_replaced_in_meta_tables_of_an_earlier_version() -> Result<()> {
+    let bench = Bench::start(ServerKind::MariaDb).await?;
+    bench.own(1).await?;
+    let mut conn = bench.server.connect().await?;
+    conn.query_drop("ALTER TABLE dm_meta.dm_table_structure DROP existence").await?;
+    conn.disconnect().await?;
+    let (target, table, create) = (bench.target(0), TableName::new("app", "t"), "CREATE TABLE t (id INT)");
+    assert_eq!(current_structure::replace(&target, &table, create.to_owned()).await?, StructureOutcome::Replaced);
+    assert_eq!(current_structure::list(&target).await?, [(table, create.to_owned())].into());
     Ok(())
 }
 

@@ -28,14 +28,18 @@ pub enum StructureOutcome {
 
 /// The CREATE TABLE of every known table.
 pub async fn list(target: &FenceTarget) -> Result<BTreeMap<TableName, String>> {
-    let (conn, resume, rows) = begin(target, Lock::Without).await?;
+    let mut conn = target.connector().connect().await?;
+    let (resume, rows) = begin(&mut conn, target, Lock::Without).await?;
     let _closed = conn.disconnect().await;
     Ok(structure::as_of(rows, resume.map(|resume| resume.low_watermark).unwrap_or_default()))
 }
 
 /// With an empty `create_sql` the table is not known any more, and replication asks the source for it.
 pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<StructureOutcome> {
-    let (mut conn, Some(resume), rows) = begin(target, Lock::ForUpdate).await? else {
+    let mut conn = target.connector().connect().await?;
+    // The subtask's worker may be of an earlier version, whose tables lack a column.
+    tables::ensure_meta_tables(&mut conn, &target.meta_schema).await?;
+    let (Some(resume), rows) = begin(&mut conn, target, Lock::ForUpdate).await? else {
         return Ok(StructureOutcome::InUse);
     };
     let low = resume.low_watermark;
@@ -64,10 +68,9 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
     Ok(StructureOutcome::Replaced)
 }
 
-async fn begin(target: &FenceTarget, lock: Lock) -> Result<(Conn, Option<Resume>, Vec<StructureRow>)> {
-    let mut conn = target.connector().connect().await?;
+async fn begin(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<(Option<Resume>, Vec<StructureRow>)> {
     conn.query_drop("BEGIN").await.map_err(Error::execute("BEGIN"))?;
-    let progress = row::read(&mut conn, target, Which::All, lock, RowColumns::Trusted).await?.rows;
-    let rows = structure::load(&mut conn, target).await?;
-    Ok((conn, dm_fence::resume(&progress, StreamId::MAIN), rows))
+    let progress = row::read(conn, target, Which::All, lock, RowColumns::Trusted).await?.rows;
+    let rows = structure::load(conn, target).await?;
+    Ok((dm_fence::resume(&progress, StreamId::MAIN), rows))
 }
