@@ -135,8 +135,7 @@ impl Reader {
             existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
         }
         for row in self.away.elsewhere() {
-            let is_behind = || row.progress.since <= number || self.check_passed(&row.table).is_err();
-            let Some(target) = target_of(&row.table).filter(|_| is_behind()) else { continue };
+            let Some(target) = target_of(&row.table).filter(|_| self.is_behind_ddl(&row.table)) else { continue };
             let presence = if row.next_transaction().is_some() { Presence::Behind } else { Presence::Stuck };
             existing.tables(target).insert(row.table.clone(), presence);
         }

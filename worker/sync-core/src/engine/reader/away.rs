@@ -169,11 +169,12 @@ impl Reader {
         ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
     }
 
-    /// Whether the table is away in another stream or in none, and has not passed the DDL being read.
+    /// Whether the table is away in another stream or in none, and has not committed all up to the DDL being read.
+    /// The DDL's own number says nothing: a stream that has nothing to do for it commits it before earlier ones.
     pub(in crate::engine) fn is_behind_ddl(&self, table: &TableName) -> bool {
         let is_elsewhere = |row: &&TableStream| row.is_away() && row.stream() != Some(self.away.stream);
         let row = self.away.rows.get(table).filter(is_elsewhere);
-        row.is_some_and(|row| !row.progress.contains(self.intake.current()) || self.check_passed(table).is_err())
+        row.is_some_and(|row| row.progress.since <= self.intake.current() || self.check_passed(table).is_err())
     }
 
     /// The schemas that are behind, and whose earlier DDLs have to come before a DDL of these tables or schemas.

@@ -91,6 +91,21 @@ fn a_new_table_waits_for_a_former_table_of_its_target_that_is_behind() {
     assert!(!script.log.contains("CREATE"), "{}", script.log);
 }
 
+/// The schema's former stream had nothing to do for the CREATE TABLE, and has committed it early.
+#[test]
+fn a_new_table_waits_for_a_schema_that_has_only_passed_its_ddl_out_of_order() {
+    let mut binlog = Binlog::new(SHAPE);
+    for sql in ["DROP DATABASE d", "CREATE TABLE d.t (id INT)"] {
+        binlog.statement("s", sql);
+    }
+    let mut start = start(SHAPE, &config(SHAPE));
+    let mut progress = TableProgress::of_stream(&start.resume);
+    progress.committed_above.insert(SequenceNumber(2));
+    start.role.tables = vec![TableStream::new(TableName::new("d", ""), progress, TableState::Ready, UnixMillis(0))];
+    let mut script = read(config(SHAPE), start, &binlog);
+    assert_eq!(suspended(&mut script), [(TableName::new("d", "t"), 2)], "{}", script.log);
+}
+
 /// Otherwise the key would refer to another table, or to none, after a RENAME of the parent.
 #[test]
 fn a_new_foreign_key_keeps_its_place_among_the_ddls_of_its_parent() {
