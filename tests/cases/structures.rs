@@ -6,6 +6,10 @@
 mod compare;
 #[path = "structures/random_ddl.rs"]
 mod random_ddl;
+#[path = "structures/random_keys.rs"]
+mod random_keys;
+#[path = "structures/replicated_keys.rs"]
+mod replicated_keys;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -16,10 +20,14 @@ use dm_ddl::{
     tracker::{Tracked, Tracker},
 };
 use dm_model::{Flavor, TableName};
-use dm_tests::{Server, ServerKind, ServerOptions};
+use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use mysql_async::{Conn, prelude::Queryable};
 
-use self::{compare::Collations, random_ddl::Dice};
+use self::{
+    compare::Collations,
+    random_ddl::Dice,
+    random_keys::{FORGET_REFUSAL, KeyDice, PARENT, hides_foreign_key},
+};
 
 /// The number of DDLs in the history of one table.
 const N_STATEMENTS: usize = 12;
@@ -60,6 +68,7 @@ impl History {
         self.conn.query_drop("DROP DATABASE IF EXISTS d").await?;
         self.conn.query_drop(format!("CREATE DATABASE d CHARACTER SET {schema_charset}")).await?;
         self.conn.query_drop("USE d").await?;
+        self.conn.query_drop(PARENT).await?;
         self.tracker = Tracker::new(true);
         let defaults = SchemaDefaults { charset: Some(schema_charset.to_owned()), collation: None };
         self.tracker.set_schema_defaults("d", defaults);
@@ -72,6 +81,7 @@ impl History {
     async fn play(&mut self, sql: &str) -> Result<Option<(Table, Option<String>)>> {
         if let Err(error) = self.conn.query_drop(sql).await {
             let mysql_async::Error::Server(_) = error else { return Err(error.into()) };
+            self.conn.query_drop(FORGET_REFUSAL).await?;
             return Ok(None);
         }
         for piece in pieces(sql, &self.context, "d").with_context(|| sql.to_owned())? {
@@ -88,40 +98,70 @@ impl History {
             Tracked::Stale => Some("not known here any more".to_owned()),
             Tracked::Unknown => Some("never heard of here".to_owned()),
         };
-        // From here on, the tracker has the server's structure, so a difference is reported only once.
-        self.tracker.put(self.name.clone(), there.clone());
+        // From here on, the tracker has the server's structure, so a difference is reported only once. It keeps what it
+        // knows of implicit keys.
+        let mut known = there.clone();
+        for key in &mut known.indexes {
+            key.implicit =
+                self.tracker.table(&self.name).and_then(|it| it.index(&key.name)).is_some_and(|it| it.implicit);
+        }
+        self.tracker.put(self.name.clone(), known);
         Ok(Some((there, difference.map(|difference| format!("{difference}\n  shown: {shown}")))))
     }
 }
 
-async fn play_random_histories(kind: ServerKind) -> Result<()> {
-    let server = Server::start(kind, ServerOptions::default()).await?;
+/// What the statements of a history are about.
+enum Theme {
+    Columns(Dice),
+    Keys(KeyDice),
+}
+
+impl Theme {
+    fn next(&mut self, name: &str, table: Option<&Table>) -> String {
+        match (self, table) {
+            (Self::Columns(dice), None) => dice.create(name),
+            (Self::Columns(dice), Some(table)) => dice.change(name, table),
+            (Self::Keys(dice), None) => dice.create(name),
+            (Self::Keys(dice), Some(table)) => dice.change(name, if name == "t" { "u" } else { "t" }, table),
+        }
+    }
+}
+
+async fn play_random_histories(version: impl Into<Version>) -> Result<()> {
+    let version = version.into();
+    let server = Server::start(version, ServerOptions::default()).await?;
     let mut history = History::start(&server).await?;
     let first = from_env("DM_SEED", 1);
     let (mut n_played, mut report, mut n_wrong) = (0, String::new(), 0);
     for seed in first..first + from_env("DM_DDL_HISTORIES", 40) {
-        let mut dice = Dice::new(seed, kind);
-        history.begin(dice.charset()).await?;
-        let mut table: Option<Table> = None;
-        for _ in 0..N_STATEMENTS {
-            let sql = match &table {
-                None => dice.create(&history.name.table),
-                Some(table) => dice.change(&history.name.table, table),
-            };
-            let Some((there, difference)) = history.play(&sql).await? else { continue };
-            n_played += 1;
-            table = Some(there);
-            if let Some(difference) = difference {
-                n_wrong += 1;
-                writeln!(report, "seed {seed}: {sql}\n  {difference}")?;
+        let mut dice = Dice::new(seed, server.kind());
+        let mut themes = vec![("latin1", Theme::Keys(KeyDice::new(seed)))];
+        // Other versions spell some charsets and defaults in other ways.
+        themes.extend((version == server.kind().into()).then(|| (dice.charset(), Theme::Columns(dice))));
+        for (charset, mut theme) in themes {
+            history.begin(charset).await?;
+            let (mut table, mut played) = (None::<Table>, String::new());
+            for _ in 0..N_STATEMENTS {
+                let sql = theme.next(&history.name.table, table.as_ref());
+                let Some((there, difference)) = history.play(&sql).await? else { continue };
+                if table.is_some_and(|before| hides_foreign_key(&sql, &before, &there)) {
+                    break;
+                }
+                n_played += 1;
+                writeln!(played, "  {sql};")?;
+                if let Some(difference) = difference {
+                    n_wrong += 1;
+                    writeln!(report, "seed {seed}:\n{played}  {difference}")?;
+                }
+                table = Some(there);
             }
         }
     }
     if n_wrong > 0 {
-        bail!("{n_wrong} of {n_played} structures differ on {}\n{report}", kind.as_str());
+        bail!("{n_wrong} of {n_played} structures differ on {version}\n{report}");
     }
     anyhow::ensure!(n_played > 50, "the server refused nearly everything: {n_played} statements");
-    println!("{}: {n_played} statements", kind.as_str());
+    println!("{version}: {n_played} statements");
     Ok(())
 }
 
@@ -133,4 +173,16 @@ async fn structures_are_those_of_mariadb() -> Result<()> {
 #[tokio::test]
 async fn structures_are_those_of_mysql() -> Result<()> {
     play_random_histories(ServerKind::MySql).await
+}
+
+/// `DM_SERVERS='mysql-5.7 mariadb-11.8'` chooses the servers. Without it, MySQL 5.7 is tried.
+#[tokio::test]
+async fn keys_are_those_of_other_versions() -> Result<()> {
+    let wanted = std::env::var("DM_SERVERS").unwrap_or_else(|_| Version::MYSQL_5_7.to_string());
+    let mut failures = Vec::new();
+    for version in Version::ALL.into_iter().filter(|it| wanted.contains(&it.to_string())) {
+        failures.extend(play_random_histories(version).await.err().map(|error| format!("{error:#}")));
+    }
+    anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
 }

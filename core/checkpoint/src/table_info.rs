@@ -51,9 +51,10 @@ pub fn parse(text: &str) -> Option<Table> {
         let column = columns.iter().find(|column| has_flag(column, PRIMARY))?;
         let parts =
             vec![IndexPart { on: IndexOn::Column(word(&column["name"]["O"])?), prefix: None, descending: false }];
-        table
-            .indexes
-            .insert(0, Index { name: "PRIMARY".to_owned(), kind: IndexKind::Primary, parts, invisible: false });
+        table.indexes.insert(
+            0,
+            Index { name: "PRIMARY".to_owned(), kind: IndexKind::Primary, parts, invisible: false, implicit: false },
+        );
     }
     // Structures are stored as text, so one whose text cannot be read is useless.
     parse_create(&table.to_create_sql(&TableName::new("s", "t")), SqlMode::default()).ok().map(|(_, _, table)| table)
@@ -109,7 +110,13 @@ fn parse_index(index: &Value, columns: &[Value]) -> Option<Index> {
         (false, false) => IndexKind::Key,
     };
     let parts = index["idx_cols"].as_array()?.iter().map(part).collect::<Option<_>>()?;
-    Some(Index { name: word(&index["idx_name"]["O"])?, kind, parts, invisible: index["is_invisible"] == true })
+    Some(Index {
+        name: word(&index["idx_name"]["O"])?,
+        kind,
+        parts,
+        invisible: index["is_invisible"] == true,
+        implicit: false,
+    })
 }
 
 fn has_flag(column: &Value, flag: u64) -> bool {

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use dm_model::name::quote_identifier;
+use dm_model::{Flavor, name::quote_identifier};
 
 use crate::{
     alter::Change,
@@ -45,6 +45,16 @@ struct Definitions<'a> {
 }
 
 impl Piece {
+    /// MariaDB and MySQL 5.7 drop the foreign keys of a table if one ALTER copies and renames it. And the foreign keys of
+    /// other tables keep its old name. The binlog does not say whether the table was copied.
+    pub fn may_lose_foreign_keys(&self) -> bool {
+        let context = &self.statement.source.context;
+        let has_fault = context.flavor == Flavor::MariaDb || context.version.is_some_and(|version| version < 80_000);
+        has_fault
+            && self.renamed_to().is_some()
+            && self.alter_changes().any(|it| !matches!(it, Change::RenameTable { .. }))
+    }
+
     /// How many foreign keys it defines for a table whose engine neither it nor `before` shows.
     pub fn n_keys_without_engine(&self, before: Option<&Table>) -> usize {
         let found = Definitions::of(&self.statement.body, before);
@@ -83,7 +93,8 @@ impl Piece {
                     new.extend(comma.map(|at| (at, String::new())));
                 } else {
                     let add = if is(run.start, "ADD") { "ADD " } else { "" };
-                    let name = key.name.as_deref().filter(|_| !has_index).map(quote_identifier).unwrap_or_default();
+                    let name = key.name.as_ref().or(key.index_name.as_ref()).filter(|_| !has_index);
+                    let name = name.map(|it| quote_identifier(it)).unwrap_or_default();
                     let columns: Vec<String> = key.columns.iter().map(|it| quote_identifier(it)).collect();
                     new.insert(run.start, format!("{add}KEY {name} ({})", columns.join(", ")));
                 }

@@ -1,15 +1,30 @@
 //! Index, foreign key and constraint definitions as they stand in CREATE TABLE and after ADD.
 
+use dm_model::Flavor;
+
 use crate::error::Error;
 use crate::parser::Parser;
 use crate::statement::TableRole;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, ReferentialAction};
+
+/// The word for [`Index::implicit`] in the text of a stored structure.
+pub(crate) const IMPLICIT: &str = "DM_IMPLICIT";
 
 /// An index as written; an empty name means that the server chooses one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexDef {
     pub index: Index,
     pub if_not_exists: bool,
+}
+
+impl IndexDef {
+    /// The name that IF NOT EXISTS looks for. Without a name, MariaDB takes that of the first column.
+    pub(crate) fn guarded_name(&self) -> &str {
+        match self.index.parts.first().map(|part| &part.on) {
+            Some(IndexOn::Column(column)) if self.index.name.is_empty() => column,
+            Some(_) | None => &self.index.name,
+        }
+    }
 }
 
 /// What may stand in a table's list beside columns.
@@ -61,7 +76,8 @@ impl Parser<'_> {
             }
             let mut key = self.references(TableRole::ForeignKeyParent)?;
             key.columns = columns;
-            key.name = symbol.or(own);
+            key.index_name = own.clone().filter(|_| symbol.is_none());
+            key.name = symbol.or(own.filter(|_| self.source.context.flavor == Flavor::MariaDb));
             return Ok(Constraint::ForeignKey(key));
         }
         if self.take(&["UNIQUE"]) {
@@ -107,12 +123,30 @@ impl Parser<'_> {
         if self.take_any(&["USING", "TYPE"]) {
             self.skip_one()?;
         }
-        let mut index = Index { name, kind, parts: self.index_parts()?, invisible: false };
-        self.index_options(&mut index)?;
-        Ok(IndexDef { index, if_not_exists })
+        Ok(IndexDef { if_not_exists, ..self.index_body(name, kind)? })
     }
 
-    pub(crate) fn index_parts(&mut self) -> Result<Vec<IndexPart>, Error> {
+    /// `(parts) options`. Of the options, only visibility matters to the structure.
+    pub(crate) fn index_body(&mut self, name: String, kind: IndexKind) -> Result<IndexDef, Error> {
+        let (parts, mut invisible, mut implicit) = (self.index_parts()?, false, false);
+        while !self.at_item_end() && !self.at_partitioning() {
+            if self.take(&["NOT", "IGNORED"]) || self.take(&["VISIBLE"]) {
+                invisible = false;
+            } else if self.take_any(&["INVISIBLE", "IGNORED"]) {
+                invisible = true;
+            } else if self.is_any(0, &["COMMENT", "USING", "TYPE", "PARSER"]) {
+                self.at += 1;
+                self.take_symbol('=');
+                self.skip_one()?;
+            } else {
+                implicit |= self.is_word(0, IMPLICIT);
+                self.skip_one()?;
+            }
+        }
+        Ok(IndexDef { index: Index { name, kind, parts, invisible, implicit }, if_not_exists: false })
+    }
+
+    fn index_parts(&mut self) -> Result<Vec<IndexPart>, Error> {
         self.need_symbol('(', "`(` before the key parts")?;
         let mut parts = Vec::new();
         loop {
@@ -133,24 +167,6 @@ impl Parser<'_> {
         }
         self.need_symbol(')', "`)` after the key parts")?;
         Ok(parts)
-    }
-
-    /// What follows the key parts. Only visibility matters to the structure.
-    pub(crate) fn index_options(&mut self, index: &mut Index) -> Result<(), Error> {
-        while !self.at_item_end() && !self.at_partitioning() {
-            if self.take(&["NOT", "IGNORED"]) || self.take(&["VISIBLE"]) {
-                index.invisible = false;
-            } else if self.take_any(&["INVISIBLE", "IGNORED"]) {
-                index.invisible = true;
-            } else if self.is_any(0, &["COMMENT", "USING", "TYPE", "PARSER"]) {
-                self.at += 1;
-                self.take_symbol('=');
-                self.skip_one()?;
-            } else {
-                self.skip_one()?;
-            }
-        }
-        Ok(())
     }
 
     pub(crate) fn column_names(&mut self) -> Result<Vec<String>, Error> {
@@ -186,8 +202,8 @@ impl Parser<'_> {
         }
         let (parent_schema, parent_table) =
             self.tables.get(table).map(|t| (t.schema.clone(), t.table.clone())).unwrap_or_default();
-        let (name, columns) = (None, Vec::new());
-        Ok(ForeignKey { name, columns, parent_schema, parent_table, parent_columns, on_delete, on_update })
+        let (name, index_name, columns) = (None, None, Vec::new());
+        Ok(ForeignKey { name, index_name, columns, parent_schema, parent_table, parent_columns, on_delete, on_update })
     }
 
     fn referential_action(&mut self) -> Result<ReferentialAction, Error> {

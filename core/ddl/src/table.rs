@@ -10,6 +10,8 @@ mod charset;
 mod checks;
 mod difference;
 mod identity;
+mod implicit_keys;
+mod new_keys;
 mod normalize;
 mod parse;
 mod partitioning;
@@ -23,6 +25,7 @@ pub use build::Unknown;
 pub use charset::{is_no_pad, max_bytes_per_char, of_collation};
 pub use checks::Checks;
 pub use difference::AmbiguousColumns;
+pub(crate) use new_keys::{AddedForeignKey, KeyChanges};
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
 pub use schema_defaults::SchemaDefaults;
@@ -163,6 +166,9 @@ pub struct Index {
     pub kind: IndexKind,
     pub parts: Vec<IndexPart>,
     pub invisible: bool,
+    /// The server is known to have added it for a foreign key. Only stored structures keep the mark.
+    #[serde(skip)]
+    pub implicit: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +189,9 @@ pub enum IndexOn {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignKey {
     pub name: Option<String>,
+    /// The name behind `FOREIGN KEY` in a statement, for the implicit key. A table's foreign keys have none.
+    #[serde(skip)]
+    pub index_name: Option<String>,
     pub columns: Vec<String>,
     /// `None` when the parent is in the table's own schema.
     pub parent_schema: Option<String>,
@@ -213,6 +222,22 @@ impl ForeignKey {
     pub fn set_parent(&mut self, child: &TableName, parent: &TableName) {
         self.parent_schema = (parent.schema != child.schema).then(|| parent.schema.clone());
         self.parent_table.clone_from(&parent.table);
+    }
+
+    /// A name that the server has made from that of the table follows it to its new name.
+    pub fn follow_table(&mut self, from: &str, to: &str) {
+        if let Some(suffix) = self.name_suffix(from) {
+            self.name = Some(Self::generated_name(to, suffix));
+        }
+    }
+
+    pub(crate) fn generated_name(table: &str, suffix: &str) -> String {
+        format!("{table}_ibfk_{suffix}")
+    }
+
+    /// The end of a [generated name](Self::generated_name).
+    pub(crate) fn name_suffix(&self, table: &str) -> Option<&str> {
+        self.name.as_deref()?.strip_prefix(table)?.strip_prefix("_ibfk_")
     }
 
     /// Whether a change of the parent changes the child's rows. A server logs no such change.

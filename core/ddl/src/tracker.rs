@@ -248,7 +248,7 @@ impl Tracker {
         match old {
             Some(mut entry) => {
                 if let Some(table) = &mut entry.table {
-                    table.rename_foreign_keys(&from.table, &to.table);
+                    table.foreign_keys.iter_mut().for_each(|key| key.follow_table(&from.table, &to.table));
                     // Its parents stay in their schemas.
                     table.foreign_keys.iter_mut().for_each(|key| key.set_parent(to, &key.parent(from)));
                 }

@@ -19,7 +19,9 @@ mod doubt;
 mod duplicates;
 mod editor;
 mod expression;
+mod foreign_keys;
 mod guards;
+mod implicit_keys;
 mod key;
 mod key_collation;
 mod multi_change;
@@ -28,6 +30,7 @@ mod own_results;
 mod partition;
 mod rebuild;
 mod refusal;
+mod renamed_tables;
 mod rewrite;
 mod steps;
 #[cfg(test)]
@@ -44,11 +47,12 @@ use self::conversion::Conversions;
 use self::doubt::{Doubt, StopsIf};
 pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
 pub use self::refusal::{Refusal, Unsupported, VALUE_FOUND};
+pub use self::renamed_tables::RenamedTable;
 pub use self::rewrite::Subject;
 use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
 use crate::alter::{Change, PartitionChange};
 use crate::statement::{Body, parse};
-use crate::table::{Column, DataType, IndexOn, Table, parse_create};
+use crate::table::{Column, DataType, IndexOn, KeyChanges, Table, parse_create};
 use crate::{ParseContext, Piece, SqlMode, pieces};
 
 /// What the target executes for one piece of DDL.
@@ -84,7 +88,7 @@ impl Translator {
     /// The target has nothing that gives the same rows, or the policy forbids a substitute.
     pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
         match &piece.statement.body {
-            Body::Database(_) | Body::CreateTable(_) => self.definition(piece),
+            Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
             Body::AlterTable(_) => self.alter(piece, subject),
             Body::CreateIndex { .. } => self.create_index(piece, subject),
             Body::DropIndex { name, .. } if self.servers.is_to_tidb() && name.eq_ignore_ascii_case("PRIMARY") => {
@@ -105,8 +109,8 @@ impl Translator {
     pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
         let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
         let piece = pieces(sql, &context, schema)?.pop().ok_or(crate::Error::Empty)?;
-        let mut translation = self.definition(&piece)?;
-        Ok((translation.steps.pop().ok_or(crate::Error::Empty)?.piece, translation.warnings))
+        let Translation { steps, warnings } = self.definition(&piece, None)?;
+        Ok((steps.into_iter().next().ok_or(crate::Error::Empty)?.piece, warnings))
     }
 
     /// The structure that the target gets for a table of the source; `None` if the translation is refused.
@@ -128,7 +132,9 @@ impl Translator {
     /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's structure.
     /// `target`: the table that it changes there.
     pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
-        (self.servers.is_to_tidb() && piece.needs_keys_added_again(target))
+        let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
+        (self.servers.is_to_tidb() && (has_unnamed || piece.needs_keys_added_again(target)))
+            || target.leaves_key_names_open(piece)
             || self.needs_structure_for_rows(piece, target)
     }
 
@@ -186,16 +192,27 @@ impl Translator {
             .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
     }
 
-    fn definition(&self, piece: &Piece) -> Result<Translation, Refusal> {
+    /// `target`: the name of a new table there, if it has another one.
+    fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, Refusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
-        let after = piece.structure_after(Subject::default());
-        let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, None, after.as_ref());
+        let (after, keys) = piece.structure_after(Subject::default()).unzip();
+        let rewrite = Rewrite::new(&self.servers, self.policy, &piece, None, after.as_ref());
+        let mut rewrite = Rewrite { keys: keys.unwrap_or_default(), ..rewrite };
         let text = match &piece.statement.body {
             Body::Database(database) => rewrite.database(database)?,
             Body::CreateTable(create) => Some(rewrite.create_table(create)?),
             _ => Some(piece.text().to_owned()),
         };
-        Ok(Translation::of(text.map(|text| piece.sibling(&text)).transpose()?, rewrite.warnings))
+        let Some(plain) = text.map(|text| piece.sibling(&text)).transpose()? else {
+            return Ok(Translation::of(None, rewrite.warnings));
+        };
+        let steps = match rewrite.with_foreign_keys(&plain, target)? {
+            None => vec![Step::of(plain)],
+            Some(named) if self.servers.is_to_tidb() => vec![Step::of(named)],
+            // In MySQL and MariaDB, another table of the schema may have a foreign key with this name.
+            Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
+        };
+        Ok(Translation { steps, warnings: rewrite.warnings })
     }
 
     /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
@@ -220,15 +237,21 @@ impl Translator {
         };
         let Some(piece) = piece else { return Ok(Translation::default()) };
         let piece = without_version_comments(&piece, self.servers.target.product)?;
-        let after = piece.structure_after(subject);
-        let mut rewrite = Rewrite::new(&self.servers, self.policy, &piece, subject.before, after.as_ref());
+        let (after, keys) = piece.structure_after(subject).unzip();
+        let (mut keys, mut before) = (keys.unwrap_or_default(), subject.before.cloned());
+        let set_aside = match (&mut before, &after) {
+            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.set_aside(before, after),
+            _ => Vec::new(),
+        };
+        let mut rewrite =
+            Rewrite { keys, ..Rewrite::new(&self.servers, self.policy, &piece, before.as_ref(), after.as_ref()) };
         let rebuild = |conversions: &Conversions| {
             Rebuild::new(&piece, subject, after.as_ref(), conversions, |create| {
-                self.definition(create).ok()?.steps.pop().map(|step| step.piece)
+                self.definition(create, None).ok()?.steps.into_iter().next().map(|step| step.piece)
             })
         };
         let (converting, table) = (rebuild(&rewrite.conversions()), piece.table());
-        let (texts, last_doubt) = match rewrite.alter_table(subject.target) {
+        let (texts, last_doubt) = match rewrite.alter_table(subject.target, set_aside) {
             Ok(texts) => (texts, rewrite.conversion_check()),
             // The rebuild, too, may only be offered for values that have passed their check.
             Err(Refusal::Unsupported(reason)) if converting.is_possible() && rewrite.has_doubts() => {
@@ -313,13 +336,13 @@ impl Piece {
     }
 
     /// The source's structure after a CREATE TABLE or an ALTER TABLE, if it can be computed.
-    fn structure_after(&self, subject: Subject<'_>) -> Option<Table> {
+    fn structure_after(&self, subject: Subject<'_>) -> Option<(Table, KeyChanges)> {
         let name = &self.table();
         if let Body::CreateTable(create) = &self.statement.body {
-            return Table::of_create(create, name).ok();
+            return Table::of_create_with_keys(create, name).ok();
         }
-        let changes: Vec<_> = self.clauses().iter().map(|clause| &clause.change).collect();
+        let changes: Vec<_> = self.alter_changes().collect();
         let flavor = self.statement.source.context.flavor;
-        subject.before?.altered(&changes, crate::table::Setting { name, flavor, schema: subject.schema }).ok()
+        subject.before?.altered_with_keys(&changes, crate::table::Setting { name, flavor, schema: subject.schema }).ok()
     }
 }

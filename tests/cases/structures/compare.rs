@@ -1,6 +1,6 @@
 //! Compares two descriptions of a table. Differences in spelling do not count.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::{Column, DataType, Index, IndexKind, Table};
 
@@ -25,7 +25,7 @@ impl Collations {
         // Servers show some kinds of indexes before others. This has no effect on rows.
         indexes.sort_by_key(|index| (index.kind != IndexKind::Primary, index.name.to_lowercase()));
         lines.extend(indexes.into_iter().map(plain_index));
-        lines.extend(table.foreign_keys.iter().map(|key| format!("{key:?}")));
+        lines.extend(table.foreign_keys.iter().map(|key| format!("{key:?}")).collect::<BTreeSet<_>>());
         let charset = table.default_charset().unwrap_or("unknown");
         lines.push(format!(
             "charset {charset}, collation {}, comment {:?}",
@@ -77,7 +77,7 @@ fn plain_default(value: &str, column: &Column) -> String {
 /// Removes what servers choose by their own rules and what has no effect on rows: the length of the prefix in an
 /// ordinary index, and its direction.
 fn plain_index(index: &Index) -> String {
-    let mut index = index.clone();
+    let mut index = Index { implicit: false, ..index.clone() };
     for part in &mut index.parts {
         part.descending = false;
         part.prefix = part.prefix.filter(|_| index.kind != IndexKind::Key);

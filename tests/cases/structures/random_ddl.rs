@@ -1,6 +1,6 @@
 //! Creates random DDL from a seed: definitions and changes of one table. The server accepts most of them.
 
-use dm_ddl::table::{IndexKind, Table};
+use dm_ddl::table::{DataType, IndexKind, Table};
 use dm_tests::ServerKind;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
@@ -200,7 +200,8 @@ impl Dice {
             }
             // If the statement also contains a new definition of the column, servers apply this clause either to the
             // old or to the new one.
-            20 if is_alone => {
+            // A server writes the year 5 as 2005.
+            20 if is_alone && table.column(&old).is_some_and(|(_, it)| it.data_type != DataType::Year) => {
                 format!("ALTER {old} {}", self.any(&["DROP DEFAULT", "SET DEFAULT '5'", "SET DEFAULT NULL"]))
             }
             21 | 22 => {

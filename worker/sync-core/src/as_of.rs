@@ -30,6 +30,7 @@ mod applied;
 mod checks;
 pub(crate) mod foreign_keys;
 mod from_target;
+pub(crate) mod keys;
 pub(crate) mod lineage;
 mod redefined;
 mod substitutes;
@@ -197,7 +198,8 @@ impl Since {
         let table = self.columns(known)?;
         let is_switched_off = KnownFault::NewestStructure.is_back() || KnownFault::TargetCharsets.is_back();
         let table = if is_switched_off { table } else { self.with_redefined_columns(table, known)? };
-        Ok(Table { checks: table.checks.max(known.lineage.checks()), ..table })
+        let indexes = known.lineage.keys(&table, known.target);
+        Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, ..table })
     }
 
     /// The columns in their order. Their signs and charsets may still be those of today or of the target.
@@ -250,13 +252,12 @@ impl Since {
         known.check_columns(&target, self.maybe_applied(known)).map(|()| Some(target))
     }
 
-    /// The structure at a DDL, keys included; `None` when there was no such table.
+    /// The structure at a DDL; `None` when there was no such table.
     pub(crate) fn structure_with_keys(&self, known: TableFacts<'_>) -> Result<Option<Table>, String> {
         if known.lineage.is_created_later || (matches!(self, Self::Unchanged) && known.now.is_none()) {
             return Ok(None);
         }
-        let table = self.structure(known)?;
-        Ok(Some(Table { indexes: known.lineage.keys(&table, known.target), ..table }))
+        self.structure(known).map(Some)
     }
 
     fn why(&self, known: TableFacts<'_>) -> String {

@@ -219,12 +219,17 @@ impl Trial<'_> {
         if self.is_followed {
             return;
         }
-        for (_, table) in piece.tables() {
+        self.include(piece.tables().map(|(_, table)| table));
+        self.tried.apply(piece);
+    }
+
+    /// From now on these tables follow the pieces, also those that rename their parents.
+    pub(crate) fn include(&mut self, tables: impl IntoIterator<Item = TableName>) {
+        for table in tables.into_iter().filter(|_| !self.is_followed) {
             if let (Some(structure), true) = (self.structures.table(&table), self.named.insert(table.clone())) {
                 self.tried.put(table, structure.clone());
             }
         }
-        self.tried.apply(piece);
     }
 }
 

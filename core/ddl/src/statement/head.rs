@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::index::IndexDef;
 use crate::lexer::Span;
 use crate::parser::Parser;
-use crate::table::{Index, IndexKind};
+use crate::table::IndexKind;
 
 impl Parser<'_> {
     pub(super) fn statement(&mut self) -> Result<(Kind, Body), Error> {
@@ -223,12 +223,11 @@ impl Parser<'_> {
             return self.expected("ON");
         }
         self.table(TableRole::Target)?;
-        let mut index = Index { name, kind, parts: self.index_parts()?, invisible: false };
-        self.index_options(&mut index)?;
+        let def = self.index_body(name, kind)?;
         if foreign {
             self.not_modelled.push(start..self.at);
         }
-        Ok((Kind::CreateIndex, Body::CreateIndex { or_replace, def: IndexDef { index, if_not_exists } }))
+        Ok((Kind::CreateIndex, Body::CreateIndex { or_replace, def: IndexDef { if_not_exists, ..def } }))
     }
 
     fn alter(&mut self) -> Result<(Kind, Body), Error> {

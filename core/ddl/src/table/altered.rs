@@ -7,7 +7,7 @@
 use dm_model::{Flavor, KnownFault, TableName};
 
 use crate::alter::{Change, PartitionChange};
-use crate::table::{Checks, SchemaDefaults, Table, Unknown};
+use crate::table::{Checks, KeyChanges, SchemaDefaults, Table, Unknown};
 
 mod charset;
 mod columns;
@@ -32,11 +32,20 @@ struct Conversion {
 impl Table {
     /// The table after all of one statement's changes, still under its old name.
     pub(crate) fn altered(&self, changes: &[&Change], setting: Setting<'_>) -> Result<Self, Unknown> {
-        if changes.iter().any(|change| matches!(change, Change::NotModelled)) {
-            return Err(Unknown);
-        }
         if changes.len() > 1 && KnownFault::ClauseByClause.is_back() {
             return changes.iter().try_fold(self.clone(), |table, change| table.altered(&[*change], setting));
+        }
+        self.altered_with_keys(changes, setting).map(|(table, _)| table)
+    }
+
+    /// The same, and what the server has done to the keys by itself.
+    pub(crate) fn altered_with_keys(
+        &self,
+        changes: &[&Change],
+        setting: Setting<'_>,
+    ) -> Result<(Self, KeyChanges), Unknown> {
+        if changes.iter().any(|change| matches!(change, Change::NotModelled)) {
+            return Err(Unknown);
         }
         let mut next = self.clone();
         let conversion = next.apply_charsets(changes, setting)?;
@@ -44,7 +53,7 @@ impl Table {
         next.indexes = keys::kept_indexes(self, &columns, changes)?;
         next.foreign_keys = keys::kept_foreign_keys(self, &columns, changes)?;
         next.columns = columns.into_iter().map(|slot| slot.column).collect();
-        keys::add(&mut next, self, setting.name, changes)?;
+        let key_changes = keys::add(&mut next, self, setting.name, changes)?;
         next.primary_key_is_not_null();
         for change in changes {
             next.checks = next.checks.max(Checks::of_change(change));
@@ -54,6 +63,6 @@ impl Table {
                 _ => {}
             }
         }
-        Ok(next)
+        Ok((next, key_changes))
     }
 }

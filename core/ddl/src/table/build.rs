@@ -1,5 +1,4 @@
-//! From the parts of a definition to a [`Table`]: keys given with columns, names the server would choose, types that
-//! depend on the charset.
+//! From the parts of a definition to a [`Table`]: its options, and types that depend on the charset.
 
 use crate::column::ColumnDef;
 use crate::create_table::{CreateTable, Element, TableOption};
@@ -7,7 +6,8 @@ use crate::index::Constraint;
 use crate::table::charset::{max_bytes_per_char, of_collation};
 use dm_model::TableName;
 
-use crate::table::{Checks, Column, DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table};
+use crate::table::new_keys::NewKeys;
+use crate::table::{Checks, Column, DataType, IndexOn, IndexPart, KeyChanges, Table};
 
 /// A clause whose effect on the structure is not known: the structure must be read from the server again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,26 @@ impl Table {
     /// The table that a CREATE TABLE without LIKE or query describes. [`Unknown`] where a type depends on a charset that the text
     /// does not tell.
     pub(crate) fn of_create(create: &CreateTable, name: &TableName) -> Result<Self, Unknown> {
+        Self::of_create_with_keys(create, name).map(|(table, _)| table)
+    }
+
+    /// The same, and what the server has chosen for its foreign keys.
+    pub(crate) fn of_create_with_keys(create: &CreateTable, name: &TableName) -> Result<(Self, KeyChanges), Unknown> {
+        let mut table = Self::without_keys(create)?;
+        let changes = table.new_keys(create, name).finish()?;
+        table.primary_key_is_not_null();
+        Ok((table, changes))
+    }
+
+    /// The table of SHOW CREATE TABLE. It has the keys of the text and no others, even if a foreign key has lost its key.
+    pub(super) fn as_shown(create: &CreateTable, name: &TableName) -> Result<Self, Unknown> {
+        let mut table = Self::without_keys(create)?;
+        table.new_keys(create, name).finish_as_shown();
+        table.primary_key_is_not_null();
+        Ok(table)
+    }
+
+    fn without_keys(create: &CreateTable) -> Result<Self, Unknown> {
         let checks = create.elements.iter().map(Checks::of_element).max().unwrap_or_default();
         let mut table = Self { tail: create.tail.clone(), checks, ..Self::default() };
         for option in &create.options {
@@ -28,16 +48,20 @@ impl Table {
                 table.columns.push(column);
             }
         }
+        Ok(table)
+    }
+
+    fn new_keys<'a>(&'a mut self, create: &CreateTable, name: &'a TableName) -> NewKeys<'a> {
+        let mut keys = NewKeys::new(self, name, &[]);
         for element in &create.elements {
             match element {
-                Element::Column(def) => table.push_column_keys(def, name),
-                Element::Constraint(Constraint::Index(def)) => table.push_index(def.index.clone()),
-                Element::Constraint(Constraint::ForeignKey(key)) => table.push_foreign_key(key.clone(), name),
+                Element::Column(def) => keys.add_of_column(def),
+                Element::Constraint(Constraint::Index(def)) => keys.add_index(def.index.clone()),
+                Element::Constraint(Constraint::ForeignKey(key)) => keys.add_foreign_key(key.clone()),
                 Element::Constraint(Constraint::Check { .. } | Constraint::Other) => {}
             }
         }
-        table.primary_key_is_not_null();
-        Ok(table)
+        keys
     }
 
     pub(crate) fn set_option(&mut self, option: &TableOption) {
@@ -58,21 +82,6 @@ impl Table {
             TableOption::Engine(engine) => self.engine = Some(engine.clone()),
             TableOption::Comment(comment) => self.comment = Some(comment.clone()).filter(|c| !c.is_empty()),
             TableOption::AutoIncrement | TableOption::Other(_) => {}
-        }
-    }
-
-    /// The keys that stand in a column's definition.
-    pub(crate) fn push_column_keys(&mut self, def: &ColumnDef, table: &TableName) {
-        let part = || vec![IndexPart { on: IndexOn::Column(def.column.name.clone()), prefix: None, descending: false }];
-        if def.primary {
-            let name = "PRIMARY".to_owned();
-            self.push_index(Index { name, kind: IndexKind::Primary, parts: part(), invisible: false });
-        }
-        if def.unique {
-            self.push_index(Index { name: String::new(), kind: IndexKind::Unique, parts: part(), invisible: false });
-        }
-        if let Some(key) = &def.references {
-            self.push_foreign_key(key.clone(), table);
         }
     }
 
@@ -102,53 +111,6 @@ impl Table {
         Ok(column)
     }
 
-    /// Adds an index, and names it as the server would if it has no name.
-    pub(crate) fn push_index(&mut self, mut index: Index) {
-        if index.name.is_empty() {
-            index.name = self.free_index_name(&index);
-        }
-        for part in &mut index.parts {
-            // A prefix as long as the column is the whole column; a number has none.
-            if let IndexOn::Column(name) = &part.on
-                && let Some((_, column)) = self.column(name)
-            {
-                let data_type = &column.data_type;
-                let is_shorter = |n: &u32| data_type.declared_length().is_none_or(|max| *n < max);
-                part.prefix = part.prefix.filter(|n| data_type.takes_prefix() && is_shorter(n));
-            }
-        }
-        self.indexes.push(index);
-    }
-
-    /// Adds a foreign key, and names it as the server would if it has no name.
-    pub(crate) fn push_foreign_key(&mut self, mut key: ForeignKey, table: &TableName) {
-        if key.parent_schema.as_deref() == Some(table.schema.as_str()) {
-            key.parent_schema = None;
-        }
-        if key.name.is_none() {
-            key.name = Some(self.free_foreign_key_name(&table.table));
-        }
-        self.foreign_keys.push(key);
-    }
-
-    /// InnoDB continues after the highest number in the table.
-    fn free_foreign_key_name(&self, table: &str) -> String {
-        let start = format!("{table}_ibfk_");
-        let number = |key: &ForeignKey| key.name.as_deref()?.strip_prefix(&start)?.parse::<u32>().ok();
-        let last = self.foreign_keys.iter().filter_map(number).max().unwrap_or(0);
-        format!("{start}{}", last.saturating_add(1))
-    }
-
-    /// Foreign keys that the server named after the table follow its new name.
-    pub(crate) fn rename_foreign_keys(&mut self, from: &str, to: &str) {
-        let start = format!("{from}_ibfk_");
-        for name in self.foreign_keys.iter_mut().filter_map(|key| key.name.as_mut()) {
-            if let Some(number) = name.strip_prefix(&start) {
-                *name = format!("{to}_ibfk_{number}");
-            }
-        }
-    }
-
     pub(crate) fn primary_key_is_not_null(&mut self) {
         let Some(key) = self.primary_key().cloned() else { return };
         for column in &mut self.columns {
@@ -156,17 +118,5 @@ impl Table {
                 |part: &IndexPart| matches!(&part.on, IndexOn::Column(name) if name.eq_ignore_ascii_case(&column.name));
             column.nullable &= !key.parts.iter().any(is_own);
         }
-    }
-
-    pub(crate) fn free_index_name(&self, index: &Index) -> String {
-        let base = match index.parts.first().map(|p| &p.on) {
-            Some(IndexOn::Column(name)) => name.clone(),
-            Some(IndexOn::Expression(_)) | None => "functional_index".to_owned(),
-        };
-        let taken = |name: &str| name.eq_ignore_ascii_case("PRIMARY") || self.index(name).is_some();
-        if !taken(&base) {
-            return base;
-        }
-        (2u32..).map(|n| format!("{base}_{n}")).find(|name| !taken(name)).unwrap_or(base)
     }
 }

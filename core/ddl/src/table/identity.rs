@@ -46,7 +46,9 @@ impl Table {
     pub fn hash(&self) -> String {
         let mut digest = Sha256::new();
         digest.update(b"dm-ddl structure 1\n");
-        digest.update(Self { checks: super::Checks::None, ..self.clone() }.definition().as_bytes());
+        let mut shown = Self { checks: super::Checks::None, ..self.clone() };
+        shown.forget_implicit_keys();
+        digest.update(shown.definition().as_bytes());
         digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 }

@@ -29,7 +29,7 @@ pub fn parse_create(sql: &str, sql_mode: SqlMode) -> Result<(Option<String>, Str
     }
     let Some(name) = parser.tables.first().cloned() else { return Err(Error::Empty) };
     let full_name = TableName::new(name.schema.clone().unwrap_or_default(), name.table.clone());
-    match Table::of_create(&create, &full_name) {
+    match Table::as_shown(&create, &full_name) {
         Ok(table) => Ok((name.schema, name.table, table)),
         Err(Unknown) => parser.expected("a table charset, which a column's type depends on"),
     }

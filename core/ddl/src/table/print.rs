@@ -7,6 +7,7 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use crate::column::{CHARSET_GUESSED, LEFT_OUT};
+use crate::index::IMPLICIT;
 use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table};
 
 impl Table {
@@ -18,7 +19,8 @@ impl Table {
     pub(crate) fn definition(&self) -> String {
         let mut lines: Vec<String> =
             self.columns.iter().enumerate().map(|(idx, it)| column(it) + self.mark_of_checks(idx)).collect();
-        lines.extend(self.indexes.iter().map(index));
+        let mark = |key: &Index| if key.implicit { format!(" /*!99999 {IMPLICIT} */") } else { String::new() };
+        lines.extend(self.indexes.iter().map(|key| index(key) + &mark(key)));
         lines.extend(self.foreign_keys.iter().map(foreign_key));
         let mut out = format!("(\n  {}\n)", lines.join(",\n  "));
         let mut option = |name: &str, value: Option<&str>| {

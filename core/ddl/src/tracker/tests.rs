@@ -110,7 +110,7 @@ fn foreign_keys_are_added_and_dropped() {
             "alter table t add constraint f1 foreign key (a) references p (x), add constraint f2 foreign key (a) references q (x)",
             "alter table t drop foreign key f1",
         ],
-        "CREATE TABLE t (a int, constraint f2 foreign key (a) references q (x))",
+        "CREATE TABLE t (a int, key f2 (a) dm_implicit, constraint f2 foreign key (a) references q (x))",
     );
 }
 
@@ -119,7 +119,7 @@ fn foreign_keys_follow_a_renamed_parent_and_stay_with_it_when_the_child_moves() 
     check(
         "CREATE TABLE o.t (a int, constraint f foreign key (a) references o.p (x))",
         &["alter table o.p change x y int", "rename table o.p to o.q", "rename table o.t to t"],
-        "CREATE TABLE t (a int, constraint f foreign key (a) references o.q (y))",
+        "CREATE TABLE t (a int, key f (a) dm_implicit, constraint f foreign key (a) references o.q (y))",
     );
 }
 

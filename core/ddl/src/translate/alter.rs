@@ -15,7 +15,7 @@ use crate::column::ColumnDef;
 use crate::create_table::Element;
 use crate::index::Constraint;
 use crate::statement::Body;
-use crate::table::{Column, DataType, Table, print};
+use crate::table::{Column, DataType, Index, Table, print};
 
 /// Translated clauses.
 #[derive(Debug, Default)]
@@ -26,12 +26,18 @@ struct Clauses {
     main: Vec<String>,
     /// Each is a statement of its own after that.
     later: Vec<String>,
+    /// A new name for the table that it gets after all these, and not from the source's statement.
+    last: Vec<String>,
 }
 
 impl<'a> Rewrite<'a> {
     /// The statements for the target, each with its [`n_fallbacks`](super::Step::n_fallbacks). `target`: the table's name
-    /// there, if it has another one.
-    pub(super) fn alter_table(&mut self, target: Option<&TableName>) -> Result<Vec<(String, u32)>, Refusal> {
+    /// there, if it has another one. `first`: clauses that each run as a statement before the others.
+    pub(super) fn alter_table(
+        &mut self,
+        target: Option<&TableName>,
+        first: Vec<String>,
+    ) -> Result<Vec<(String, u32)>, Refusal> {
         let Body::AlterTable(alter) = &self.piece.statement.body else { return Ok(Vec::new()) };
         let table = self.piece.table();
         let mut statements = Vec::new();
@@ -43,8 +49,8 @@ impl<'a> Rewrite<'a> {
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
         let head = format!("ALTER {ignore}TABLE {guard}{table}");
 
-        let Clauses { mut earlier, mut main, mut later } = self.clauses()?;
-        let new_name = self.piece.renamed_to();
+        let Clauses { mut earlier, mut main, mut later, last } = self.clauses()?;
+        let new_name = self.piece.renamed_to().filter(|_| last.is_empty());
         let later_head = format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
         for (old_name, column) in self.columns_that_join_keys() {
             // No two clauses of a statement may change one column.
@@ -61,22 +67,43 @@ impl<'a> Rewrite<'a> {
             clauses.insert(0, self.redefine(&column.name, column)?);
         }
         let plain = |text| (text, 0);
-        let mut texts: Vec<_> = self.remove_auto_increment()?.into_iter().chain(earlier).map(plain).collect();
+        let mut texts: Vec<_> =
+            first.into_iter().chain(self.remove_auto_increment()?).chain(earlier).map(plain).collect();
         let mut corrections = Vec::new();
         match joined(&main) {
             text if text.is_empty() => {}
             text if self.servers.is_to_tidb() => {
-                let corrected = self.corrected(&self.piece.sibling(&format!("{head} {text}"))?)?;
+                let whole = self.piece.sibling(&format!("{head} {text}"))?;
+                let whole = self.with_foreign_keys(&whole, target)?.unwrap_or(whole);
+                let corrected = self.corrected(&whole)?;
                 let changes = self.whole_or_steps(&corrected)?;
                 texts.extend(corrected.earlier.into_iter().map(plain).chain(changes));
                 corrections = corrected.later;
             }
-            text => texts.push((text, 0)),
+            text => {
+                texts.extend(self.with_implicit_effects(&head, &text, target)?.map(|first| (first, 1)));
+                texts.push((text, 0));
+            }
         }
         statements.extend(texts.into_iter().map(|(text, n_fallbacks)| (format!("{head} {text}"), n_fallbacks)));
-        let later = corrections.into_iter().chain(later.into_iter().map(plain));
+        let later = corrections.into_iter().chain(later.into_iter().chain(last).map(plain));
         statements.extend(later.map(|(text, n_fallbacks)| (format!("{later_head} {text}"), n_fallbacks)));
         Ok(statements)
+    }
+
+    /// For MySQL and MariaDB: the clauses with what the source has done by itself, if they need that. The clauses as they
+    /// are remain the fallback: a table that the user has created may lack a key, or another table may have the name.
+    fn with_implicit_effects(
+        &mut self,
+        head: &str,
+        clauses: &str,
+        target: Option<&TableName>,
+    ) -> Result<Option<String>, Refusal> {
+        let named = self.with_foreign_keys(&self.piece.sibling(&format!("{head} {clauses}"))?, target)?;
+        let mut all = self.drops_of_replaced_keys();
+        let is_same = all.is_empty() && named.is_none();
+        all.push(named.map_or_else(|| clauses.to_owned(), |piece| piece.text_of_clauses()));
+        Ok((!is_same).then(|| joined(&all)))
     }
 
     /// Translates a clause that is written in the source's SQL, but is not in its statement.
@@ -95,6 +122,27 @@ impl<'a> Rewrite<'a> {
         for clause in all {
             self.clause(clause, &mut clauses)?;
             clauses.main.push(self.editor.text(clause.run.clone()));
+        }
+        clauses.main.extend(self.shrunk_unique_keys()?);
+        Ok(clauses)
+    }
+
+    /// MySQL takes a dropped column out of a unique key. MariaDB refuses that, so there the key is dropped and added.
+    fn shrunk_unique_keys(&mut self) -> Result<Vec<String>, Refusal> {
+        let applies = self.servers.is_to_mariadb() && self.servers.source.product != self.servers.target.product;
+        let (Some(before), Some(after), true) = (self.before, self.after, applies) else { return Ok(Vec::new()) };
+        let mut clauses = Vec::new();
+        for key in before.unique_keys() {
+            let loses_column =
+                before.columns.iter().any(|it| has(key, &it.name) && self.piece.column_name_after(&it.name).is_none());
+            let is_named = |change: &Change| matches!(change, Change::RenameIndex { from, .. } if from.eq_ignore_ascii_case(&key.name));
+            let stays =
+                !self.is_dropped(key) && !self.piece.alter_changes().any(is_named) && self.missing_kind(key).is_none();
+            let is_shrunk = |kept: &&Index| kept.parts.len() < key.parts.len();
+            if let Some(kept) = after.index(&key.name).filter(is_shrunk).filter(|_| loses_column && stays) {
+                clauses.push(format!("DROP INDEX {}", quote_identifier(&key.name)));
+                clauses.push(self.extra_clause(&format!("ADD {}", print::index(kept)))?);
+            }
         }
         Ok(clauses)
     }
@@ -170,6 +218,12 @@ impl<'a> Rewrite<'a> {
             Change::Inert if self.editor.is(run.start, &["SECONDARY_LOAD", "SECONDARY_UNLOAD"]) => {
                 self.leave_out_clause(run)
             }
+            Change::DropForeignKey { name } if self.before.is_some_and(|table| table.foreign_key(name).is_none()) => {
+                self.warn(format!(
+                    "no foreign key `{name}` is known; if the target has it under another name, drop it there"
+                ));
+            }
+            Change::RenameTable { .. } => self.rename_table(run, out),
             Change::DropColumn { .. }
             | Change::RenameColumn { .. }
             | Change::SetDefault { .. }
@@ -178,7 +232,6 @@ impl<'a> Rewrite<'a> {
             | Change::DropPrimaryKey
             | Change::DropForeignKey { .. }
             | Change::RenameIndex { .. }
-            | Change::RenameTable { .. }
             | Change::Options(_)
             | Change::Ttl { .. }
             | Change::Hint
@@ -186,6 +239,24 @@ impl<'a> Rewrite<'a> {
             | Change::NotModelled => {}
         }
         Ok(())
+    }
+
+    /// See [`Piece::may_lose_foreign_keys`](crate::Piece::may_lose_foreign_keys).
+    fn rename_table(&mut self, run: Range<usize>, out: &mut Clauses) {
+        if self.piece.clauses().len() == 1 || self.before.is_none_or(|table| table.foreign_keys.is_empty()) {
+            return;
+        }
+        let is_old_mysql = !self.servers.is_to_tidb() && self.servers.target_lacks(Feature::RenameColumn);
+        match (self.piece.may_lose_foreign_keys(), self.servers.is_to_mariadb() || is_old_mysql) {
+            (true, false) => self.warn(
+                "the source has dropped the foreign keys if this ALTER has copied the table; the target keeps them",
+            ),
+            (false, true) => {
+                out.last.push(self.editor.text(run.clone()));
+                self.editor.remove(run);
+            }
+            (true, true) | (false, false) => {}
+        }
     }
 
     fn add_column(&mut self, def: &ColumnDef, out: &mut Clauses) -> Result<(), Refusal> {

@@ -32,40 +32,12 @@ impl Rewrite<'_> {
         let mut editor = Editor::new(translated);
         let mut out =
             Corrected { whole: translated.clone(), earlier: Vec::new(), undoing: Vec::new(), later: Vec::new() };
-        self.follow_implicit_keys(translated, &mut out);
         self.cover_foreign_keys(translated, &mut out);
+        out.later.extend(self.corrections_of_implicit_keys().into_iter().map(|clause| (clause, 0)));
         self.name_keys(translated, &mut editor, &mut out);
         translated.write_collations(self.servers.source.product, &mut editor, &mut out);
         self.put_off_collations(translated, &mut editor, &mut out)?;
         Ok(Corrected { whole: translated.sibling(&editor.text(editor.all()))?, ..out })
-    }
-
-    /// A foreign key without a key in the structure has an implicit one, which TiDB has named after it. The source drops
-    /// that key when a new one serves the foreign key. And it has not named it `t_ibfk_1`, so it may use this name again.
-    fn follow_implicit_keys(&self, translated: &Piece, out: &mut Corrected) {
-        let (Some(before), Some(after)) = (self.before, self.after) else { return };
-        for key in before.foreign_keys.iter().filter(|key| !before.indexes.iter().any(|it| covers(it, key))) {
-            let Some(name) = key.name.as_deref().filter(|name| before.index(name).is_none()) else { continue };
-            let names_it = |change: &Change| {
-                matches!(change, Change::DropIndex { name: own, .. } | Change::RenameIndex { from: own, .. }
-                    if own.eq_ignore_ascii_case(name))
-            };
-            if translated.alter_changes().any(names_it) {
-                continue;
-            }
-            let is_replaced = translated.new_keys().any(|(_, index)| covers(index, key))
-                && !translated.renamed_columns().any(|(old, new)| !old.eq_ignore_ascii_case(new));
-            let drops_it =
-                |it: &Change| matches!(it, Change::DropForeignKey { name: own } if own.eq_ignore_ascii_case(name));
-            let frees_name = name.contains("_ibfk_") && translated.alter_changes().any(drops_it);
-            let mut own = quote_identifier(name);
-            if after.index(name).is_some() || (frees_name && !is_replaced) {
-                let spare = spare_name(&format!("{name} {}", key.columns.join(", ")));
-                out.earlier.push(format!("RENAME INDEX {own} TO {spare}"));
-                own = spare;
-            }
-            out.later.extend(is_replaced.then(|| (format!("DROP INDEX IF EXISTS {own}"), 0)));
-        }
     }
 
     /// TiDB adds a key for a foreign key unless the old table has one, also if another clause adds one. So the old table
@@ -82,7 +54,7 @@ impl Rewrite<'_> {
                 continue;
             }
             let list = key.columns.iter().map(|name| quote_identifier(name)).collect::<Vec<_>>().join(", ");
-            let spare = spare_name(&list);
+            let spare = quote_identifier(&spare_name(&list));
             out.earlier.push(format!("ADD INDEX {spare} ({list})"));
             out.undoing.push(format!("DROP INDEX {spare}"));
             // Equal foreign keys share the key of the last one. TiDB refuses to drop the spare key if that is missing.
@@ -109,7 +81,7 @@ impl Rewrite<'_> {
                 Some(_) | None => {}
             }
             let unnamed = editor.text(clause.run.clone());
-            let spare = spare_name(&format!("{at} {unnamed}"));
+            let spare = quote_identifier(&spare_name(&format!("{at} {unnamed}")));
             editor.append(before_name, &spare);
             let rename = format!("RENAME INDEX {spare} TO {}", quote_identifier(known.unwrap_or(&first_choice)));
             out.later.extend(match known {
@@ -307,9 +279,9 @@ fn serves(first: &ForeignKey, second: &ForeignKey) -> bool {
         && first.columns.iter().zip(&second.columns).all(|(one, other)| one.eq_ignore_ascii_case(other))
 }
 
-/// A quoted name that depends on the key's definition. So a key that a skipped ALTER has left is not taken for another one.
-fn spare_name(definition: &str) -> String {
+/// A name that depends on the key's definition. So a key that a skipped ALTER has left is not taken for another one.
+pub(super) fn spare_name(definition: &str) -> String {
     let hash =
         definition.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    format!("`_dm_key_{hash:08x}`")
+    format!("_dm_key_{hash:08x}")
 }

@@ -43,9 +43,7 @@ fn takes_effect(change: &Change, table: &Table) -> bool {
         Change::ModifyColumn { if_exists: true, def, .. } => table.column(&def.column.name).is_some(),
         Change::ChangeColumn { if_exists: true, old, .. } => table.column(old).is_some(),
         Change::DropIndex { if_exists: true, name } => table.index(name).is_some(),
-        Change::AddConstraint(Constraint::Index(def)) if def.if_not_exists && !def.index.name.is_empty() => {
-            table.index(&def.index.name).is_none()
-        }
+        Change::AddConstraint(Constraint::Index(def)) if def.if_not_exists => table.index(def.guarded_name()).is_none(),
         Change::RenameColumn { from: name, .. } | Change::SetDefault { column: name, .. } => {
             table.column(name).is_some()
         }

@@ -9,9 +9,9 @@ use super::expression::{functions, mentions};
 use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
 use crate::alter::Change;
-use crate::index::Constraint;
+use crate::index::{Constraint, IMPLICIT};
 use crate::statement::Body;
-use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, print};
+use crate::table::{Index, IndexKind, IndexOn, IndexPart, Table, print};
 
 /// The longest key of InnoDB, and of TiDB by default.
 const MAX_KEY_BYTES: u32 = 3072;
@@ -25,7 +25,7 @@ impl<'a> Rewrite<'a> {
         match constraint {
             Constraint::Index(def) => return self.key(&def.index, run),
             Constraint::Check { .. } => return self.check(run),
-            Constraint::ForeignKey(key) => self.name_foreign_key(key, run),
+            Constraint::ForeignKey(_) => {}
             Constraint::Other => {
                 let lacks_vectors = self.servers.leaves_mariadb() || self.servers.target_lacks(Feature::Vector);
                 if self.editor.is(run.start, &["VECTOR"]) && lacks_vectors {
@@ -83,7 +83,8 @@ impl<'a> Rewrite<'a> {
             let name = name.unwrap_or(&index.name).to_owned();
             let loss = if index.kind == IndexKind::Unique { ", and is not unique there" } else { "" };
             self.warn(format!("key `{name}` is too long for the target: it covers prefixes of its columns{loss}"));
-            self.editor.replace(run, print::index(&Index { name, kind: IndexKind::Key, parts, invisible: false }));
+            let shortened = Index { name, kind: IndexKind::Key, parts, invisible: false, ..index.clone() };
+            self.editor.replace(run, print::index(&shortened));
             return Ok(());
         }
         // Later statements use the name that the source has chosen, and the target might choose another one.
@@ -103,6 +104,8 @@ impl<'a> Rewrite<'a> {
                 let is_visible = start < at || self.editor.is(at, &["VISIBLE"]);
                 let word = if is_visible { None } else { self.visibility_words().map(|(_, invisible)| invisible) };
                 self.editor.replace(start..at + 1, word.unwrap_or_default());
+            } else if self.editor.is(at, &[IMPLICIT]) {
+                self.editor.remove(at..at + 1);
             } else if self.editor.is(at, &["PARSER"]) && self.servers.source.product != self.servers.target.product {
                 self.leave_out_option("WITH PARSER", at - 1..at + 2);
             } else if self.editor.is(at, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"]) {
@@ -139,18 +142,6 @@ impl<'a> Rewrite<'a> {
         let ([name], true) = (same.as_slice(), index.name.is_empty()) else { return None };
         self.given_names.insert(name);
         Some(name)
-    }
-
-    /// TiDB would call it `fk_1`, and not find it when the source drops `t_ibfk_1`.
-    fn name_foreign_key(&mut self, key: &ForeignKey, run: Range<usize>) {
-        let Some(after) = self.after.filter(|_| self.servers.is_to_tidb() && key.name.is_none()) else { return };
-        let same =
-            after.foreign_keys.iter().filter(|it| it.columns == key.columns && it.parent_table == key.parent_table);
-        let name = same.filter_map(|it| it.name.as_deref()).rfind(|name| !self.given_names.contains(name));
-        if let (Some(name), Some(at)) = (name, self.editor.find(run.clone(), &["FOREIGN"])) {
-            self.given_names.insert(name);
-            self.editor.replace(run.start..at + 1, format!("CONSTRAINT {} FOREIGN", quote_identifier(name)));
-        }
     }
 
     /// The parts of a secondary key with prefixes that fit; `None` if it fits as it is. Keys grow with their charset, and

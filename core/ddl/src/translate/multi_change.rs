@@ -177,7 +177,7 @@ impl<'a> Whole<'a> {
         if self.rewrite.kept_columns().any(is_reordered) {
             return false;
         }
-        let name = if key.name.is_empty() { self.before.free_index_name(key) } else { key.name.clone() };
+        let name = self.before.name_for(key);
         self.before.index(&name).is_none() && self.keys.insert(name.to_lowercase())
     }
 
@@ -190,7 +190,12 @@ impl<'a> Whole<'a> {
         let n_alike = self.after.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first()).count();
         let gets_own_key = n_alike == 1
             && self.before.index(name).is_none()
-            && !self.before.indexes.iter().chain(&self.after.indexes).any(|index| begins_with(index, &key.columns));
+            && self
+                .rewrite
+                .keys
+                .to_build()
+                .any(|(own, new)| own == name && self.after.index(name).is_none_or(|it| it == new))
+            && !self.before.indexes.iter().any(|index| begins_with(index, &key.columns));
         self.before.foreign_key(name).is_none()
             && (!is_own || self.keeps_key_for(parent_columns))
             && (gets_own_key || self.keeps_key_for(&key.columns))

@@ -7,7 +7,7 @@ use dm_model::TableName;
 use super::capabilities::Servers;
 use super::collation::{CollationPolicy, charset_of, describe, standard_name};
 use super::{doubt::Doubt, editor::Editor, refusal::Refusal};
-use crate::table::{Column, Table, of_collation};
+use crate::table::{Column, KeyChanges, Table, of_collation};
 use crate::{Piece, table::SchemaDefaults};
 
 /// What is known about the table of a statement.
@@ -29,6 +29,8 @@ pub(super) struct Rewrite<'a> {
     pub(super) before: Option<&'a Table>,
     /// The same after the statement.
     pub(super) after: Option<&'a Table>,
+    /// What the source has done to the keys by itself.
+    pub(super) keys: KeyChanges,
     pub(super) editor: Editor<'a>,
     pub(super) warnings: BTreeSet<String>,
     /// Names that were written into definitions of keys without one.
@@ -46,7 +48,8 @@ impl<'a> Rewrite<'a> {
         after: Option<&'a Table>,
     ) -> Self {
         let (editor, warnings, given_names) = (Editor::new(piece), BTreeSet::new(), BTreeSet::new());
-        Self { servers, policy, piece, before, after, editor, warnings, given_names, doubts: Vec::new() }
+        let keys = KeyChanges::default();
+        Self { servers, policy, piece, before, after, keys, editor, warnings, given_names, doubts: Vec::new() }
     }
 
     pub(super) fn warn(&mut self, text: impl Into<String>) {

@@ -51,8 +51,10 @@ struct StepPlan {
 impl Rewrite<'_> {
     /// The clauses of the whole and of its fallback, each with its [`n_fallbacks`](super::Step::n_fallbacks).
     pub(super) fn whole_or_steps(&mut self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
-        let ([first, .., last] | [first @ last]) = corrected.whole.clauses() else { return Ok(Vec::new()) };
-        let whole = Editor::new(&corrected.whole).text(first.run.start..last.run.end);
+        let whole = corrected.whole.text_of_clauses();
+        if whole.is_empty() {
+            return Ok(Vec::new());
+        }
         if !self.needs_fallback(&corrected.whole) {
             return Ok(vec![(whole, 0)]);
         }
@@ -89,6 +91,7 @@ impl Rewrite<'_> {
                 }
             }
         }
+        plan.steps.extend(self.keys.to_build().map(|(_, key)| (Phase::AddKey, format!("ADD {}", print::index(key)))));
         if let (Some(before), Some(after)) = (self.before, self.after) {
             self.recreate_keys(before, after, &mut plan)?;
         }
@@ -159,7 +162,8 @@ impl Rewrite<'_> {
     }
 
     fn drop_key(&self, name: &str, plan: &mut StepPlan) {
-        let adds_key = self.changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))));
+        let adds_key = self.changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))))
+            || self.keys.to_build().next().is_some();
         let key = self.before.and_then(|table| table.index(name));
         let may_stay = self.piece.keeps_columns() || key.is_some_and(|key| self.may_be_needed(key));
         if adds_key && may_stay && !name.eq_ignore_ascii_case("PRIMARY") {
@@ -257,6 +261,12 @@ impl Rewrite<'_> {
 }
 
 impl Piece {
+    /// All of an ALTER behind the name of its table.
+    pub(super) fn text_of_clauses(&self) -> String {
+        let ([first, .., last] | [first @ last]) = self.clauses() else { return String::new() };
+        Editor::new(self).text(first.run.start..last.run.end)
+    }
+
     /// The name of a column after this statement; `None` if it drops the column.
     pub(super) fn column_name_after<'a>(&'a self, column: &'a str) -> Option<&'a str> {
         for clause in self.clauses() {
@@ -280,22 +290,30 @@ fn drop_step(key: &str) -> (Phase, String) {
     (Phase::DropKey, format!("DROP INDEX {}", quote_identifier(key)))
 }
 
-/// Clauses that rename one by one, each to a free name. Names that go round in a circle need a spare one.
-fn renames(kind: &str, mut pending: Vec<(String, String)>) -> Vec<String> {
-    pending.retain(|(from, to)| from != to);
-    let mut clauses = Vec::new();
+fn renames(kind: &str, pending: Vec<(String, String)>) -> Vec<String> {
+    let ordered = one_by_one(pending.into_iter().map(|(from, to)| ((), from, to)).collect()).into_iter();
+    ordered
+        .map(|((), from, to)| format!("RENAME {kind} {} TO {}", quote_identifier(&from), quote_identifier(&to)))
+        .collect()
+}
+
+/// Orders renames, each with its old and its new name, so that each new name is free. Names that go round in a circle
+/// need a spare one.
+pub(super) fn one_by_one<T: Copy>(mut pending: Vec<(T, String, String)>) -> Vec<(T, String, String)> {
+    pending.retain(|(_, from, to)| from != to);
+    let mut ordered = Vec::new();
     while !pending.is_empty() {
-        let is_free = |name: &str| pending.iter().all(|(from, _)| from.to_lowercase() != name.to_lowercase());
-        let (from, to) = match pending.iter().position(|(_, to)| is_free(to)) {
+        let is_free = |name: &str| pending.iter().all(|(_, from, _)| from.to_lowercase() != name.to_lowercase());
+        let next = match pending.iter().position(|(_, _, to)| is_free(to)) {
             Some(at) => pending.remove(at),
             None => {
-                let spare = format!("_dm_renamed_{}", clauses.len());
-                let (from, to) = pending.remove(0);
-                pending.push((spare.clone(), to));
-                (from, spare)
+                let spare = format!("_dm_renamed_{}", ordered.len());
+                let (renamed, from, to) = pending.remove(0);
+                pending.push((renamed, spare.clone(), to));
+                (renamed, from, spare)
             }
         };
-        clauses.push(format!("RENAME {kind} {} TO {}", quote_identifier(&from), quote_identifier(&to)));
+        ordered.push(next);
     }
-    clauses
+    ordered
 }

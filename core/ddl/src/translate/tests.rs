@@ -269,3 +269,48 @@ fn the_targets_own_results_are_offered_only_if_it_computes_them() {
         assert!(advice.contains("table copy") && advice.contains("DIFFER") == is_offered, "{clauses}: {advice}");
     }
 }
+
+fn texts(steps: &[Step]) -> Vec<String> {
+    steps.iter().map(|step| format!("{} {}", step.n_fallbacks, step.piece.text().replace('`', ""))).collect()
+}
+
+#[test]
+fn tidb_gets_the_implicit_keys_of_the_source() {
+    let before =
+        "(p INT, q INT, KEY p (p) /*!99999 DM_IMPLICIT */, CONSTRAINT t_ibfk_1 FOREIGN KEY (p) REFERENCES o (id))";
+    let steps = |sql| texts(&translate(before, sql).unwrap().steps);
+    assert_eq!(
+        steps("ALTER TABLE t ADD FOREIGN KEY (q) REFERENCES o (id)"),
+        [
+            "0 ALTER TABLE d.t ADD CONSTRAINT t_ibfk_2 FOREIGN KEY (q) REFERENCES d.o (id)",
+            "0 ALTER TABLE d.t RENAME INDEX t_ibfk_2 TO q"
+        ]
+    );
+    let replaced = steps("ALTER TABLE t ADD UNIQUE (p)");
+    let spare = replaced[0].strip_prefix("0 ALTER TABLE d.t RENAME INDEX p TO ").unwrap();
+    let dropped = format!("0 ALTER TABLE d.t DROP INDEX IF EXISTS {spare}");
+    assert_eq!(replaced[1..], ["0 ALTER TABLE d.t ADD UNIQUE p (p)", &dropped]);
+}
+
+#[test]
+fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
+    let create =
+        "CREATE TABLE u (p INT, FOREIGN KEY (p) REFERENCES o (id), CONSTRAINT f FOREIGN KEY (p) REFERENCES o (id))";
+    let structure = &parse_create(create, SqlMode::default()).unwrap().2;
+    let piece = pieces("RENAME TABLE t TO u", &ParseContext::default(), "d").unwrap().remove(0);
+    let add = "ADD CONSTRAINT u_ibfk_1 FOREIGN KEY (p) REFERENCES d.o (id)";
+    for (product, in_target, wanted) in [
+        (Product::MySql, ["t", "u"], vec![]),
+        (Product::MySql, ["t", "y"], vec![format!("DROP FOREIGN KEY y_ibfk_1, {add}")]),
+        (Product::MariaDb, ["x", "y"], vec![format!("DROP FOREIGN KEY t_ibfk_1, {add}")]),
+        (Product::TiDb, ["t", "u"], vec![add.to_owned(), "DROP FOREIGN KEY t_ibfk_1".to_owned()]),
+    ] {
+        let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(product) };
+        let [in_source, in_target] = [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
+        let renamed = [RenamedTable { in_source, in_target, structure }];
+        let steps = Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap();
+        assert_eq!(steps.first().map_or(0, |query| query.n_fallbacks as usize), wanted.len());
+        let wanted: Vec<String> = wanted.iter().map(|it| format!("0 ALTER TABLE d.u {it}")).collect();
+        assert_eq!(texts(steps.get(1..).unwrap_or_default()), wanted);
+    }
+}

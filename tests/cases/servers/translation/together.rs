@@ -278,8 +278,8 @@ impl Plan {
                 continue;
             };
             let goes_on = error_number::number(&error).is_some_and(|number| match n_fallbacks {
-                // A step has nothing to drop.
-                0 => number == 1091 && self.steps.len() > 1,
+                // A step has nothing to drop or to rename.
+                0 => matches!(number, 1091 | 1176) && self.steps.len() > 1,
                 _ => {
                     error_number::kind(number) == FailureKind::Statement
                         && error_number::may_work_in_steps(number, sql.contains("CONVERT TO"))

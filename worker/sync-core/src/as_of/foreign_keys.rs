@@ -19,14 +19,14 @@ pub(crate) enum KeysThen {
     Known(Vec<ForeignKey>),
     /// The table had a key that is gone now.
     Dropped,
-    /// The table was dropped later, so the source does not show it any more.
+    /// The table was dropped later, or may have lost its keys. So the source does not show them any more.
     TableGone,
 }
 
 impl KeysThen {
     pub(crate) fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
-        let renamed = lineage.last.as_deref().filter(|_| lineage.last_name != *table);
+        let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
         let mut then = renamed.or(now).map_or(Self::TableGone, |last| Self::Known(last.foreign_keys.clone()));
         // The names of keys that were dropped after this point, and not added before that.
@@ -35,7 +35,10 @@ impl KeysThen {
             then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
                 Some(former) => {
                     if let Self::Known(keys) = &mut then {
-                        keys.iter_mut().for_each(|key| key.set_parent(&former, &key.parent(&name)));
+                        for key in keys {
+                            key.set_parent(&former, &key.parent(&name));
+                            key.follow_table(&name.table, &former.table);
+                        }
                     }
                     name = former;
                     then.before_change(&name, piece, &mut dropped)
@@ -77,8 +80,14 @@ impl KeysThen {
             dropped.extend(dropped_keys(piece));
         }
         match self {
-            Self::Known(keys) => {
-                Self::Known(keys.into_iter().filter_map(|key| undone(table, key, piece, &added)).collect())
+            Self::Known(mut keys) => {
+                for new in added.iter().filter(|_| piece.target().as_ref() == Some(table)) {
+                    remove(&mut keys, new);
+                }
+                keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
+                let may_be_lost =
+                    keys.is_empty() && piece.may_lose_foreign_keys() && piece.target().as_ref() == Some(table);
+                if may_be_lost { Self::TableGone } else { Self::Known(keys) }
             }
             Self::Dropped | Self::TableGone => self,
         }
@@ -100,9 +109,27 @@ fn dropped_keys(piece: &Piece) -> impl Iterator<Item = &str> {
         .filter_map(|change| if let Change::DropForeignKey { name } = change { Some(name.as_str()) } else { None })
 }
 
-/// The key before the piece; `None` when it is among those that the piece has added.
-fn undone(child: &TableName, mut key: ForeignKey, piece: &Piece, added: &[&ForeignKey]) -> Option<ForeignKey> {
-    let Some(subject) = piece.target() else { return Some(key) };
+/// Removes the one key that a statement has added. An older key may have the same columns.
+fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) {
+    let has_name =
+        |key: &ForeignKey| key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b));
+    let is_alike = |key: &ForeignKey| {
+        added.parent_table.eq_ignore_ascii_case(&key.parent_table)
+            && added.columns.join(",").eq_ignore_ascii_case(&key.columns.join(","))
+    };
+    // The server has given it the highest number.
+    let number = |key: &ForeignKey| key.name.as_ref()?.rsplit_once("_ibfk_")?.1.parse::<u32>().ok();
+    let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
+    let newest = alike
+        .max_by_key(|(_, key)| ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key)));
+    if let Some(at) = keys.iter().position(has_name).or(newest.map(|(at, _)| at)) {
+        keys.remove(at);
+    }
+}
+
+/// Gives the columns and the parent of a key the names that they had before the piece.
+fn undo_renames(child: &TableName, key: &mut ForeignKey, piece: &Piece) {
+    let Some(subject) = piece.target() else { return };
     let former_names = |columns: &mut Vec<String>| {
         for column in columns {
             if let Some((old, _)) = piece.renamed_columns().find(|(_, new)| new.eq_ignore_ascii_case(column)) {
@@ -111,23 +138,12 @@ fn undone(child: &TableName, mut key: ForeignKey, piece: &Piece, added: &[&Forei
         }
     };
     if subject == *child {
-        let is_same = |added: &ForeignKey| match (&added.name, &key.name) {
-            (Some(added), Some(name)) if added.eq_ignore_ascii_case(name) => true,
-            _ => {
-                added.parent_table.eq_ignore_ascii_case(&key.parent_table)
-                    && added.columns.join(",").eq_ignore_ascii_case(&key.columns.join(","))
-            }
-        };
-        if added.iter().copied().any(is_same) {
-            return None;
-        }
         former_names(&mut key.columns);
     }
     if piece.renamed_to().as_ref().unwrap_or(&subject) == &key.parent(child) {
         key.set_parent(child, &subject);
         former_names(&mut key.parent_columns);
     }
-    Some(key)
 }
 
 #[cfg(test)]
@@ -193,6 +209,15 @@ mod tests {
             let now = child("(a) REFERENCES p (id)");
             assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements), expected, "{later}");
         }
+    }
+
+    #[test]
+    fn a_later_key_does_not_hide_an_equal_older_one() {
+        let keys = |sql| parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2;
+        let key = "FOREIGN KEY (a) REFERENCES p (id)";
+        let (then, now) = (keys(key.to_owned()), keys(format!("{key}, {key}")));
+        let later = [statement(&format!("ALTER TABLE c ADD {key}"))];
+        assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &later), KeysThen::Known(then.foreign_keys));
     }
 
     #[test]

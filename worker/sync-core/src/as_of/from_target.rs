@@ -99,7 +99,10 @@ impl Lineage {
     }
 
     /// The keys at the place: today's without the added ones. Only the target can show those that are gone.
-    pub(super) fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
+    pub(crate) fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
+        if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
+            return keys;
+        }
         let mut keys = self.last.as_deref().unwrap_or(then).indexes.clone();
         let of_target = |name: &str| target?.index(name).cloned();
         for piece in self.pieces.iter().rev().filter(|_| self.last.is_some()) {

@@ -188,6 +188,7 @@ fn identify<'a>(
     // Shards do not differ by what is known about them.
     let mut plain = structure.clone();
     plain.columns.iter_mut().for_each(|column| column.charset_guessed = false);
+    plain.forget_implicit_keys();
     let id = plain.hash();
     all.entry(id.clone()).or_insert(plain);
     recent.push((structure, id.clone()));

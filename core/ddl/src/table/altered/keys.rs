@@ -8,7 +8,8 @@ use crate::alter::Change;
 use crate::column::ColumnDef;
 use crate::create_table::Element;
 use crate::index::{Constraint, IndexDef};
-use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, Unknown};
+use crate::table::new_keys::NewKeys;
+use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown};
 
 /// The column that an old key refers to by a name. Servers use the first one that had the name before or has it now.
 fn slot_of<'a>(columns: &'a [Slot], name: &str) -> Option<&'a Slot> {
@@ -24,8 +25,7 @@ pub(super) fn kept_indexes(before: &Table, columns: &[Slot], changes: &[&Change]
             Change::RenameIndex { from: name, .. } | Change::IndexVisibility { name, .. } => !is_there(name),
             _ => false,
         };
-        // Servers create indexes for foreign keys by their own rules, so such an index may not be known here.
-        if is_missing && before.foreign_keys.is_empty() {
+        if is_missing {
             return Err(Unknown);
         }
     }
@@ -40,7 +40,9 @@ fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Chang
             Change::DropIndex { name, .. } if is_own(name) => return None,
             Change::DropConstraint { name } if is_own(name) => return None,
             Change::DropPrimaryKey if index.kind == IndexKind::Primary => return None,
-            Change::RenameIndex { from, to } if is_own(from) => kept.name.clone_from(to),
+            Change::RenameIndex { from, to } if is_own(from) => {
+                (kept.name, kept.implicit) = (to.clone(), false);
+            }
             Change::IndexVisibility { name, visible } if is_own(name) => kept.invisible = !visible,
             _ => {}
         }
@@ -69,14 +71,10 @@ pub(super) fn kept_foreign_keys(
     let mut kept = before.foreign_keys.clone();
     for change in changes {
         match change {
-            Change::DropForeignKey { name } => {
-                let n_before = kept.len();
-                kept.retain(|key| !is_called(key, name));
-                if kept.len() == n_before {
-                    return Err(Unknown);
-                }
+            Change::DropForeignKey { name } if before.foreign_key(name).is_none() => return Err(Unknown),
+            Change::DropForeignKey { name } | Change::DropConstraint { name } => {
+                kept.retain(|key| !is_called(key, name))
             }
-            Change::DropConstraint { name } => kept.retain(|key| !is_called(key, name)),
             _ => {}
         }
     }
@@ -93,71 +91,72 @@ fn is_called(key: &ForeignKey, name: &str) -> bool {
 }
 
 /// Adds the keys that the clauses define.
-pub(super) fn add(next: &mut Table, before: &Table, table: &TableName, changes: &[&Change]) -> Result<(), Unknown> {
+pub(super) fn add(
+    next: &mut Table,
+    before: &Table,
+    table: &TableName,
+    changes: &[&Change],
+) -> Result<KeyChanges, Unknown> {
     let was_there = |def: &ColumnDef| before.column(&def.column.name).is_some();
+    let mut keys = NewKeys::new(next, table, &before.foreign_keys);
     for change in changes {
         match change {
             // MariaDB adds some keys of a column even when IF NOT EXISTS found that the column exists.
-            Change::AddColumn { if_not_exists: true, def, .. } if was_there(def) && (def.primary || def.unique) => {
+            Change::AddColumn { if_not_exists: true, def, .. }
+                if was_there(def) && (def.primary || def.unique || def.references.is_some()) =>
+            {
                 return Err(Unknown);
             }
             Change::AddColumn { if_not_exists: true, def, .. } if was_there(def) => {}
-            Change::AddColumn { def, .. } => add_of_column(next, table, def)?,
+            Change::AddColumn { def, .. } => add_of_column(&mut keys, def)?,
             Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. }
-                if next.column(&def.column.name).is_some() =>
+                if keys.table.column(&def.column.name).is_some() =>
             {
-                add_of_column(next, table, def)?;
+                add_of_column(&mut keys, def)?;
             }
             Change::AddList { elements, .. } => {
                 for listed in elements {
                     match &listed.element {
-                        Element::Column(def) => add_of_column(next, table, def)?,
-                        Element::Constraint(constraint) => add_constraint(next, table, constraint)?,
+                        Element::Column(def) => add_of_column(&mut keys, def)?,
+                        Element::Constraint(constraint) => add_constraint(&mut keys, constraint)?,
                     }
                 }
             }
-            Change::AddConstraint(constraint) => add_constraint(next, table, constraint)?,
+            Change::AddConstraint(constraint) => add_constraint(&mut keys, constraint)?,
             _ => {}
         }
     }
-    Ok(())
+    keys.finish()
 }
 
-fn add_of_column(next: &mut Table, table: &TableName, def: &ColumnDef) -> Result<(), Unknown> {
-    if def.primary && next.primary_key().is_some() {
+fn add_of_column(keys: &mut NewKeys<'_>, def: &ColumnDef) -> Result<(), Unknown> {
+    if def.primary && keys.table.primary_key().is_some() {
         return Err(Unknown);
     }
-    next.push_column_keys(def, table);
+    keys.add_of_column(def);
     Ok(())
 }
 
-fn add_constraint(next: &mut Table, table: &TableName, constraint: &Constraint) -> Result<(), Unknown> {
+fn add_constraint(keys: &mut NewKeys<'_>, constraint: &Constraint) -> Result<(), Unknown> {
     match constraint {
-        Constraint::Index(def) => add_index(next, def),
-        Constraint::ForeignKey(key) => {
-            next.push_foreign_key(key.clone(), table);
-            Ok(())
-        }
-        Constraint::Check { .. } => Ok(()),
-        Constraint::Other => Err(Unknown),
+        Constraint::Index(def) => return add_index(keys, def),
+        // A server takes it only with IF NOT EXISTS, and then does nothing.
+        Constraint::ForeignKey(key) if key.name.as_ref().is_some_and(|it| keys.table.foreign_key(it).is_some()) => {}
+        Constraint::ForeignKey(key) => keys.add_foreign_key(key.clone()),
+        Constraint::Check { .. } => {}
+        Constraint::Other => return Err(Unknown),
     }
+    Ok(())
 }
 
-fn add_index(next: &mut Table, def: &IndexDef) -> Result<(), Unknown> {
-    let index = &def.index;
-    let is_there = match index.kind {
-        IndexKind::Primary => next.primary_key().is_some(),
-        IndexKind::Unique | IndexKind::Key | IndexKind::Fulltext | IndexKind::Spatial => {
-            !index.name.is_empty() && next.index(&index.name).is_some()
-        }
-    };
-    if is_there {
-        return if def.if_not_exists { Ok(()) } else { Err(Unknown) };
+fn add_index(keys: &mut NewKeys<'_>, def: &IndexDef) -> Result<(), Unknown> {
+    if def.if_not_exists && keys.table.index(def.guarded_name()).is_some() {
+        return Ok(());
     }
-    let is_missing = |part: &IndexPart| matches!(&part.on, IndexOn::Column(name) if next.column(name).is_none());
-    if index.parts.iter().any(is_missing) {
+    let is_missing = |part: &IndexPart| matches!(&part.on, IndexOn::Column(name) if keys.table.column(name).is_none());
+    if def.index.parts.iter().any(is_missing) {
         return Err(Unknown);
     }
-    next.push_index(index.clone());
+    keys.add_index(def.index.clone());
     Ok(())
 }

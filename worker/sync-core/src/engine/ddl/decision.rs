@@ -110,7 +110,8 @@ impl Judge<'_> {
         }
         let pieces = event.pieces(statement).map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
-        let n_before = decision.parts.len();
+        self.structures.include(named.iter().cloned());
+        let (n_before, mut renames) = (decision.parts.len(), Vec::new());
         for piece in pieces {
             let before = piece.target().and_then(|table| self.structures.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
@@ -125,7 +126,11 @@ impl Judge<'_> {
             if event.instead.is_none() {
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
                 let parts = match self.kept(&written_out, sql)? {
-                    Some(kept) => self.parts_of(&kept, &named, decision)?,
+                    Some(kept) => {
+                        let parts = self.parts_of(&kept, &named, decision)?;
+                        renames.extend(Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()));
+                        parts
+                    }
                     None => Vec::new(),
                 };
                 if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && decision.shards.is_empty())
@@ -155,6 +160,7 @@ impl Judge<'_> {
         let parts = decision.parts.split_off(n_before);
         decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);
         decision.parts.extend(together(parts));
+        decision.parts.extend(self.after_renames(&renames)?);
         if decision.parts.iter().skip(n_before).any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat()
         {
             return Err(Error::SwapReplay);

@@ -1,9 +1,37 @@
-//! Renames of several tables in one statement.
+//! Renames of tables: several in one statement, and the names of foreign keys that change with them.
 
-use dm_ddl::renames_together;
+use std::collections::BTreeMap;
+
+use dm_ddl::{
+    Piece, renames_together,
+    translate::{RenamedTable, Step},
+};
 use dm_fence::DdlEffect;
+use dm_model::TableName;
 
-use super::Part;
+use super::{Part, decision::Judge};
+use crate::engine::Error;
+
+impl Judge<'_> {
+    /// What runs after the pieces of one statement that rename tables. The structures have followed them.
+    pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
+        let Some(first) = renames.first() else { return Ok(Vec::new()) };
+        let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
+        for (from, to) in renames.iter().filter_map(|piece| piece.target().zip(piece.renamed_to())) {
+            let old = old_names.remove(&from).unwrap_or(from);
+            old_names.insert(to, old);
+        }
+        let mut tables = Vec::new();
+        for (new, old) in old_names {
+            let in_target = self.target_of(&old)?.zip(self.target_of(&new)?);
+            if let (Some(structure), Some(in_target)) = (self.structures.table(&new), in_target) {
+                tables.push(RenamedTable { in_source: [old, new], in_target: in_target.into(), structure });
+            }
+        }
+        let part = |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });
+        self.config.translator.after_renames(first, &tables)?.into_iter().map(part).collect()
+    }
+}
 
 /// What the source renamed in one statement is renamed in one: readers of the target see no table missing in between.
 pub(super) fn together(mut parts: Vec<Part>) -> Vec<Part> {

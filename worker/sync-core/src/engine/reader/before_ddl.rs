@@ -1,5 +1,5 @@
-//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters or copies with LIKE, the
-//! default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the DDL's place in the binlog, not today's.
+//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters, renames or copies with LIKE, its implicit keys,
+//! the default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the DDL's place in the binlog, not today's.
 //!
 //! Where nothing tells them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
 
@@ -11,14 +11,17 @@ use dm_ddl::{
     statement::{Body, TableRole},
     table::Table,
     tracker::Tracker,
-    translate::Translator,
+    translate::{Product, Translator},
 };
 use dm_fence::StreamId;
 use dm_model::{KnownFault, Location, TableName};
 
-use super::{Blocked, Command, DdlEvent, Need, Reader};
+use super::{Blocked, Command, DdlEvent, Need, Reader, Spelling};
 use crate::{
-    as_of::lineage::{inherits_charset, names_charset},
+    as_of::{
+        keys::lead_apart,
+        lineage::{inherits_charset, names_charset},
+    },
     catalog::Route,
     structures::{Doubt, FOREIGN_KEYS_CHANGED, SourceStructure, UnnamedEngine},
 };
@@ -38,15 +41,20 @@ impl Reader {
         }
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
         // Only OR REPLACE puts a piece before those that need something.
-        let piece = event.pieces(statement).ok()?.pop()?;
+        let mut pieces = event.pieces(statement).ok()?;
+        if statement.kind == StatementKind::RenameTable {
+            return self.learn_renamed_children(&pieces).err();
+        }
+        let piece = pieces.pop()?;
         let table = piece.target().filter(|table| self.is_replicated_from_here(table))?;
         let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
         let learned = match (&statement.body, &like) {
             // The target's table shows the result already.
             _ if self.numbering.was_committed(transaction) => Ok(()),
-            (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => {
-                self.learn_named_default(&table, &piece).and_then(|()| self.learn_table(&table, &piece))
-            }
+            (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => self
+                .learn_named_default(&table, &piece)
+                .and_then(|()| self.learn_table(&table, &piece))
+                .and_then(|()| self.learn_implicit_keys(&table, &piece)),
             (Body::CreateTable(_), Some(like)) => self.learn_table(like, &piece),
             (Body::CreateTable(create), None) => {
                 self.learn_schema(&table, create).and_then(|()| self.check_is_new(&table, create, &piece))
@@ -55,6 +63,7 @@ impl Reader {
         };
         let learned = learned.and_then(|()| self.learn_engine(&table, &piece));
         if learned.is_ok() {
+            self.doubt_foreign_keys(&table, &piece);
             self.structures.looked_up_for = Some(transaction);
             // The answers are about this place, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
@@ -104,6 +113,79 @@ impl Reader {
             Ok(None) | Err(_) => {}
         }
         Ok(())
+    }
+
+    /// The source's later keys show whether the piece has replaced an implicit key. The result is not stored: a successor
+    /// asks again.
+    fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let Some(before) = self.structures.table(table) else { return Ok(()) };
+        let variants = before.variants_before(piece);
+        if variants.len() < 2 || !lead_apart(&variants, piece) {
+            return Ok(());
+        }
+        let has_open_names = before.leaves_key_names_open(piece);
+        let answer = self.answer_from(table, self.stream.transaction_location())?;
+        match answer.lineage.likeliest(&variants) {
+            Some(variant) => self.structures.learn_before_ddl(table.clone(), Arc::new(variant.clone()), None),
+            None if has_open_names => {
+                let why = "it adds a key without a name, and the source does not show any more whether that has replaced the \
+                           key of a foreign key";
+                self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// If the source may have lost foreign keys, their tables are read again. Else the task would apply cascades that the
+    /// source does not have.
+    fn doubt_foreign_keys(&mut self, table: &TableName, piece: &Piece) {
+        let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return };
+        let spelling = Spelling::new(&self.config);
+        let mut doubted = Vec::new();
+        for (name, structure) in self.structures.tables().filter(|(_, it)| !it.foreign_keys.is_empty()) {
+            if name == table {
+                doubted.push(new_name.clone());
+            } else if structure.foreign_keys.iter().any(|key| spelling.of_table(&key.parent(name)) == *table) {
+                doubted.push(name.clone());
+            }
+        }
+        self.structures.doubts.extend(doubted.into_iter().map(|name| (name, Doubt::Result)));
+    }
+
+    /// The names of foreign keys change with those of their tables. MySQL and MariaDB see to that, unless a name is routed.
+    fn learn_renamed_children(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
+        let transaction = self.intake.current();
+        let is_routed = |(_, table): (_, TableName)| {
+            self.catalog.target_of(&self.config, &table).is_ok_and(|it| it.is_some_and(|it| it.table != table.table))
+        };
+        let needs_names = self.config.translator.servers.target.product == Product::TiDb
+            || pieces.iter().flat_map(Piece::tables).any(is_routed);
+        if !needs_names || self.numbering.was_committed(transaction) {
+            return Ok(());
+        }
+        let mut new_names = Vec::new();
+        for (table, piece) in pieces.iter().filter_map(|piece| Some((piece.target()?, piece))) {
+            let is_unknown = self.structures.table(&table).is_none() && !new_names.contains(&table);
+            if is_unknown && self.is_replicated_from_here(&table) && self.has_foreign_keys_in_target(&table)? {
+                self.learn_table(&table, piece)?;
+            }
+            new_names.extend(piece.renamed_to());
+        }
+        self.structures.looked_up_for = Some(transaction);
+        pieces.iter().filter_map(Piece::target).for_each(|table| self.structures.forget_answer(&table));
+        Ok(())
+    }
+
+    fn has_foreign_keys_in_target(&mut self, table: &TableName) -> Result<bool, Blocked> {
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(false) };
+        if self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource)) {
+            return Err(Blocked::Ddl(target));
+        }
+        match self.target_structure(&target) {
+            Need::Here(structure) => Ok(structure.is_some_and(|it| !it.foreign_keys.is_empty())),
+            Need::Wait(blocked) => Err(blocked),
+        }
     }
 
     /// The main stream may have executed a later ALTER DATABASE, so a catch-up stream cannot leave `CHARACTER SET DEFAULT`

@@ -66,7 +66,7 @@ impl ForeignKeys {
         for piece in foreign_keys::pieces(later).rev() {
             if foreign_keys::drops_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
                 self.children.extend(piece.target());
-            } else if piece.kind() == StatementKind::DropTable {
+            } else if piece.kind() == StatementKind::DropTable || piece.may_lose_foreign_keys() {
                 self.dropped.extend(piece.target());
             }
         }
@@ -225,7 +225,7 @@ impl Reader {
         }
         let certain = answer.now.as_ref().filter(|_| matches!(answer.since, Since::Unchanged));
         let mut target = None;
-        if certain.is_none() || answer.foreign_keys.needs_target() {
+        if certain.is_none() || answer.foreign_keys.needs_target() || answer.lineage.changes_keys() {
             if routed.uses.iter().any(|resource| self.running_ddls.change(*resource)) {
                 return Ok(Need::Wait(Blocked::Ddl(routed.target.clone())));
             }
@@ -234,7 +234,8 @@ impl Reader {
                 Need::Wait(blocked) => return Ok(Need::Wait(blocked)),
             }
         }
-        let structure = match certain.or(target.as_deref()) {
+        let certain = certain.map(|now| Table { indexes: answer.lineage.keys(now, target.as_deref()), ..now.clone() });
+        let structure = match certain.as_ref().or(target.as_deref()) {
             Some(structure) => self.with_foreign_keys(&routed, structure, &answer, target.as_deref())?,
             // The table does not exist at this position.
             None => Arc::default(),

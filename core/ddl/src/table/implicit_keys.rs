@@ -1,0 +1,98 @@
+//! Which keys may be implicit: a server has added such a key for a foreign key, and drops it when another key can do its work.
+//!
+//! SHOW CREATE TABLE does not tell, and a key stays implicit after its foreign key is gone. So a table that was read from a
+//! server has variants, among which the caller has to choose.
+
+use crate::piece::Piece;
+use crate::table::{Index, IndexKind, IndexOn, IndexPart, KeyChanges, Setting, Table};
+
+/// Real statements leave one or two keys in doubt. Each one doubles the number of variants.
+const MAX_DOUBTFUL_KEYS: usize = 6;
+
+impl Index {
+    /// A key on whole columns, without a name.
+    pub(crate) fn on_columns(kind: IndexKind, columns: &[String]) -> Self {
+        let part = |name: &String| IndexPart { on: IndexOn::Column(name.clone()), prefix: None, descending: false };
+        Self { name: String::new(), kind, parts: columns.iter().map(part).collect(), invisible: false, implicit: false }
+    }
+
+    /// Whether its first parts are the parts of the other key, in any direction.
+    pub(crate) fn begins_with(&self, other: &Self) -> bool {
+        let is_same = |(own, other): (&IndexPart, &IndexPart)| match (&own.on, &other.on) {
+            (IndexOn::Column(one), IndexOn::Column(two)) => one.eq_ignore_ascii_case(two) && own.prefix == other.prefix,
+            (IndexOn::Expression(_), _) | (_, IndexOn::Expression(_)) => false,
+        };
+        self.parts.len() >= other.parts.len() && self.parts.iter().zip(&other.parts).all(is_same)
+    }
+
+    pub(crate) fn has_parts_of(&self, other: &Self) -> bool {
+        self.begins_with(other) && other.begins_with(self)
+    }
+}
+
+impl Table {
+    /// The table once for each choice among the keys that the piece drops if they are implicit. The most likely variant
+    /// is the first: there a key is implicit if it has exactly the columns of a foreign key.
+    pub fn variants_before(&self, piece: &Piece) -> Vec<Self> {
+        let mut variants = vec![self.clone()];
+        let is_in_doubt = |at: &usize| {
+            let key = &self.indexes[*at];
+            let drops_it = |table: &Self| {
+                piece.effect_on(table).is_some_and(|(_, changes)| changes.replaced.iter().any(|it| it.name == key.name))
+            };
+            self.may_be_implicit(key) && drops_it(&self.with_implicit_key(*at)) && !drops_it(self)
+        };
+        for at in (0..self.indexes.len()).filter(is_in_doubt).take(MAX_DOUBTFUL_KEYS) {
+            let implicit: Vec<Self> = variants.iter().map(|table| table.with_implicit_key(at)).collect();
+            let place = if self.is_for_foreign_key(&self.indexes[at]) { 0 } else { variants.len() };
+            variants.splice(place..place, implicit);
+        }
+        variants
+    }
+
+    /// Whether the piece names a new key in another way if the keys of the table's foreign keys are implicit.
+    pub fn leaves_key_names_open(&self, piece: &Piece) -> bool {
+        let likely = self.variants_before(piece).first().and_then(|table| piece.effect_on(table));
+        likely.zip(piece.effect_on(self)).is_some_and(|((likely, _), (known, _))| has_other_names(&likely, &known))
+    }
+
+    /// Leaves what SHOW CREATE TABLE tells of its keys.
+    pub fn forget_implicit_keys(&mut self) {
+        self.indexes.iter_mut().for_each(|key| key.implicit = false);
+    }
+
+    /// A server would have dropped an implicit key that another one serves.
+    fn may_be_implicit(&self, key: &Index) -> bool {
+        (key.kind, key.implicit) == (IndexKind::Key, false)
+            && key.parts.iter().all(|part| !part.descending && part.prefix.is_none())
+            && !self.indexes.iter().any(|other| other.name != key.name && other.begins_with(key))
+    }
+
+    fn is_for_foreign_key(&self, key: &Index) -> bool {
+        self.foreign_keys.iter().any(|it| key.has_parts_of(&Index::on_columns(IndexKind::Key, &it.columns)))
+    }
+
+    fn with_implicit_key(&self, at: usize) -> Self {
+        let mut table = self.clone();
+        table.indexes[at].implicit = true;
+        table
+    }
+}
+
+impl Piece {
+    /// `None` unless it is an ALTER or a CREATE INDEX with a known effect.
+    fn effect_on(&self, before: &Table) -> Option<(Table, KeyChanges)> {
+        let of_index = self.index_as_alter();
+        let changes: Vec<_> = of_index.as_ref().unwrap_or(self).alter_changes().collect();
+        let setting = Setting { name: &self.target()?, flavor: self.statement.source.context.flavor, schema: None };
+        before.altered_with_keys(&changes, setting).ok().filter(|_| !changes.is_empty())
+    }
+}
+
+/// Whether a key of the first table is not in the second one under its name.
+fn has_other_names(fewer: &Table, more: &Table) -> bool {
+    fewer
+        .indexes
+        .iter()
+        .any(|key| more.index(&key.name).is_none_or(|it| (it.kind, &it.parts) != (key.kind, &key.parts)))
+}

@@ -1,0 +1,116 @@
+//! Writes out what the source has chosen for a new foreign key: its name and its implicit key (ADR 31).
+//!
+//! Later statements use these names. A target would choose others if it is another product, if the table has another
+//! name there, or if it alters the table in another way. And only some servers understand REFERENCES in the definition of a column.
+
+use std::ops::Range;
+
+use dm_model::{TableName, name::quote_identifier};
+
+use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
+use crate::Piece;
+use crate::alter::Change;
+use crate::column::ColumnDef;
+use crate::create_table::Element;
+use crate::index::Constraint;
+use crate::statement::Body;
+use crate::table::{AddedForeignKey, ForeignKey, print};
+
+/// Something in a statement that may define a foreign key.
+enum Definition<'a> {
+    Constraint(&'a ForeignKey),
+    Column(&'a ColumnDef),
+}
+
+impl Rewrite<'_> {
+    /// The translated statement with all its foreign keys written out. `None` if the target reads it as the source did.
+    /// `target`: the table's name there, if it has another one.
+    pub(super) fn with_foreign_keys(
+        &mut self,
+        translated: &Piece,
+        target: Option<&TableName>,
+    ) -> Result<Option<Piece>, Refusal> {
+        let is_create = translated.clauses().is_empty();
+        let is_alike = self.servers.source.product == self.servers.target.product
+            && target.is_none_or(|it| it.table == translated.table().table);
+        let has_unnamed = translated.added_foreign_keys().iter().any(|key| key.name.is_none());
+        if has_unnamed && self.after.is_none() && !is_alike {
+            self.warn(
+                "the source's name for the new foreign key is not known, so a later DROP FOREIGN KEY may miss it",
+            );
+        }
+        let mut added: Vec<&AddedForeignKey> = self.keys.added.iter().collect();
+        let mut take = |key: &ForeignKey| Some(added.remove(added.iter().position(|it| it.columns == key.columns)?));
+        let mut editor = Editor::new(translated);
+        let unchanged = editor.text(editor.all());
+        for (definition, run) in definitions(translated) {
+            let add = if translated.clauses().iter().any(|clause| clause.run == run) { "ADD " } else { "" };
+            match definition {
+                Definition::Constraint(key) => {
+                    let Some(added) = take(key).filter(|_| !(is_alike && is_create)) else { continue };
+                    // TiDB would add a key for each foreign key, also if that of a later one can serve it.
+                    let needs_key = is_create && self.servers.is_to_tidb() && added.implicit_key.is_some();
+                    let is_said = key.name.is_some() && key.index_name.is_none() && !needs_key;
+                    if let Some(open) = editor.find(run.clone(), &["("]).filter(|_| !is_said) {
+                        editor.replace(run.start..open, self.head_of(added, add, translated));
+                    }
+                }
+                Definition::Column(def) => {
+                    let references = def.attribute_runs.iter().find(|it| editor.is(it.start, &["REFERENCES"]));
+                    let Some(references) = references.cloned() else { continue };
+                    let text = editor.text(references.clone());
+                    let Some(key) = &def.references else {
+                        // The source has ignored it.
+                        editor.remove(references);
+                        continue;
+                    };
+                    let Some(added) = take(key) else { continue };
+                    editor.remove(references);
+                    let (head, column) = (self.head_of(added, add, translated), quote_identifier(&def.column.name));
+                    editor.append(run.end - 1, &format!(", {head} ({column}) {text}"));
+                }
+            }
+        }
+        let text = editor.text(editor.all());
+        Ok((text != unchanged).then(|| translated.sibling(&text)).transpose()?)
+    }
+
+    /// The words before the columns. A name for the foreign key would also name its implicit key, so that comes first.
+    /// In an ALTER, TiDB would then add two keys; there its own key is renamed afterwards.
+    fn head_of(&self, added: &AddedForeignKey, add: &str, translated: &Piece) -> String {
+        let is_renamed = self.servers.is_to_tidb() && matches!(translated.statement.body, Body::AlterTable(_));
+        let key = added.implicit_key.as_ref().filter(|_| !is_renamed);
+        let key = key.map(|key| format!("{add}{}, ", print::index(key))).unwrap_or_default();
+        format!("{key}{add}CONSTRAINT {} FOREIGN KEY", quote_identifier(&added.name))
+    }
+}
+
+/// Each with the tokens of its clause, or of its element in a list.
+fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
+    fn of_element<'a>(element: &'a Element, run: &Range<usize>) -> Option<(Definition<'a>, Range<usize>)> {
+        match element {
+            Element::Column(def) => Some((Definition::Column(def), run.clone())),
+            Element::Constraint(Constraint::ForeignKey(key)) => Some((Definition::Constraint(key), run.clone())),
+            Element::Constraint(_) => None,
+        }
+    }
+    let mut found = Vec::new();
+    if let Body::CreateTable(create) = &piece.statement.body {
+        found.extend(create.elements.iter().zip(&create.element_runs).filter_map(|(it, run)| of_element(it, run)));
+    }
+    for clause in piece.clauses() {
+        match &clause.change {
+            Change::AddConstraint(Constraint::ForeignKey(key)) => {
+                found.push((Definition::Constraint(key), clause.run.clone()));
+            }
+            Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                found.push((Definition::Column(def), clause.run.clone()));
+            }
+            Change::AddList { elements, .. } => {
+                found.extend(elements.iter().filter_map(|it| of_element(&it.element, &it.run)));
+            }
+            _ => {}
+        }
+    }
+    found
+}

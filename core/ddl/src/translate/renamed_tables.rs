@@ -1,0 +1,79 @@
+//! Gives the foreign keys of renamed tables their new names (ADR 31).
+//!
+//! When the source renames `t` to `u`, its foreign key `t_ibfk_1` becomes `u_ibfk_1`. TiDB does not do that. MySQL and
+//! MariaDB go by the names that the table has there. No server can rename a foreign key, so it is added and dropped. That
+//! reads no rows, unless the task's sessions have `foreign_key_checks` on.
+
+use dm_model::{TableName, name::quote_identifier};
+
+use super::{Refusal, Step, Translator, steps::one_by_one};
+use crate::Piece;
+use crate::table::{ForeignKey, Index, IndexKind, Table, print};
+
+/// A table that one statement has renamed, maybe several times.
+#[derive(Debug, Clone)]
+pub struct RenamedTable<'a> {
+    /// Its names in the source, before and after the statement.
+    pub in_source: [TableName; 2],
+    /// The same in the target.
+    pub in_target: [TableName; 2],
+    /// After the statement.
+    pub structure: &'a Table,
+}
+
+impl Translator {
+    /// The steps to run after a statement that has renamed tables. `piece`: any piece of that statement.
+    ///
+    /// # Errors
+    /// As [`parse`](crate::parse); it does not fail for structures that were parsed before.
+    pub fn after_renames(&self, piece: &Piece, tables: &[RenamedTable<'_>]) -> Result<Vec<Step>, Refusal> {
+        let mut pending = Vec::new();
+        for table in tables {
+            let ([old, new], [old_target, new_target]) = (&table.in_source, &table.in_target);
+            for key in &table.structure.foreign_keys {
+                let Some(wanted) = key.name.clone() else { continue };
+                let mut there = key.clone();
+                there.follow_table(&new.table, &old.table);
+                if !self.servers.is_to_tidb() {
+                    there.follow_table(&old_target.table, &new_target.table);
+                }
+                pending.extend(there.name.map(|there| ((table, key), there, wanted)));
+            }
+        }
+        let mut steps = Vec::new();
+        for ((table, key), from, to) in one_by_one(pending) {
+            let changes = self.renaming_clauses(table.structure, key, &from, to);
+            let check = piece.sibling(&fails_if_there(&table.in_target[1], &from))?;
+            steps.push(Step { n_fallbacks: changes.len() as u32, ..Step::of(check) });
+            for clauses in changes {
+                let sql = format!("ALTER TABLE {} {clauses}", table.in_source[1]);
+                steps.extend(crate::pieces(&sql, &piece.statement.source.context, "")?.into_iter().map(Step::of));
+            }
+        }
+        Ok(steps)
+    }
+
+    /// The clauses of each statement.
+    fn renaming_clauses(&self, table: &Table, key: &ForeignKey, from: &str, to: String) -> Vec<String> {
+        let add = format!("ADD {}", print::foreign_key(&ForeignKey { name: Some(to), ..key.clone() }));
+        let drop = format!("DROP FOREIGN KEY {}", quote_identifier(from));
+        if self.servers.is_to_tidb() {
+            return vec![add, drop];
+        }
+        // If the key is implicit there, the new foreign key would replace it by one with another name.
+        let own = Index::on_columns(IndexKind::Key, &key.columns);
+        let alike = table.indexes.iter().filter(|it| it.implicit && own.begins_with(it));
+        let kept = alike.map(|it| format!(", DROP INDEX {}, ADD {}", quote_identifier(&it.name), print::index(it)));
+        vec![format!("{drop}{}, {add}", kept.collect::<String>())]
+    }
+}
+
+/// A query that fails if the table has the foreign key. So a table that was created without it does not get it.
+fn fails_if_there(table: &TableName, name: &str) -> String {
+    let [schema, own, name] = [&table.schema, &table.table, name].map(print::quote_text);
+    format!(
+        "SELECT (SELECT 1 UNION ALL SELECT 1 FROM (SELECT COUNT(*) FROM {table} WHERE FALSE) AS renamed, \
+         information_schema.referential_constraints \
+         WHERE constraint_schema = {schema} AND table_name = {own} AND constraint_name = {name})"
+    )
+}

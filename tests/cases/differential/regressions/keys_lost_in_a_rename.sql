@@ -1,0 +1,16 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY, v INT)
+CREATE TABLE one (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+CREATE TABLE two (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+INSERT INTO parent VALUES (1, 1), (2, 2), (3, 3), (4, 4)
+INSERT INTO one SELECT id, id FROM parent
+INSERT INTO two SELECT id, id FROM parent
+-- copy and follow
+ALTER TABLE one MODIFY id BIGINT, RENAME TO copied
+ALTER TABLE two ADD v INT, RENAME TO altered
+DELETE FROM parent WHERE id = 1
+-- compare
+ALTER TABLE parent MODIFY v BIGINT, RENAME TO former
+DELETE FROM former WHERE id = 2

@@ -1,0 +1,15 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE one (id INT PRIMARY KEY, p INT, v INT, FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+CREATE TABLE two (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+INSERT INTO parent VALUES (1), (2), (3)
+INSERT INTO one SELECT id, id, id FROM parent
+INSERT INTO two SELECT id, id FROM parent
+-- dump
+DELETE FROM parent WHERE id = 1
+ALTER TABLE one MODIFY v BIGINT, RENAME TO copied
+ALTER TABLE two ADD FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE
+DELETE FROM parent WHERE id = 2
+-- follow from the dump or the beginning

@@ -1,0 +1,117 @@
+//! Tests a guess about a table's keys at a place of the binlog: the later statements have to lead from it to the keys that
+//! the source has today. That tells which keys were implicit, which no server shows (ADR 31).
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{
+    Piece,
+    statement::Body,
+    table::{Index, Table},
+    tracker::Tracker,
+};
+
+use super::{from_target::columns, lineage::Lineage};
+
+/// Each key in doubt doubles the number of tables that are followed. Real histories have a few.
+const MAX_VARIANTS: usize = 256;
+
+impl Lineage {
+    /// The variant that leads nearest to today's keys. Of equally good ones it is the first. `None` if nothing tells.
+    pub(crate) fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
+        let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
+        let possible: Vec<(usize, &Table)> = judged.collect();
+        let &(fewest, best) = possible.iter().min_by_key(|(n_wrong, _)| *n_wrong)?;
+        let is_alone = possible.iter().filter(|(n_wrong, _)| *n_wrong == fewest).count() == 1;
+        (is_alone || self.last.is_some() || self.is_dropped).then_some(best)
+    }
+
+    /// Whether later statements may change the keys of a table that keeps its columns.
+    pub(crate) fn changes_keys(&self) -> bool {
+        !self.pieces.is_empty()
+    }
+
+    /// The target's keys, if they lead exactly to today's. Going back from today's does not bring back a replaced implicit key.
+    pub(super) fn keys_of_target(&self, then: &Table, target: &Table) -> Option<Vec<Index>> {
+        let has_foreign_keys = [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty());
+        let guess =
+            Table { indexes: target.indexes.clone(), foreign_keys: target.foreign_keys.clone(), ..then.clone() };
+        let variants = guess.variants_before(self.pieces.first()?);
+        (has_foreign_keys && self.n_wrong_keys(variants) == Some(0)).then_some(guess.indexes)
+    }
+
+    /// How many keys differ from today's after the later statements, at best. `None` if these fit none of the tables.
+    /// `tables`: variants for the first statement.
+    fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
+        let mut tables: Vec<(usize, Table)> = variants.into_iter().map(|table| (0, table)).collect();
+        for (at, piece) in self.pieces.iter().enumerate() {
+            let mut next = Vec::new();
+            for (n_wrong, table) in tables {
+                // The piece of a DROP INDEX always says IF EXISTS.
+                let misses = matches!(&piece.statement().body, Body::DropIndex { name, .. } if table.index(name).is_none());
+                let variants = if at == 0 { vec![table] } else { table.variants_before(piece) };
+                next.extend(variants.into_iter().filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))));
+            }
+            next.truncate(MAX_VARIANTS);
+            tables = next;
+        }
+        let at_end = |table| self.last.as_deref().map_or(0, |today| n_other_keys(table, today));
+        tables.iter().map(|(n_wrong, table)| n_wrong + at_end(table)).min()
+    }
+}
+
+/// Whether the variants of a table have different keys after the piece.
+pub(crate) fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
+    let all: Vec<Table> = variants.iter().filter_map(|table| after(table.clone(), piece)).collect();
+    all.len() < variants.len() || all.iter().any(|table| n_other_keys(table, &all[0]) > 0)
+}
+
+fn after(table: Table, piece: &Piece) -> Option<Table> {
+    let (name, mut tracker) = (piece.target()?, Tracker::new(true));
+    tracker.put(name.clone(), table);
+    tracker.apply(piece);
+    tracker.table(&piece.renamed_to().unwrap_or(name)).cloned()
+}
+
+fn n_other_keys(one: &Table, other: &Table) -> usize {
+    let traits = |key: &Index| format!("{} {:?} {:?}", key.name, key.kind, Vec::from_iter(columns(key))).to_lowercase();
+    let [one, other]: [BTreeSet<String>; 2] = [one, other].map(|table| table.indexes.iter().map(traits).collect());
+    one.symmetric_difference(&other).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::{ParseContext, SqlMode, pieces, table::parse_create};
+    use dm_model::{BinlogPosition, TableName};
+
+    use super::*;
+    use crate::as_of::LaterStatement;
+
+    fn table(keys: &str) -> Table {
+        parse_create(&format!("CREATE TABLE t (p INT, q INT, {keys})"), SqlMode::default()).unwrap().2
+    }
+
+    fn statement(sql: &str) -> LaterStatement {
+        let pieces = Some(pieces(sql, &ParseContext::default(), "d").unwrap().into());
+        LaterStatement { end: BinlogPosition::default(), sql: sql.into(), renamed_table: None, pieces }
+    }
+
+    #[test]
+    fn the_keys_of_today_tell_whether_a_key_was_implicit() {
+        const ADD: &str = "ALTER TABLE t ADD UNIQUE (p)";
+        for (later, today, is_implicit) in [
+            ("", Some("UNIQUE p (p)"), Some(true)),
+            ("", Some("KEY p (p), UNIQUE p_2 (p)"), Some(false)),
+            ("DROP INDEX p ON t", Some("UNIQUE p_2 (p)"), Some(false)),
+            ("ALTER TABLE t DROP KEY p, ADD KEY (q)", Some("KEY q (q)"), Some(true)),
+            ("DROP INDEX p_2 ON t; RENAME TABLE t TO old; DROP TABLE old", None, Some(false)),
+            ("DROP TABLE t", None, Some(false)),
+            ("RENAME TABLE t TO old; DROP TABLE old", None, None),
+        ] {
+            let statements: Vec<_> = [ADD].into_iter().chain(later.split_terminator("; ")).map(statement).collect();
+            let lineage = Lineage::of(&TableName::new("d", "t"), today.map(table).as_ref(), &statements);
+            let variants = table("KEY p (p)").variants_before(&lineage.pieces[0]);
+            assert!(lead_apart(&variants, &lineage.pieces[0]));
+            assert_eq!(lineage.likeliest(&variants).map(|it| it.indexes[0].implicit), is_implicit, "{later}");
+        }
+    }
+}
