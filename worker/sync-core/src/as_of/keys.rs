@@ -47,9 +47,12 @@ impl Lineage {
             let mut next = Vec::new();
             for (n_wrong, table) in tables {
                 // The piece of a DROP INDEX always says IF EXISTS.
-                let misses = matches!(&piece.statement().body, Body::DropIndex { name, .. } if table.index(name).is_none());
+                let misses =
+                    matches!(&piece.statement().body, Body::DropIndex { name, .. } if table.index(name).is_none());
                 let variants = if at == 0 { vec![table] } else { table.variants_before(piece) };
-                next.extend(variants.into_iter().filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))));
+                next.extend(
+                    variants.into_iter().filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))),
+                );
             }
             next.truncate(MAX_VARIANTS);
             tables = next;

@@ -269,6 +269,11 @@ impl World {
                 let (transaction, piece, outcome) = (ddl.transaction, ddl.piece, DdlOutcome::Committed);
                 (ddl.applier, ddl.done, ddl.structures, Input::DdlDone { transaction, piece, outcome })
             }
+            // The end of a DDL whose fallback was not needed.
+            Command::SkipDdl(ddl) if self.executed.contains(&ddl.transaction.0) => {
+                let (transaction, piece, outcome) = (ddl.transaction, ddl.piece, DdlOutcome::Committed);
+                (ddl.applier, ddl.done, ddl.structures, Input::DdlDone { transaction, piece, outcome })
+            }
             Command::IdleProgress { applier, batch, progress, structures, .. } => {
                 (applier, progress, structures, Input::Ack { applier, batch })
             }

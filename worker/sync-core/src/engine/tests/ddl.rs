@@ -418,7 +418,8 @@ fn every_name_in_a_ddl_is_spelled_as_where_its_rows_are_logged() {
             report 0
             applier 0 idle low_watermark 0 at 4, 0 structures
             applier 0 ddl 1.0 `CREATE DATABASE IF NOT EXISTS `shop`` done [1] structures []
-            applier 0 ddl 2.0 `CREATE TABLE IF NOT EXISTS `shop`.`orders` (Id INT PRIMARY KEY, C INT, FOREIGN KEY (C) REFERENCES `shop`.`clients` (Id))` done [2] structures [`shop`.`orders`]
+            applier 0 ddl 2.0 `CREATE TABLE IF NOT EXISTS `shop`.`orders` (Id INT PRIMARY KEY, C INT, KEY `C` (`C`), CONSTRAINT `orders_ibfk_1` FOREIGN KEY (C) REFERENCES `shop`.`clients` (Id))` done [] structures []
+            applier 0 skip ddl 2
             applier 0 ddl 3.0 `CREATE TABLE IF NOT EXISTS `shop`.`copy` LIKE `shop`.`orders`` done [3] structures [`shop`.`copy`]
             applier 0 ddl 4.0 `RENAME TABLE `shop`.`copy` TO `old`.`copy`, `shop`.`orders` TO `shop`.`orders2`` done [4] structures [`old`.`copy` `shop`.`copy` `shop`.`orders` `shop`.`orders2`]
             applier 0 ddl 5.0 `ALTER TABLE `shop`.`orders2` ADD Note TEXT, RENAME TO `shop`.`orders3`, COMMENT 'A'` done [5] structures [`shop`.`orders2` `shop`.`orders3`]
