@@ -57,11 +57,8 @@ pub struct Catalog {
     needs_only_keys: bool,
     routes: BTreeMap<TableName, Route>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
-    asked: BTreeSet<TableName>,
-    /// Changed by a DDL while answers were expected. An answer about one of their children must be ignored.
-    changed: BTreeSet<TableName>,
-    /// Requested before a DDL changed the table, so the answer must be ignored.
-    stale: BTreeSet<TableName>,
+    /// Each table whose structure is requested, with the tables that DDLs have changed since then.
+    asked: BTreeMap<TableName, BTreeSet<TableName>>,
     mappings: BTreeMap<TableName, Compiled>,
     /// Structures of source tables whose rows are postponed, until they change.
     structures: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::MappedTable>)>,
@@ -136,7 +133,7 @@ impl Catalog {
     pub fn target(&self, table: &TableName) -> TargetKnowledge {
         if let Some(structure) = self.targets.get(table) {
             TargetKnowledge::Known(structure.clone())
-        } else if self.asked.contains(table) {
+        } else if self.is_asked(table) {
             TargetKnowledge::Asked
         } else {
             TargetKnowledge::Unknown
@@ -145,23 +142,22 @@ impl Catalog {
 
     /// True while an answer from the target is expected.
     pub fn is_asked(&self, table: &TableName) -> bool {
-        self.asked.contains(table)
+        self.asked.contains_key(table)
     }
 
     /// Notes that the structure is requested from the target. False when it already was.
     pub fn ask(&mut self, table: &TableName) -> bool {
-        self.asked.insert(table.clone())
+        !self.is_asked(table) && self.asked.insert(table.clone(), BTreeSet::new()).is_none()
     }
 
-    /// The target's answer. Ignored when nothing was requested, or when a DDL ran in the meantime.
+    /// The target's answer. Ignored when nothing was requested, or when a DDL has changed the table or a parent of it
+    /// in the meantime.
     pub fn answer(&mut self, table: TableName, structure: Option<Table>) {
+        let Some(changed) = self.asked.remove(&table) else { return };
         let is_old =
-            structure.as_ref().is_some_and(|it| self.changed.iter().any(|parent| refers_to(&table, it, parent)));
-        if self.asked.remove(&table) && !self.stale.remove(&table) && !is_old {
+            |other: &TableName| *other == table || structure.as_ref().is_some_and(|it| refers_to(&table, it, other));
+        if !changed.iter().any(is_old) {
             self.targets.insert(table, structure.map(Arc::new));
-        }
-        if self.asked.is_empty() {
-            self.changed.clear();
         }
     }
 
@@ -170,11 +166,8 @@ impl Catalog {
         self.targets.remove(table);
         // The foreign keys of its children follow its new names.
         self.targets.retain(|child, structure| !structure.as_ref().is_some_and(|it| refers_to(child, it, table)));
-        if !self.asked.is_empty() {
-            self.changed.insert(table.clone());
-        }
-        if self.asked.contains(table) {
-            self.stale.insert(table.clone());
+        for changed in self.asked.values_mut() {
+            changed.insert(table.clone());
         }
         self.mappings.retain(|_, compiled| compiled.mapping.target() != table);
     }
@@ -182,7 +175,9 @@ impl Catalog {
     /// As [`target_changed`](Self::target_changed), for all tables of a schema.
     pub fn target_schema_changed(&mut self, schema: &str) {
         self.targets.retain(|table, _| table.schema != schema);
-        self.stale.extend(self.asked.iter().filter(|table| table.schema == schema).cloned());
+        for (table, changed) in self.asked.iter_mut().filter(|(table, _)| table.schema == schema) {
+            changed.insert(table.clone());
+        }
         self.mappings.retain(|_, compiled| compiled.mapping.target().schema != schema);
     }
 
@@ -332,5 +327,27 @@ fn spec<'a>(config: &Config, routed: &'a Routed, source: &'a Table, target: &'a 
         logs_generated: config.flavor != Flavor::MariaDb,
         rewrites_json_doubles: config.flavor == Flavor::MySql && config.source_version.is_some_and(|it| it < 80_000),
         ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testbed::structure;
+
+    #[test]
+    fn two_children_of_a_changed_table_do_not_keep_each_other_unknown() {
+        let (mut catalog, children) = (Catalog::default(), ["a", "b"].map(|name| TableName::new("s", name)));
+        let child = structure("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES parent (id))");
+        assert!(children.iter().all(|table| catalog.ask(table)));
+        catalog.target_changed(&TableName::new("s", "parent"));
+        for table in &children {
+            catalog.answer(table.clone(), Some(child.clone()));
+            assert!(catalog.ask(table) && matches!(catalog.target(table), TargetKnowledge::Asked));
+        }
+        for table in &children {
+            catalog.answer(table.clone(), Some(child.clone()));
+            assert!(matches!(catalog.target(table), TargetKnowledge::Known(Some(_))));
+        }
     }
 }
