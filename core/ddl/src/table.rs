@@ -240,6 +240,11 @@ impl ForeignKey {
         self.name.as_deref()?.strip_prefix(table)?.strip_prefix("_ibfk_")
     }
 
+    /// Whether the key begins with its columns.
+    pub fn is_served_by(&self, key: &Index) -> bool {
+        key.begins_with(&Index::on_columns(IndexKind::Key, &self.columns))
+    }
+
     /// Whether a change of the parent changes the child's rows. A server logs no such change.
     pub fn changes_rows(&self) -> bool {
         [self.on_delete, self.on_update].iter().any(|action| *action != ReferentialAction::Restrict)

@@ -98,7 +98,10 @@ pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sq
             tracker.apply(&piece);
         }
     }
-    tracker.table(target).cloned()
+    let mut reached = tracker.table(target).cloned()?;
+    // The marks would not reach the worker that executes the next statements.
+    reached.forget_implicit_keys();
+    Some(reached)
 }
 
 pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {

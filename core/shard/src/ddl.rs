@@ -5,7 +5,7 @@ mod text;
 use std::collections::BTreeSet;
 
 use dm_ddl::SqlMode;
-use dm_ddl::table::{Column, DataType, DefaultValue, Table, plain_words};
+use dm_ddl::table::{Column, DataType, DefaultValue, Index, Table, plain_words};
 
 pub(crate) use self::text::Text;
 use crate::column;
@@ -63,6 +63,13 @@ impl AnalyzedDdl {
                 Definition::Index(new) => text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql),
                 Definition::Column(_) | Definition::Absent => text.columns.get(&element),
             };
+            // A new foreign key brings its key along. That has the name of the constraint, which differs between shards.
+            let is_implicit = |key: &Index| {
+                after.foreign_keys.iter().any(|it| !before.foreign_keys.contains(it) && it.is_served_by(key))
+            };
+            if old.is_absent() && written.is_none() && new.as_plain_index().is_some_and(is_implicit) {
+                continue;
+            }
             let change = ElementChange { element, before: old, after: new, text: written.cloned() };
             let origin = ddl.origin(&change.element);
             ddl.read_change(text, sql_mode, &change, &origin.of(before), &origin.of(merged));

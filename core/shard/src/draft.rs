@@ -15,7 +15,7 @@ use dm_model::TableName;
 use crate::alter::Alter;
 use crate::cohort::Cohort;
 use crate::ddl::STRICT;
-use crate::element::{Definition, ElementKey};
+use crate::element::{Definition, ElementKey, is_missed};
 use crate::operator::{DdlKind, Shard};
 use crate::protocol::Record;
 use crate::rollout::{Rollout, Writers};
@@ -98,7 +98,26 @@ impl<'a> Draft<'a> {
                 element.set(&mut self.record.structure, needed, &from);
             }
         }
+        self.drop_replaced_keys();
         self.generate(from, DdlKind::Contract, None);
+    }
+
+    /// Drops the keys that have stayed only for a foreign key, if another key serves it now.
+    fn drop_replaced_keys(&mut self) {
+        let Record { structure, history, .. } = &mut self.record;
+        for element in history.rollouts.iter().map(|it| &it.element) {
+            let current = element.of(structure);
+            let Some(index) = current.as_plain_index() else { continue };
+            if structure.foreign_keys.iter().any(|key| key.is_served_by(index))
+                && self.writers.values().all(|(_, table)| element.of(table).is_absent())
+            {
+                let mut rest = structure.clone();
+                element.set(&mut rest, Definition::Absent, structure);
+                if !is_missed(&current, &rest, &structure.foreign_keys) {
+                    *structure = rest;
+                }
+            }
+        }
     }
 
     /// Ends the rollouts that all shards and the target have completed.

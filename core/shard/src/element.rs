@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use dm_ddl::SqlMode;
-use dm_ddl::table::{Column, Index, IndexKind, IndexOn, IndexPart, Table, plain_words, print};
+use dm_ddl::table::{Column, ForeignKey, Index, IndexKind, IndexOn, IndexPart, Table, plain_words, print};
 use dm_model::name::quote_identifier;
 use serde::{Deserialize, Serialize};
 
@@ -95,7 +95,12 @@ impl Definition {
     }
 
     pub(crate) fn is_plain_index(&self) -> bool {
-        matches!(self, Self::Index(index) if !matches!(index.kind, IndexKind::Primary | IndexKind::Unique))
+        self.as_plain_index().is_some()
+    }
+
+    pub(crate) fn as_plain_index(&self) -> Option<&Index> {
+        let Self::Index(index) = self else { return None };
+        Some(index).filter(|it| !matches!(it.kind, IndexKind::Primary | IndexKind::Unique))
     }
 
     pub(crate) fn as_column(&self) -> Option<&Column> {
@@ -139,6 +144,12 @@ pub(crate) fn is_same_key(one: &Index, other: &Index) -> bool {
     };
     one.kind == other.kind
         && (one.parts == other.parts || one.parts.iter().map(plain).eq(other.parts.iter().map(plain)))
+}
+
+/// Whether the table lacks a key for one of these foreign keys, and the definition is one. Servers refuse to drop such a key.
+pub(crate) fn is_missed(definition: &Definition, table: &Table, foreign_keys: &[ForeignKey]) -> bool {
+    let Some(index) = definition.as_plain_index() else { return false };
+    foreign_keys.iter().any(|key| key.is_served_by(index) && !table.indexes.iter().any(|it| key.is_served_by(it)))
 }
 
 /// The table with other names for some columns, given as the old and the new name.

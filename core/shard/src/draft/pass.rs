@@ -8,7 +8,7 @@ use super::{CohortObstacle, DdlAuthority, Draft, WaitCause};
 use crate::cohort::{Cohort, ShardClass};
 use crate::column;
 use crate::ddl::ElementChange;
-use crate::element::{Definition, ElementKey};
+use crate::element::{Definition, ElementKey, is_missed};
 use crate::operator::{Shard, shortened, some_of};
 use crate::rollout::shards_of;
 
@@ -38,6 +38,14 @@ impl<'a> Draft<'a> {
             next.check_filler(&change.element, &needed, authority)?;
             change.element.set(&mut next.record.structure, needed, after);
         }
+        // The key that replaces that of a foreign key comes only with the last shard.
+        for &(ElementChange { element, .. }, after) in &changed {
+            let (old, merged) = (element.of(&from), &mut next.record.structure);
+            if element.of(merged).is_absent() && is_missed(&old, merged, &after.foreign_keys) {
+                element.set(merged, old, after);
+            }
+        }
+        next.drop_replaced_keys();
         for class in &cohort.classes {
             class.ddl.changes.iter().try_for_each(|change| self.check_added(&next, class, change, authority))?;
         }
