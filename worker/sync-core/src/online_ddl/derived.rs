@@ -1,8 +1,11 @@
 //! Works out the DDL of an online schema change from the structures before and after it. This is for a task that has not
 //! seen the tool's statements, because it began in the middle.
 
-use dm_ddl::{ParseContext, Piece, SqlMode, table::Table};
-use dm_model::TableName;
+use dm_ddl::{
+    ParseContext, Piece, SqlMode,
+    table::{Index, Table, print},
+};
+use dm_model::{TableName, name::quote_identifier};
 
 use super::problem::Problem;
 
@@ -35,8 +38,17 @@ impl SwapStructures {
         if before.is_none() && !is_safe {
             return Err(Problem::Unsure { clauses: clauses.join(", ") });
         }
-        alter(real, &clauses, context)
+        alter(real, &with_explicit_keys(before, after, clauses), context)
     }
+}
+
+/// A tool that writes out the CREATE TABLE of its ghost makes implicit keys explicit. No later key replaces them (ADR 31).
+pub(super) fn with_explicit_keys(before: Option<&Table>, ghost: &Table, clauses: Vec<String>) -> Vec<String> {
+    let keys = before.iter().flat_map(|table| &table.indexes).filter(|key| key.implicit);
+    let stays = |key: &&Index| ghost.index(&key.name).is_some_and(|it| print::index(it) == print::index(key));
+    let again =
+        |key: &Index| [format!("DROP INDEX {}", quote_identifier(&key.name)), format!("ADD {}", print::index(key))];
+    keys.filter(stays).flat_map(again).chain(clauses).collect()
 }
 
 /// One ALTER TABLE with clauses of [`Table::clauses_to`]; nothing if there are none.

@@ -55,7 +55,8 @@ fn renamed_foreign_keys(
     if names(&ghost) != names(before) {
         return Err(Problem::NoCopy);
     }
-    derived::alter(real, &before.clauses_to(&Table { foreign_keys: ghost.foreign_keys, ..before.clone() })?, context)
+    let clauses = before.clauses_to(&Table { foreign_keys: ghost.foreign_keys.clone(), ..before.clone() })?;
+    derived::alter(real, &derived::with_explicit_keys(Some(before), &ghost, clauses), context)
 }
 
 fn drops_constraint(change: &Change) -> bool {
@@ -64,4 +65,27 @@ fn drops_constraint(change: &Change) -> bool {
 
 fn only_sets_counter(piece: &Piece) -> bool {
     changes(piece).eq([&Change::Options(vec![TableOption::AutoIncrement])])
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::tracker::Tracker;
+
+    use super::*;
+
+    #[test]
+    fn the_keys_of_a_ghost_that_is_written_out_are_explicit() {
+        let (real, context, mut tracker) = (TableName::new("d", "t"), ParseContext::default(), Tracker::new(true));
+        let key = "FOREIGN KEY (p) REFERENCES o (id)";
+        tracker.apply(&dm_ddl::pieces(&format!("CREATE TABLE t (p INT, {key})"), &context, "d").unwrap()[0]);
+        let statements = [
+            format!("CREATE TABLE d._t_new (p INT, KEY p (p), CONSTRAINT _t_ibfk_1 {key})"),
+            "ALTER TABLE d._t_new ADD UNIQUE (p)".to_owned(),
+        ];
+        let statements = statements.map(|sql| GhostDdl { sql, sql_mode: 0 });
+        for piece in pieces(&statements, &real, tracker.table(&real), &context).unwrap() {
+            tracker.apply(&piece);
+        }
+        assert_eq!(Vec::from_iter(tracker.table(&real).unwrap().indexes.iter().map(|it| &it.name)), ["p", "p_2"]);
+    }
 }
