@@ -10,6 +10,8 @@ use super::{Refusal, Step, Translator, steps::one_by_one};
 use crate::Piece;
 use crate::table::{ForeignKey, Index, IndexKind, Table, print};
 
+const MAX_NAME_CHARS: usize = 64;
+
 /// A table that one statement has renamed, maybe several times.
 #[derive(Debug, Clone)]
 pub struct RenamedTable<'a> {
@@ -31,7 +33,8 @@ impl Translator {
         for table in tables {
             let ([old, new], [old_target, new_target]) = (&table.in_source, &table.in_target);
             for key in &table.structure.foreign_keys {
-                let Some(wanted) = key.name.clone() else { continue };
+                // A RENAME in MariaDB makes names that no statement can give.
+                let Some(wanted) = key.name.clone().filter(|it| it.chars().count() <= MAX_NAME_CHARS) else { continue };
                 let mut there = key.clone();
                 there.follow_table(&new.table, &old.table);
                 if !self.servers.is_to_tidb() {
@@ -42,13 +45,20 @@ impl Translator {
         }
         let mut steps = Vec::new();
         for ((table, key), from, to) in one_by_one(pending) {
-            let changes = self.renaming_clauses(table.structure, key, &from, to);
+            let mut changes = Vec::new();
+            for clauses in self.renaming_clauses(table.structure, key, &from, to) {
+                let sql = format!("ALTER TABLE {} {clauses}", table.in_source[1]);
+                changes.extend(crate::pieces(&sql, &piece.statement.source.context, "")?.into_iter().map(Step::of));
+            }
+            // In MySQL and MariaDB, another table of the schema may have the name. Then the foreign key keeps its old one.
+            if let ([change], false) = (changes.as_mut_slice(), self.servers.is_to_tidb()) {
+                change.n_fallbacks = 1;
+                let nothing = format!("SELECT COUNT(*) FROM {} WHERE FALSE", table.in_target[1]);
+                changes.push(Step::of(piece.sibling(&nothing)?));
+            }
             let check = piece.sibling(&fails_if_there(&table.in_target[1], &from))?;
             steps.push(Step { n_fallbacks: changes.len() as u32, ..Step::of(check) });
-            for clauses in changes {
-                let sql = format!("ALTER TABLE {} {clauses}", table.in_source[1]);
-                steps.extend(crate::pieces(&sql, &piece.statement.source.context, "")?.into_iter().map(Step::of));
-            }
+            steps.extend(changes);
         }
         Ok(steps)
     }

@@ -299,18 +299,36 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
     let structure = &parse_create(create, SqlMode::default()).unwrap().2;
     let piece = pieces("RENAME TABLE t TO u", &ParseContext::default(), "d").unwrap().remove(0);
     let add = "ADD CONSTRAINT u_ibfk_1 FOREIGN KEY (p) REFERENCES d.o (id)";
+    let or_nothing = |old| {
+        vec![
+            format!("1 ALTER TABLE d.u DROP FOREIGN KEY {old}, {add}"),
+            "0 SELECT COUNT(*) FROM d.y WHERE FALSE".into(),
+        ]
+    };
+    let in_steps = [add, "DROP FOREIGN KEY t_ibfk_1"].map(|it| format!("0 ALTER TABLE d.u {it}"));
     for (product, in_target, wanted) in [
         (Product::MySql, ["t", "u"], vec![]),
-        (Product::MySql, ["t", "y"], vec![format!("DROP FOREIGN KEY y_ibfk_1, {add}")]),
-        (Product::MariaDb, ["x", "y"], vec![format!("DROP FOREIGN KEY t_ibfk_1, {add}")]),
-        (Product::TiDb, ["t", "u"], vec![add.to_owned(), "DROP FOREIGN KEY t_ibfk_1".to_owned()]),
+        (Product::MySql, ["t", "y"], or_nothing("y_ibfk_1")),
+        (Product::MariaDb, ["x", "y"], or_nothing("t_ibfk_1")),
+        (Product::TiDb, ["t", "u"], in_steps.to_vec()),
     ] {
         let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(product) };
         let [in_source, in_target] = [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
         let renamed = [RenamedTable { in_source, in_target, structure }];
         let steps = Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap();
         assert_eq!(steps.first().map_or(0, |query| query.n_fallbacks as usize), wanted.len());
-        let wanted: Vec<String> = wanted.iter().map(|it| format!("0 ALTER TABLE d.u {it}")).collect();
         assert_eq!(texts(steps.get(1..).unwrap_or_default()), wanted);
     }
+}
+
+#[test]
+fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
+    let long = "u".repeat(60);
+    let create = format!("CREATE TABLE {long} (p INT, FOREIGN KEY (p) REFERENCES o (id))");
+    let structure = &parse_create(&create, SqlMode::default()).unwrap().2;
+    let piece = pieces(&format!("RENAME TABLE t TO {long}"), &ParseContext::default(), "d").unwrap().remove(0);
+    let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::TiDb) };
+    let names = ["t", &long].map(|it| TableName::new("d", it));
+    let renamed = [RenamedTable { in_source: names.clone(), in_target: names, structure }];
+    assert!(Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap().is_empty());
 }
