@@ -68,14 +68,14 @@ impl Parser<'_> {
             return Ok(Constraint::Index(def));
         }
         if self.take(&["FOREIGN", "KEY"]) {
-            self.if_not_exists();
+            let if_not_exists = self.if_not_exists();
             let own = if self.is_symbol(0, '(') { None } else { Some(self.name()?) };
             let columns = self.column_names()?;
             if !self.take(&["REFERENCES"]) {
                 return self.expected("REFERENCES");
             }
             let mut key = self.references(TableRole::ForeignKeyParent)?;
-            key.columns = columns;
+            (key.columns, key.if_not_exists) = (columns, if_not_exists);
             key.index_name = own.clone().filter(|_| symbol.is_none());
             key.name = symbol.or(own.filter(|_| self.source.context.flavor == Flavor::MariaDb));
             return Ok(Constraint::ForeignKey(key));
@@ -203,7 +203,17 @@ impl Parser<'_> {
         let (parent_schema, parent_table) =
             self.tables.get(table).map(|t| (t.schema.clone(), t.table.clone())).unwrap_or_default();
         let (name, index_name, columns) = (None, None, Vec::new());
-        Ok(ForeignKey { name, index_name, columns, parent_schema, parent_table, parent_columns, on_delete, on_update })
+        Ok(ForeignKey {
+            name,
+            index_name,
+            if_not_exists: false,
+            columns,
+            parent_schema,
+            parent_table,
+            parent_columns,
+            on_delete,
+            on_update,
+        })
     }
 
     fn referential_action(&mut self) -> Result<ReferentialAction, Error> {

@@ -192,6 +192,9 @@ pub struct ForeignKey {
     /// The name behind `FOREIGN KEY` in a statement, for the implicit key. A table's foreign keys have none.
     #[serde(skip)]
     pub index_name: Option<String>,
+    /// Only in a statement.
+    #[serde(skip)]
+    pub if_not_exists: bool,
     pub columns: Vec<String>,
     /// `None` when the parent is in the table's own schema.
     pub parent_schema: Option<String>,

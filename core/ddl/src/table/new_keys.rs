@@ -76,6 +76,7 @@ impl<'a> NewKeys<'a> {
         if key.parent_schema.as_deref() == Some(self.table_name.schema.as_str()) {
             key.parent_schema = None;
         }
+        key.if_not_exists = false;
         let index = Index {
             name: key.name.clone().or(key.index_name.take()).unwrap_or_default(),
             implicit: true,
@@ -130,7 +131,9 @@ fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
     let key = &all[at];
     // Of two equal implicit keys the later one stays.
     let replaces = |(idx, other): (usize, &Index)| {
-        idx != at && other.begins_with(key) && (!other.implicit || other.parts.len() > key.parts.len() || idx > at)
+        // MySQL adds a key for a foreign key beside an earlier FULLTEXT key.
+        let counts = idx > at || (idx < at && other.kind != IndexKind::Fulltext);
+        counts && other.begins_with(key) && (!other.implicit || other.parts.len() > key.parts.len() || idx > at)
     };
     // If the server has given the name of an old key to a new one, the old one was implicit.
     let takes_name =

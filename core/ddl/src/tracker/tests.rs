@@ -115,6 +115,24 @@ fn foreign_keys_are_added_and_dropped() {
 }
 
 #[test]
+fn if_not_exists_finds_what_the_same_statement_drops() {
+    check(
+        "CREATE TABLE t (a int, b int, key (a), key k (b), constraint f foreign key (a) references p (x))",
+        &[
+            "alter table t drop foreign key if exists f, add constraint f foreign key if not exists (a) references q (x)",
+            "alter table t drop key if exists k, add unique if not exists k (b)",
+        ],
+        "CREATE TABLE t (a int, b int, key (a))",
+    );
+}
+
+#[test]
+fn a_fulltext_key_does_not_serve_a_new_foreign_key() {
+    let tracker = tracker("CREATE TABLE t (a varchar(9), fulltext (a), foreign key (a) references p (x))");
+    assert!(tracker.table(&name("t")).unwrap().index("a_2").is_some());
+}
+
+#[test]
 fn foreign_keys_follow_a_renamed_parent_and_stay_with_it_when_the_child_moves() {
     check(
         "CREATE TABLE o.t (a int, constraint f foreign key (a) references o.p (x))",
@@ -182,6 +200,7 @@ fn what_does_not_fit_makes_a_table_stale() {
         "alter table t add a int",
         "alter table t drop x",
         "alter table t drop index x",
+        "alter table t drop foreign key if exists x",
         "alter table t add x int after y",
         "alter table t drop primary key",
         "alter table t add system versioning",

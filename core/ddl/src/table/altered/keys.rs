@@ -118,11 +118,11 @@ pub(super) fn add(
                 for listed in elements {
                     match &listed.element {
                         Element::Column(def) => add_of_column(&mut keys, def)?,
-                        Element::Constraint(constraint) => add_constraint(&mut keys, constraint)?,
+                        Element::Constraint(constraint) => add_constraint(&mut keys, before, constraint)?,
                     }
                 }
             }
-            Change::AddConstraint(constraint) => add_constraint(&mut keys, constraint)?,
+            Change::AddConstraint(constraint) => add_constraint(&mut keys, before, constraint)?,
             _ => {}
         }
     }
@@ -137,8 +137,12 @@ fn add_of_column(keys: &mut NewKeys<'_>, def: &ColumnDef) -> Result<(), Unknown>
     Ok(())
 }
 
-fn add_constraint(keys: &mut NewKeys<'_>, constraint: &Constraint) -> Result<(), Unknown> {
+fn add_constraint(keys: &mut NewKeys<'_>, before: &Table, constraint: &Constraint) -> Result<(), Unknown> {
     match constraint {
+        // IF NOT EXISTS also finds what the same statement drops.
+        Constraint::Index(def) if def.if_not_exists && before.index(def.guarded_name()).is_some() => {}
+        Constraint::ForeignKey(ForeignKey { if_not_exists: true, name: Some(name), .. })
+            if before.foreign_key(name).is_some() => {}
         Constraint::Index(def) => return add_index(keys, def),
         // A server takes it only with IF NOT EXISTS, and then does nothing.
         Constraint::ForeignKey(key) if key.name.as_ref().is_some_and(|it| keys.table.foreign_key(it).is_some()) => {}
