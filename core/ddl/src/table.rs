@@ -186,7 +186,7 @@ pub enum IndexOn {
     Expression(String),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignKey {
     pub name: Option<String>,
     /// The name behind `FOREIGN KEY` in a statement, for the implicit key. A table's foreign keys have none.

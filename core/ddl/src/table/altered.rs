@@ -32,6 +32,10 @@ struct Conversion {
 impl Table {
     /// The table after all of one statement's changes, still under its old name.
     pub(crate) fn altered(&self, changes: &[&Change], setting: Setting<'_>) -> Result<Self, Unknown> {
+        // The foreign key may be known under another name. The table's other keys do not depend on that.
+        if changes.iter().any(|it| matches!(it, Change::DropForeignKey { name } if self.foreign_key(name).is_none())) {
+            return Err(Unknown);
+        }
         if changes.len() > 1 && KnownFault::ClauseByClause.is_back() {
             return changes.iter().try_fold(self.clone(), |table, change| table.altered(&[*change], setting));
         }

@@ -103,7 +103,7 @@ pub(crate) fn drops_key(piece: &Piece) -> bool {
     dropped_keys(piece).next().is_some()
 }
 
-fn dropped_keys(piece: &Piece) -> impl Iterator<Item = &str> {
+pub(super) fn dropped_keys(piece: &Piece) -> impl Iterator<Item = &str> {
     piece
         .alter_changes()
         .filter_map(|change| if let Change::DropForeignKey { name } = change { Some(name.as_str()) } else { None })

@@ -133,6 +133,15 @@ impl Lineage {
             keys.retain(|other| !other.name.eq_ignore_ascii_case(&key.name));
             keys.push(key.clone());
         }
+        // A foreign key always has a key. If none is left, a later key has replaced it.
+        for foreign_key in target.iter().flat_map(|it| &it.foreign_keys) {
+            if !keys.iter().any(|key| foreign_key.is_served_by(key)) {
+                let is_free = |name: &str| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(name));
+                let fits =
+                    |key: &&Index| key.kind == IndexKind::Key && foreign_key.is_served_by(key) && is_free(&key.name);
+                keys.extend(target.iter().flat_map(|it| &it.indexes).find(fits).cloned());
+            }
+        }
         keys.retain(|key| columns(key).all(|name| then.column(name).is_some()));
         keys
     }

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use dm_ddl::{
     Piece,
     statement::Body,
-    table::{Index, Table},
+    table::{ForeignKey, Index, Table},
     tracker::Tracker,
 };
 
-use super::{from_target::columns, lineage::Lineage};
+use super::{foreign_keys::dropped_keys, from_target::columns, lineage::Lineage};
 
 /// Each key in doubt doubles the number of tables that are followed. Real histories have a few.
 const MAX_VARIANTS: usize = 256;
@@ -68,7 +68,10 @@ pub(crate) fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
     all.len() < variants.len() || all.iter().any(|table| n_other_keys(table, &all[0]) > 0)
 }
 
-fn after(table: Table, piece: &Piece) -> Option<Table> {
+fn after(mut table: Table, piece: &Piece) -> Option<Table> {
+    // The tracker gives up where IF EXISTS finds no foreign key, but the keys do not depend on that.
+    let dropped = |name: &str| ForeignKey { name: Some(name.to_owned()), ..ForeignKey::default() };
+    table.foreign_keys.extend(dropped_keys(piece).map(dropped));
     let (name, mut tracker) = (piece.target()?, Tracker::new(true));
     tracker.put(name.clone(), table);
     tracker.apply(piece);
@@ -99,6 +102,15 @@ mod tests {
     }
 
     #[test]
+    fn a_foreign_key_has_its_key_also_if_the_later_statements_cannot_be_followed() {
+        let [target, today] =
+            ["KEY p (p)", "UNIQUE p (p)"].map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
+        let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(statement);
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later);
+        assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
+    }
+
+    #[test]
     fn the_keys_of_today_tell_whether_a_key_was_implicit() {
         const ADD: &str = "ALTER TABLE t ADD UNIQUE (p)";
         for (later, today, is_implicit) in [
@@ -107,6 +119,7 @@ mod tests {
             ("DROP INDEX p ON t", Some("UNIQUE p_2 (p)"), Some(false)),
             ("ALTER TABLE t DROP KEY p, ADD KEY (q)", Some("KEY q (q)"), Some(true)),
             ("DROP INDEX p_2 ON t; RENAME TABLE t TO old; DROP TABLE old", None, Some(false)),
+            ("ALTER TABLE t DROP FOREIGN KEY IF EXISTS f", Some("UNIQUE p (p)"), Some(true)),
             ("DROP TABLE t", None, Some(false)),
             ("RENAME TABLE t TO old; DROP TABLE old", None, None),
         ] {

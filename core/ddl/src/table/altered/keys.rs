@@ -71,7 +71,6 @@ pub(super) fn kept_foreign_keys(
     let mut kept = before.foreign_keys.clone();
     for change in changes {
         match change {
-            Change::DropForeignKey { name } if before.foreign_key(name).is_none() => return Err(Unknown),
             Change::DropForeignKey { name } | Change::DropConstraint { name } => {
                 kept.retain(|key| !is_called(key, name))
             }

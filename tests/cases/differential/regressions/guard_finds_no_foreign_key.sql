@@ -1,0 +1,12 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE t (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES parent (id))
+INSERT INTO parent VALUES (1)
+-- copy and follow
+-- compare
+ALTER TABLE t DROP FOREIGN KEY IF EXISTS f, ADD UNIQUE (p)
+-- compare
+ALTER TABLE t DROP KEY p, ADD KEY k (p)
+INSERT INTO t VALUES (1, 1), (2, 1)
