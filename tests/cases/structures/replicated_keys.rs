@@ -62,7 +62,7 @@ impl History {
                 self.statements.push(sql);
                 break;
             }
-            source.query_drop(FORGET_REFUSAL).await?;
+            source.query_drop(format!("{FORGET_REFUSAL} {}", self.name)).await?;
         }
         Ok(())
     }

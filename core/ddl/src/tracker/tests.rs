@@ -103,6 +103,21 @@ fn names_are_exchanged_in_one_statement() {
 }
 
 #[test]
+fn a_column_that_replaces_another_one_inherits_the_length_of_its_keys() {
+    let replace = "alter table t drop c, add c varchar(90)";
+    check(
+        "CREATE TABLE t (a int, c char(18), unique (c))",
+        &[replace],
+        "CREATE TABLE t (a int, c varchar(90), unique (c(18)))",
+    );
+    check(
+        "CREATE TABLE t (a int, c int, unique (c))",
+        &[replace],
+        "CREATE TABLE t (a int, c varchar(90), unique (c(4)))",
+    );
+}
+
+#[test]
 fn foreign_keys_are_added_and_dropped() {
     check(
         "CREATE TABLE t (a int)",

@@ -9,7 +9,7 @@ use crate::column::ColumnDef;
 use crate::create_table::Element;
 use crate::index::{Constraint, IndexDef};
 use crate::table::new_keys::NewKeys;
-use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown};
+use crate::table::{DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown};
 
 /// The column that an old key refers to by a name. Servers use the first one that had the name before or has it now.
 fn slot_of<'a>(columns: &'a [Slot], name: &str) -> Option<&'a Slot> {
@@ -56,11 +56,37 @@ fn kept_part(before: &Table, part: &IndexPart, columns: &[Slot]) -> Option<Index
     let IndexOn::Column(name) = &part.on else { return Some(part.clone()) };
     let slot = slot_of(columns, name)?;
     let (_, old) = before.column(name)?;
+    let new = &slot.column.data_type;
+    // A new column under the name of a dropped one inherits its keys, with the length that they had.
+    let prefix = match slot.was {
+        None => part.prefix.or(length_in_keys(&old.data_type)),
+        Some(_) => part.prefix.filter(|_| old.data_type.takes_prefix()),
+    };
     // A prefix that is not shorter than the new column is dropped, and so is one for a type without prefixes.
-    let takes_prefix = old.data_type.takes_prefix() && slot.column.data_type.takes_prefix();
-    let max = slot.column.data_type.declared_length();
-    let prefix = part.prefix.filter(|n| takes_prefix && max.is_none_or(|max| *n < max));
+    let prefix = prefix.filter(|n| new.takes_prefix() && new.declared_length().is_none_or(|max| *n < max));
     Some(IndexPart { on: IndexOn::Column(slot.column.name.clone()), prefix, descending: part.descending })
+}
+
+/// In characters or bytes.
+fn length_in_keys(data_type: &DataType) -> Option<u32> {
+    match data_type {
+        DataType::TinyInt | DataType::Year => Some(1),
+        DataType::SmallInt => Some(2),
+        DataType::MediumInt | DataType::Date => Some(3),
+        DataType::Int | DataType::Float => Some(4),
+        DataType::BigInt | DataType::Double => Some(8),
+        DataType::Time { fsp } => Some(3 + u32::from(*fsp).div_ceil(2)),
+        DataType::Timestamp { fsp } => Some(4 + u32::from(*fsp).div_ceil(2)),
+        DataType::DateTime { fsp } => Some(5 + u32::from(*fsp).div_ceil(2)),
+        DataType::Bit { n_bits } => Some(u32::from(*n_bits).div_ceil(8)),
+        DataType::Enum { members } => Some(if members.len() < 256 { 1 } else { 2 }),
+        DataType::Set { members } => Some(if members.len() > 32 { 8 } else { members.len().div_ceil(8) as u32 }),
+        // Nine digits take four bytes, before and after the point.
+        DataType::Decimal { precision, scale } => Some(
+            [precision.saturating_sub(*scale), *scale].map(|n| u32::from(n / 9 * 4 + (n % 9).div_ceil(2))).iter().sum(),
+        ),
+        other => other.declared_length(),
+    }
 }
 
 pub(super) fn kept_foreign_keys(
