@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
+use dm_tests::Version;
 
 use super::{
     history::History,
@@ -28,7 +29,11 @@ async fn histories_that_were_found_end_equal() -> Result<()> {
     let mut failures = Vec::new();
     for (pair, histories) in by_servers {
         let servers = histories[0].1.servers;
-        if let Err(error) = servers.source.get().and_then(|_| servers.target.get()) {
+        // `TIDB_SERVER` names TiDB's program; it is not fetched.
+        let has_tidb = servers.target == Version::TIDB && std::env::var("TIDB_SERVER").is_ok();
+        if let Err(error) =
+            servers.source.get().and_then(|_| if has_tidb { Ok(()) } else { servers.target.get().map(drop) })
+        {
             println!("{pair} left out: {error:#}");
             continue;
         }

@@ -2,6 +2,14 @@
 //! structure.
 
 use anyhow::{Context as _, Result, ensure};
+use dm_model::{ClusterId, Epoch, Flavor, SourceId, SubtaskId, TableName, TaskName};
+use dm_mysql::{
+    Connector, Purpose,
+    fence::{
+        FenceTarget,
+        current_structure::{self, StructureOutcome},
+    },
+};
 use dm_worker::assignment::{Operator, OperatorKind};
 
 use crate::{
@@ -190,6 +198,52 @@ async fn a_new_table_gets_the_default_that_its_schema_had(mut bench: Bench) -> R
 }
 
 on_pairs!(a_new_table_gets_the_default_that_its_schema_had:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// MariaDB loses the foreign keys in an ALTER that copies and renames a table. The binlog does not show whether it did.
+async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    bench
+        .on_source(&[
+            "CREATE DATABASE app; USE app; CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2)",
+            "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE)",
+            "INSERT INTO c VALUES (1), (2)",
+        ])
+        .await?;
+    let run = bench.begin().await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    let alter = "ALTER TABLE app.p ADD v INT, RENAME TO app.q";
+    bench.on_source(&[alter, "DELETE FROM app.q WHERE id = 1", "RENAME TABLE app.q TO app.p"]).await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60640 && failure.report.message.contains("foreign keys"), "{failure:#?}");
+    let position = failure.ddl_at.context("the position of the DDL")?;
+    let run = bench
+        .begin_with(vec![Operator { id: 1, position, kind: OperatorKind::Replace(vec![alter.to_owned()]) }])
+        .await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+
+    let copies = "ALTER TABLE app.p MODIFY v BIGINT, RENAME TO app.q";
+    bench.on_source(&[copies, "DELETE FROM app.q", "RENAME TABLE app.q TO app.p"]).await?;
+    ensure!(bench.spawn().await?.failure().await?.report.code == 60640);
+    // As `binlog-schema update` does it.
+    let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);
+    let (connector, cluster) = (Connector::new(&bench.target.config(), Purpose::TargetWrite), "cluster-a".to_owned());
+    let target = FenceTarget::new(&connector, "dm_meta", subtask, ClusterId(cluster), Epoch(0), "", Flavor::MariaDb);
+    let without_key = "CREATE TABLE c (id INT PRIMARY KEY)".to_owned();
+    ensure!(
+        current_structure::replace(&target, &TableName::new("app", "c"), without_key).await?
+            == StructureOutcome::Replaced
+    );
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.c").await? == 1);
+    run.drain().await
+}
+
+on_pairs!(a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 

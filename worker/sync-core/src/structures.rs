@@ -11,7 +11,7 @@ use std::{
 
 use dm_ddl::{
     ForeignKeyFate, Piece,
-    table::{SchemaDefaults, Table},
+    table::{ForeignKey, SchemaDefaults, Table},
     tracker::Tracker,
 };
 use dm_fence::{Existence, SequenceNumber};
@@ -155,6 +155,8 @@ pub struct Structures {
     asked: BTreeSet<TableName>,
     pub(crate) doubts: BTreeMap<TableName, Doubt>,
     pub(crate) unnamed_engine: Option<UnnamedEngine>,
+    /// The foreign keys of tables after the DDL that is being read, where the source shows them and the statement does not.
+    pub(crate) foreign_keys_after: BTreeMap<TableName, Vec<ForeignKey>>,
     /// The DDL for which nothing has to be looked up any more.
     pub(crate) looked_up_for: Option<SequenceNumber>,
     /// Stored structures that begin at a transaction that is still to be read.
@@ -246,6 +248,7 @@ impl Structures {
             asked: BTreeSet::new(),
             doubts: BTreeMap::new(),
             unnamed_engine: None,
+            foreign_keys_after: BTreeMap::new(),
             looked_up_for: None,
             later: BTreeMap::new(),
             taken_for: None,
@@ -300,6 +303,10 @@ impl Structures {
         let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
         let old_defaults = defaults(&self.tracker);
         let mut changed = self.tracker.apply(piece);
+        for (table, foreign_keys) in std::mem::take(&mut self.foreign_keys_after) {
+            let Some(structure) = self.tracker.table(&table).cloned() else { continue };
+            self.tracker.put(table, Table { foreign_keys, ..structure });
+        }
         for table in changed.iter().filter(|table| self.doubts.contains_key(table)) {
             self.tracker.remove(table);
         }

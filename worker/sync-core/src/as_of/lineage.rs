@@ -87,6 +87,11 @@ impl Lineage {
         lineage
     }
 
+    /// Whether a later statement gives the table this name.
+    pub(crate) fn gets_name(&self, name: &TableName) -> bool {
+        self.pieces.iter().any(|piece| piece.renamed_to().as_ref() == Some(name))
+    }
+
     /// Today's structure, if the table has kept its columns.
     pub(super) fn with_same_columns(&self) -> Option<&Table> {
         let keeps = |change: &Change| change.keeps_columns() || matches!(change, Change::RenameTable { .. });

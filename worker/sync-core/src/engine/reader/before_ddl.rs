@@ -16,7 +16,7 @@ use dm_ddl::{
 use dm_fence::StreamId;
 use dm_model::{KnownFault, Location, TableName};
 
-use super::{Blocked, Command, DdlEvent, Need, Reader, Spelling};
+use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::{
     as_of::{
         keys::lead_apart,
@@ -36,6 +36,7 @@ impl Reader {
         }
         self.structures.doubts.clear();
         self.structures.unnamed_engine = None;
+        self.structures.foreign_keys_after.clear();
         if self.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
@@ -61,9 +62,12 @@ impl Reader {
             }
             _ => Ok(()),
         };
-        let learned = learned.and_then(|()| self.learn_engine(&table, &piece));
+        let mut learned = learned.and_then(|()| self.learn_engine(&table, &piece));
+        // An operator who replaces the statement says that no key is lost.
+        if event.instead.is_none() && !self.numbering.was_committed(transaction) {
+            learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
+        }
         if learned.is_ok() {
-            self.doubt_foreign_keys(&table, &piece);
             self.structures.looked_up_for = Some(transaction);
             // The answers are about this place, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
@@ -135,22 +139,6 @@ impl Reader {
             None => {}
         }
         Ok(())
-    }
-
-    /// If the source may have lost foreign keys, their tables are read again. Else the task would apply cascades that the
-    /// source does not have.
-    fn doubt_foreign_keys(&mut self, table: &TableName, piece: &Piece) {
-        let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return };
-        let spelling = Spelling::new(&self.config);
-        let mut doubted = Vec::new();
-        for (name, structure) in self.structures.tables().filter(|(_, it)| !it.foreign_keys.is_empty()) {
-            if name == table {
-                doubted.push(new_name.clone());
-            } else if structure.foreign_keys.iter().any(|key| spelling.of_table(&key.parent(name)) == *table) {
-                doubted.push(name.clone());
-            }
-        }
-        self.structures.doubts.extend(doubted.into_iter().map(|name| (name, Doubt::Result)));
     }
 
     /// The names of foreign keys change with those of their tables. MySQL and MariaDB see to that, unless a name is routed.
@@ -274,7 +262,7 @@ impl Reader {
         Ok(())
     }
 
-    fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<SourceStructure>, Blocked> {
+    pub(super) fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<SourceStructure>, Blocked> {
         if let Some(answer) = self.structures.answer_of(table) {
             return Ok(Arc::clone(answer));
         }
@@ -286,7 +274,7 @@ impl Reader {
     }
 
     /// By position, because the rows of a CREATE TABLE … SELECT follow under the same GTID.
-    fn after_event(&self) -> Location {
+    pub(super) fn after_event(&self) -> Location {
         Location::new(self.stream.span().end.position, None)
     }
 

@@ -55,6 +55,10 @@ impl ForeignKeys {
         Self { children: children.into_iter().collect(), ..Self::default() }
     }
 
+    pub(super) fn children(&self) -> impl Iterator<Item = &TableName> {
+        self.children.iter()
+    }
+
     /// The table may have foreign keys, and its structure may be unknown.
     pub(super) fn look_up_again(&mut self, table: TableName) {
         self.dropped.insert(table);
