@@ -54,7 +54,7 @@ impl Table {
         let mut next = self.clone();
         let conversion = next.apply_charsets(changes, setting)?;
         let columns = columns::altered(self, &next, changes, conversion.as_ref(), setting.flavor)?;
-        next.indexes = keys::kept_indexes(self, &columns, changes)?;
+        next.indexes = keys::kept_indexes(self, &columns, changes, setting.flavor)?;
         next.foreign_keys = keys::kept_foreign_keys(self, &columns, changes)?;
         next.columns = columns.into_iter().map(|slot| slot.column).collect();
         let key_changes = keys::add(&mut next, self, setting.name, changes)?;

@@ -118,6 +118,24 @@ fn a_column_that_replaces_another_one_inherits_the_length_of_its_keys() {
 }
 
 #[test]
+fn a_set_that_becomes_a_text_keeps_its_bytes_as_a_prefix_in_mysql() {
+    check(
+        "CREATE TABLE t (c set('x','y'), unique (c)) charset latin1",
+        &["alter table t modify c char(9)"],
+        "CREATE TABLE t (c char(9), unique (c(1))) charset latin1",
+    );
+}
+
+#[test]
+fn the_same_charset_again_ends_the_tables_collation() {
+    check(
+        "CREATE TABLE t (a int) collate latin1_bin",
+        &["alter table t charset latin1"],
+        "CREATE TABLE t (a int) charset latin1",
+    );
+}
+
+#[test]
 fn foreign_keys_are_added_and_dropped() {
     check(
         "CREATE TABLE t (a int)",

@@ -19,14 +19,23 @@ impl Table {
         if setting.flavor == Flavor::MariaDb {
             changes.sort_by_key(|change| !matches!(change, Change::ConvertCharset { .. }));
         }
-        let mut last = None;
+        let (mut last, mut has_collation) = (None, false);
         for change in changes {
             match change {
-                Change::Options(options) => options.iter().try_for_each(|option| self.change_option(option))?,
+                Change::Options(options) => {
+                    for option in options {
+                        self.change_option(option)?;
+                        has_collation |= matches!(option, TableOption::Collation(_));
+                        // Only a collation of the same statement outlasts the option, not the table's old one.
+                        if matches!(option, TableOption::Charset(_)) && !has_collation {
+                            self.collation = None;
+                        }
+                    }
+                }
                 Change::ConvertCharset { charset, collation } => {
                     let conversion = conversion(charset.as_deref(), collation.as_deref(), setting)?;
                     self.convert(&conversion, setting.flavor)?;
-                    last = Some(conversion);
+                    (last, has_collation) = (Some(conversion), true);
                 }
                 _ => {}
             }

@@ -1,7 +1,7 @@
 //! Indexes and foreign keys of an altered table: the old ones first, under the new names of their columns, then the new ones in
 //! the order of the text.
 
-use dm_model::TableName;
+use dm_model::{Flavor, TableName};
 
 use super::columns::Slot;
 use crate::alter::Change;
@@ -9,14 +9,21 @@ use crate::column::ColumnDef;
 use crate::create_table::Element;
 use crate::index::{Constraint, IndexDef};
 use crate::table::new_keys::NewKeys;
-use crate::table::{DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown};
+use crate::table::{
+    DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown, max_bytes_per_char,
+};
 
 /// The column that an old key refers to by a name. Servers use the first one that had the name before or has it now.
 fn slot_of<'a>(columns: &'a [Slot], name: &str) -> Option<&'a Slot> {
     columns.iter().find(|slot| slot.was.as_deref().unwrap_or(&slot.column.name).eq_ignore_ascii_case(name))
 }
 
-pub(super) fn kept_indexes(before: &Table, columns: &[Slot], changes: &[&Change]) -> Result<Vec<Index>, Unknown> {
+pub(super) fn kept_indexes(
+    before: &Table,
+    columns: &[Slot],
+    changes: &[&Change],
+    flavor: Flavor,
+) -> Result<Vec<Index>, Unknown> {
     let is_there = |name: &str| before.index(name).is_some();
     for change in changes {
         let is_missing = match change {
@@ -29,10 +36,10 @@ pub(super) fn kept_indexes(before: &Table, columns: &[Slot], changes: &[&Change]
             return Err(Unknown);
         }
     }
-    Ok(before.indexes.iter().filter_map(|index| kept_index(before, index, columns, changes)).collect())
+    Ok(before.indexes.iter().filter_map(|index| kept_index(before, index, columns, changes, flavor)).collect())
 }
 
-fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Change]) -> Option<Index> {
+fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Change], flavor: Flavor) -> Option<Index> {
     let is_own = |name: &str| name.eq_ignore_ascii_case(&index.name);
     let mut kept = index.clone();
     for change in changes {
@@ -47,24 +54,39 @@ fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Chang
             _ => {}
         }
     }
-    kept.parts = index.parts.iter().filter_map(|part| kept_part(before, part, columns)).collect();
+    kept.parts = index.parts.iter().filter_map(|part| kept_part(before, part, columns, flavor)).collect();
     (!kept.parts.is_empty()).then_some(kept)
 }
 
 /// `None` for a part whose column is dropped.
-fn kept_part(before: &Table, part: &IndexPart, columns: &[Slot]) -> Option<IndexPart> {
+fn kept_part(before: &Table, part: &IndexPart, columns: &[Slot], flavor: Flavor) -> Option<IndexPart> {
     let IndexOn::Column(name) = &part.on else { return Some(part.clone()) };
     let slot = slot_of(columns, name)?;
-    let (_, old) = before.column(name)?;
+    let (idx, old) = before.column(name)?;
     let new = &slot.column.data_type;
     // A new column under the name of a dropped one inherits its keys, with the length that they had.
     let prefix = match slot.was {
         None => part.prefix.or(length_in_keys(&old.data_type)),
+        Some(_) if flavor == Flavor::MySql && matches!(old.data_type, DataType::Enum { .. } | DataType::Set { .. }) => {
+            prefix_after_members(before, idx)
+        }
         Some(_) => part.prefix.filter(|_| old.data_type.takes_prefix()),
     };
     // A prefix that is not shorter than the new column is dropped, and so is one for a type without prefixes.
     let prefix = prefix.filter(|n| new.takes_prefix() && new.declared_length().is_none_or(|max| *n < max));
     Some(IndexPart { on: IndexOn::Column(slot.column.name.clone()), prefix, descending: part.descending })
+}
+
+/// When an ENUM or SET becomes a text, MySQL takes the bytes of its number for a prefix, unless its texts are as long.
+fn prefix_after_members(before: &Table, idx: usize) -> Option<u32> {
+    let data_type = &before.columns[idx].data_type;
+    let n_chars = match data_type {
+        DataType::Enum { members } => members.iter().map(|it| it.chars().count()).max()?,
+        DataType::Set { members } => members.join(",").chars().count(),
+        _ => return None,
+    };
+    let (n_bytes, width) = (length_in_keys(data_type)?, u32::from(max_bytes_per_char(before.column_charset(idx)?)?));
+    Some(n_bytes / width).filter(|n| *n > 0 && n_bytes as usize != n_chars * width as usize)
 }
 
 /// In characters or bytes.
