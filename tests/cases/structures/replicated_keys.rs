@@ -11,6 +11,7 @@ use dm_ddl::{
     table::{Table, parse_create, print},
 };
 use dm_tests::{Pair, Server, ServerKind, Version, require_tidb};
+use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
@@ -172,4 +173,44 @@ async fn from_mysql_to_tidb() -> Result<()> {
 async fn from_mariadb_to_tidb() -> Result<()> {
     require_tidb!();
     play(ServerKind::MariaDb, Version::TIDB).await
+}
+
+/// Both tables are gone from the source when the task comes to their new keys.
+async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
+    let mut pair = Pair::start(ServerKind::MariaDb, target, true).await?;
+    let create = |name, key| format!("CREATE TABLE {name} (p INT, {key} FOREIGN KEY (p) REFERENCES parent (id))");
+    let (implicit, explicit) = (create("a", ""), create("b", "KEY (p),"));
+    pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_bin; USE app", PARENT, &implicit, &explicit]).await?;
+    pair.mode = "all";
+    let run = pair.begin().await?;
+    pair.settle(&run).await?;
+    run.drain().await?;
+    let in_three = ["RENAME INDEX p TO old", "ADD UNIQUE p (p)", "DROP KEY old"];
+    for (name, clauses) in [("a", &in_three[..]), ("b", &["ADD UNIQUE (p)"])] {
+        let alter = |clause: &&str| format!("ALTER TABLE app.{name} {clause}");
+        let copy = format!("USE app; CREATE TABLE {name}_copy LIKE {name}");
+        let gone = format!("RENAME TABLE {name} TO gone; DROP TABLE gone");
+        pair.on_source(&[&alter(&"ADD UNIQUE (p)"), &copy, &gone]).await?;
+        let failure = pair.spawn().await?.failure().await?;
+        ensure!(failure.report.code == 60640, "{failure:#?}");
+        let position = failure.ddl_at.context("the position of the DDL")?;
+        let kind = OperatorKind::Replace(clauses.iter().map(alter).collect());
+        let run = pair.begin_with(vec![Operator { id: clauses.len() as u64, position, kind }]).await?;
+        pair.settle(&run).await?;
+        run.drain().await?;
+        let copy = format!("{name}_copy");
+        assert_eq!(keys(&pair.target, "app", &copy).await?, keys(&pair.source, "app", &copy).await?);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_names_the_key_in_mariadb() -> Result<()> {
+    take_the_ways_out(ServerKind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_names_the_key_in_tidb() -> Result<()> {
+    require_tidb!();
+    take_the_ways_out(Version::TIDB).await
 }

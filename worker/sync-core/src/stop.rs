@@ -242,8 +242,9 @@ impl Coded for Error {
                 Upstream,
                 Level::High,
                 "for a CREATE TABLE, `binlog replace` it with one that names the charset; for an ALTER, give the source's structure \
-                 before it with `binlog-schema update` and resume. If the name of a key is in doubt, `binlog replace` the ALTER with one \
-                 that has the source's name, and drops the key that the source has dropped. Use `binlog skip` if the target has the change already",
+                 before it with `binlog-schema update` and resume. If the source's new key has replaced an old one, `binlog replace` the \
+                 ALTER with three: RENAME INDEX of the old key, the new key with the source's name, and DROP KEY of the old key. If it \
+                 has not, `binlog replace` the ALTER with itself. Use `binlog skip` if the target has the change already",
             ),
             Self::CascadeReplay { .. } => Code::new(
                 60641,
