@@ -115,7 +115,8 @@ pub(super) fn history(dice: &mut Dice, may_merge: bool) -> Source {
             (Some(old), 3) if old != table => author.rename(old, table),
             (Some(_), 4) => author.renew_schema(&name(table).schema),
             (Some(old), 5) if author.others(old).is_empty() => {
-                author.statement(format!("ALTER TABLE {} ADD INDEX (v)", name(old)));
+                // A second ascending key could replace an implicit one, and the task would ask the source.
+                author.statement(format!("ALTER TABLE {} ADD INDEX (v DESC)", name(old)));
             }
             (Some(old), kind) if old == table || !may_merge || kind < 7 => author.rows(old),
             (_, _) => {
