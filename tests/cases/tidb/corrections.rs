@@ -135,3 +135,21 @@ async fn a_later_statement_does_not_take_the_rename_out_of_the_alter() -> Result
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tables_without_a_key_take_rows_after_a_ring_over_schemas() -> Result<()> {
+    require_tidb!();
+    let pair = Pair::start(ServerKind::MariaDb, Version::TIDB, true).await?;
+    let run = pair.begin().await?;
+    pair.on_source(&["CREATE DATABASE a; CREATE DATABASE b; CREATE DATABASE c"]).await?;
+    for table in ["a.x", "c.y"] {
+        pair.on_source(&[&format!("CREATE TABLE {table} (v INT); INSERT INTO {table} VALUES (1), (2)")]).await?;
+    }
+    pair.on_source(&[
+        "RENAME TABLE a.x TO b.t, c.y TO a.x, b.t TO a.z",
+        "INSERT INTO a.x VALUES (3); INSERT INTO a.z VALUES (4)",
+    ])
+    .await?;
+    pair.settle_same(&run, &["a", "b", "c"]).await?;
+    run.drain().await
+}

@@ -5,11 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
+use dm_ddl::{
+    ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table, translate::Product,
+};
 use dm_fence::DdlEffect;
 use dm_model::{KnownFault, TableName};
 
-use super::{DdlEvent, Part, existing::Existing, renames::together};
+use super::{
+    DdlEvent, Part,
+    existing::Existing,
+    renames::{confuses_tidb, together},
+};
 use crate::{
     catalog::Catalog,
     changed_tables::changed_tables,
@@ -159,12 +165,13 @@ impl Judge<'_> {
         }
         let parts = decision.parts.split_off(n_before);
         decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);
-        decision.parts.extend(together(parts));
-        decision.parts.extend(self.after_renames(&renames)?);
-        if decision.parts.iter().skip(n_before).any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat()
-        {
+        let joined = together(parts.clone());
+        if joined.iter().any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat() {
             return Err(Error::SwapReplay);
         }
+        let is_to_tidb = self.config.translator.servers.target.product == Product::TiDb;
+        decision.parts.extend(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined });
+        decision.parts.extend(self.after_renames(&renames)?);
         Ok(())
     }
 

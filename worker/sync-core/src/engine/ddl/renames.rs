@@ -48,3 +48,13 @@ pub(super) fn together(mut parts: Vec<Part>) -> Vec<Part> {
     }
     vec![whole]
 }
+
+/// TiDB may give out a table's hidden row ids again if one statement renames a table twice and names several schemas. So it
+/// gets such pairs one by one.
+pub(super) fn confuses_tidb(parts: &[Part]) -> bool {
+    let renames_again =
+        |(at, part): (usize, &Part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first());
+    let mut schemas = parts.iter().flat_map(|part| &part.targets).map(|table| &table.schema);
+    let first = schemas.next();
+    parts.iter().enumerate().any(renames_again) && schemas.any(|schema| Some(schema) != first)
+}
