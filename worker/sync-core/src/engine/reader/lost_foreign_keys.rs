@@ -8,21 +8,27 @@ use std::collections::BTreeMap;
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
 
-use super::{Blocked, Reader, Spelling};
+use super::{Blocked, Need, Reader, Spelling};
 use crate::{as_of::foreign_keys::KeysThen, structures::Doubt};
 
 impl Reader {
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };
         let at_risk = self.tables_at_risk(table, &new_name);
-        let has_unknown =
-            self.config.cascades && self.foreign_keys.children().any(|it| self.structures.table(it).is_none());
-        if at_risk.is_empty() && !has_unknown {
+        let is_unknown =
+            |child: &&TableName| self.config.cascades && *child != table && self.structures.table(child).is_none();
+        let unknown: Vec<TableName> = self.foreign_keys.children().filter(is_unknown).cloned().collect();
+        if at_risk.is_empty() && unknown.is_empty() {
             return Ok(());
         }
         // Then the keys of its children have the old name today in both cases.
         let is_renamed_back = self.answer_from(&new_name, self.after_event())?.lineage.gets_name(table);
-        let (mut found, mut is_open) = (BTreeMap::new(), is_renamed_back && has_unknown);
+        let (mut found, mut is_open) = (BTreeMap::new(), false);
+        // Otherwise the source tells about them when their cascades are needed.
+        let unknown = if is_renamed_back { unknown } else { Vec::new() };
+        for child in &unknown {
+            is_open |= self.may_have_cascade(child, [table, &new_name])?;
+        }
         for (name, has_cascades) in &at_risk {
             match &self.answer_from(name, self.after_event())?.foreign_keys {
                 KeysThen::Known(keys) if *name == new_name || !is_renamed_back => {
@@ -39,8 +45,22 @@ impl Reader {
             self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
         self.structures.foreign_keys_after = found;
-        at_risk.keys().chain([&new_name]).for_each(|asked| self.structures.forget_answer(asked));
+        at_risk.keys().chain(&unknown).chain([&new_name]).for_each(|asked| self.structures.forget_answer(asked));
         Ok(())
+    }
+
+    /// For a table whose structure is not known. `parent`: the names before and after the ALTER.
+    fn may_have_cascade(&mut self, child: &TableName, parent: [&TableName; 2]) -> Result<bool, Blocked> {
+        let target_of = |table| self.catalog.target_of(&self.config, table).ok().flatten();
+        let (Some(target), in_target) = (target_of(child), target_of(parent[0])) else { return Ok(false) };
+        if let KeysThen::Known(keys) = &self.answer_from(child, self.after_event())?.foreign_keys {
+            return Ok(keys.iter().any(|key| key.changes_rows() && parent.contains(&&key.parent(child))));
+        }
+        let refers = |key: &ForeignKey| key.changes_rows() && Some(key.parent(&target)) == in_target;
+        match self.target_structure(&target) {
+            Need::Here(structure) => Ok(structure.is_some_and(|it| it.foreign_keys.iter().any(refers))),
+            Need::Wait(blocked) => Err(blocked),
+        }
     }
 
     /// The names after the ALTER of the tables that may lose keys, each with whether one of these changes rows.
