@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::Range};
 use dm_model::{Flavor, name::quote_identifier};
 
 use crate::{
-    alter::Change,
+    alter::{AlterClause, Change},
     create_table::{Element, TableOption},
     error::Error,
     index::Constraint,
@@ -53,6 +53,27 @@ impl Piece {
         has_fault
             && self.renamed_to().is_some()
             && self.alter_changes().any(|it| !matches!(it, Change::RenameTable { .. }))
+    }
+
+    /// The text of an ALTER of `own` for a table that has the same foreign keys under other names. `None` if it drops none
+    /// of these.
+    pub fn with_foreign_keys_of(&self, own: &Table, other: &Table) -> Option<String> {
+        let edit = |clause: &AlterClause| {
+            let (Change::DropForeignKey { name } | Change::DropConstraint { name }) = &clause.change else {
+                return None;
+            };
+            let dropped = own.foreign_key(name)?;
+            let columns = dropped.columns.join(",");
+            let is_alike = |key: &&ForeignKey| key.columns.join(",").eq_ignore_ascii_case(&columns);
+            // Of several keys on the same columns, the first stands for the first.
+            let number = own.foreign_keys.iter().filter(is_alike).position(|key| key == dropped)?;
+            let namesake = other.foreign_key(name).filter(is_alike);
+            let there = other.foreign_keys.iter().filter(is_alike).nth(number).filter(|_| namesake.is_none())?;
+            let span = self.statement.source.lexed.tokens.get(clause.run.end - 1)?.span;
+            Some((span, quote_identifier(there.name.as_deref()?)))
+        };
+        let edits: Vec<_> = self.clauses().iter().filter_map(edit).collect();
+        (!edits.is_empty()).then(|| self.edited(&edits))
     }
 
     /// How many foreign keys it defines for a table whose engine neither it nor `before` shows.

@@ -51,6 +51,36 @@ async fn all_kinds_of_ddl_are_rolled_out_optimistically() -> Result<()> {
     roll_out(ServerKind::MySql, "optimistic").await
 }
 
+/// Each shard's server names the foreign key after that shard, and replaces its implicit key by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_key_and_the_successor_of_its_key_are_rolled_out() -> Result<()> {
+    const KEYS: &str = "SELECT COUNT(*) FROM information_schema.statistics \
+        WHERE table_schema = 'app' AND table_name = 'orders' AND column_name = 'p'";
+    for mode in ["pessimistic", "optimistic"] {
+        let group = Group::start(ServerKind::MariaDb, mode, 2).await?;
+        for (alter, condition) in [
+            ("ALTER TABLE orders_# ADD p INT, ADD FOREIGN KEY (p) REFERENCES orders_# (id)", "index_name = 'p'"),
+            ("ALTER TABLE orders_# ADD KEY k (p, v)", "index_name = 'k'"),
+        ] {
+            for shard in group.shards() {
+                group.on(shard, alter).await?;
+                group.write().await?;
+            }
+            group.same().await?;
+            until_number(&group, &format!("{KEYS} AND {condition}"), 1).await?;
+            until_number(&group, KEYS, 1).await?;
+        }
+        for shard in group.shards() {
+            group.on(shard, "ALTER TABLE orders_# DROP FOREIGN KEY orders_#_ibfk_1").await?;
+            group.write().await?;
+        }
+        group.same().await?;
+        until_number(&group, "SELECT COUNT(*) FROM information_schema.referential_constraints", 0).await?;
+        group.finish().await?;
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_only_the_altered_shard_waits() -> Result<()> {
     let group = Group::start(ServerKind::MariaDb, "optimistic", 2).await?;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use dm_ddl::table::Table;
 
 use super::{CohortObstacle, DdlAuthority, Draft, TargetStatements};
-use crate::alter::{Alter, follow};
+use crate::alter::{Alter, follow, parse};
 use crate::cohort::{Cohort, Waiter};
 use crate::element::{Definition, ElementKey};
 use crate::operator::DdlKind;
@@ -32,10 +32,10 @@ impl<'a> Draft<'a> {
         let is_right = |reached: &Table| {
             if ddl.is_switch() { takes_rows(reached, to, changed) } else { alter.ends_at(reached) }
         };
-        let own = |waiter: &Waiter<'_>| (waiter.statements.to_vec(), waiter.sql_mode);
+        let own = |waiter: &Waiter<'_>| (self.in_merged_names(waiter, &from), waiter.sql_mode);
         let mut tried = BTreeSet::new();
         let mut waiters = cohort.classes.iter().map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
-        let original = waiters.find_map(|it| Some((it, follow(it.statements, it.sql_mode).filter(is_right)?)));
+        let original = waiters.find_map(|it| Some((it, follow(&own(it).0, it.sql_mode).filter(is_right)?)));
         let (owner, (statements, sql_mode), reached) = if let Some((waiter, reached)) = original {
             (waiter, own(waiter), Some(reached))
         } else if !ddl.is_switch() {
@@ -61,6 +61,15 @@ impl<'a> Draft<'a> {
         }
         self.run = Some(TargetStatements { kind, owner: Some(&owner.ticket.shard), from, statements, sql_mode });
         Ok(())
+    }
+
+    /// The shard's statements. Each shard has its own names for its foreign keys.
+    fn in_merged_names(&self, waiter: &Waiter<'_>, merged: &Table) -> Vec<String> {
+        let renamed = |sql: &String| {
+            let [piece] = &parse(self.target, sql, waiter.sql_mode)?[..] else { return None };
+            piece.with_foreign_keys_of(waiter.before?.1, merged)
+        };
+        waiter.statements.iter().map(|sql| renamed(sql).unwrap_or_else(|| sql.clone())).collect()
     }
 }
 

@@ -40,7 +40,7 @@ impl Lineage {
     }
 
     /// How many keys differ from today's after the later statements, at best. `None` if these fit none of the tables.
-    /// `tables`: variants for the first statement.
+    /// `variants`: those for the first statement.
     fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
         let mut tables: Vec<(usize, Table)> = variants.into_iter().map(|table| (0, table)).collect();
         for (at, piece) in self.pieces.iter().enumerate() {
