@@ -10,7 +10,7 @@ mod charset;
 mod checks;
 mod difference;
 mod identity;
-mod implicit_keys;
+mod key_parts;
 mod new_keys;
 mod normalize;
 mod parse;
@@ -21,7 +21,6 @@ mod schema_defaults;
 mod tests;
 
 pub(crate) use altered::Setting;
-pub use build::Unknown;
 pub use charset::{is_no_pad, max_bytes_per_char, of_collation};
 pub use checks::Checks;
 pub use difference::AmbiguousColumns;
@@ -29,6 +28,10 @@ pub(crate) use new_keys::{AddedForeignKey, KeyChanges};
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
 pub use schema_defaults::SchemaDefaults;
+
+/// A clause whose effect on the structure is not known: the structure must be read from the server again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unknown;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Table {
@@ -285,6 +288,11 @@ impl Table {
     /// The primary key first, then unique keys in order of definition.
     pub fn unique_keys(&self) -> impl Iterator<Item = &Index> {
         self.primary_key().into_iter().chain(self.indexes.iter().filter(|i| i.kind == IndexKind::Unique))
+    }
+
+    /// Leaves what SHOW CREATE TABLE tells of its keys.
+    pub fn forget_implicit_keys(&mut self) {
+        self.indexes.iter_mut().for_each(|key| key.implicit = false);
     }
 
     /// The index of that name, in any case.

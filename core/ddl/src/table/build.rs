@@ -7,11 +7,7 @@ use crate::table::charset::{max_bytes_per_char, of_collation};
 use dm_model::TableName;
 
 use crate::table::new_keys::NewKeys;
-use crate::table::{Checks, Column, DataType, IndexOn, IndexPart, KeyChanges, Table};
-
-/// A clause whose effect on the structure is not known: the structure must be read from the server again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unknown;
+use crate::table::{Checks, Column, DataType, IndexOn, IndexPart, KeyChanges, Table, Unknown};
 
 impl Table {
     /// The table that a CREATE TABLE without LIKE or query describes. [`Unknown`] where a type depends on a charset that the text

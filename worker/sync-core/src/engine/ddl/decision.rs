@@ -5,17 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{
-    ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table, translate::Product,
-};
-use dm_fence::DdlEffect;
+use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
 use dm_model::{KnownFault, TableName};
 
-use super::{
-    DdlEvent, Part,
-    existing::Existing,
-    renames::{confuses_tidb, together},
-};
+use super::{DdlEvent, Part, existing::Existing};
 use crate::{
     catalog::Catalog,
     changed_tables::changed_tables,
@@ -165,12 +158,7 @@ impl Judge<'_> {
         }
         let parts = decision.parts.split_off(n_before);
         decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);
-        let joined = together(parts.clone());
-        if joined.iter().any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat() {
-            return Err(Error::SwapReplay);
-        }
-        let is_to_tidb = self.config.translator.servers.target.product == Product::TiDb;
-        decision.parts.extend(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined });
+        decision.parts.extend(self.with_renames_joined(parts)?);
         decision.parts.extend(self.after_renames(&renames)?);
         Ok(())
     }
@@ -189,7 +177,7 @@ impl Judge<'_> {
     }
 
     /// DM may have executed the statement, and the user has not accepted that it runs twice.
-    fn must_not_repeat(&self) -> bool {
+    pub(super) fn must_not_repeat(&self) -> bool {
         self.config
             .replay
             .as_ref()

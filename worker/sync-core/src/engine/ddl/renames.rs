@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dm_ddl::{
     Piece, renames_together,
-    translate::{RenamedTable, Step},
+    translate::{Product, RenamedTable, Step},
 };
 use dm_fence::DdlEffect;
 use dm_model::TableName;
@@ -13,6 +13,16 @@ use super::{Part, decision::Judge};
 use crate::engine::Error;
 
 impl Judge<'_> {
+    /// The parts of one statement, as the target gets them.
+    pub(super) fn with_renames_joined(&self, parts: Vec<Part>) -> Result<Vec<Part>, Error> {
+        let joined = together(parts.clone());
+        if joined.iter().any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat() {
+            return Err(Error::SwapReplay);
+        }
+        let is_to_tidb = self.config.translator.servers.target.product == Product::TiDb;
+        Ok(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined })
+    }
+
     /// What runs after the pieces of one statement that rename tables. The structures have followed them.
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
@@ -34,7 +44,7 @@ impl Judge<'_> {
 }
 
 /// What the source renamed in one statement is renamed in one: readers of the target see no table missing in between.
-pub(super) fn together(mut parts: Vec<Part>) -> Vec<Part> {
+fn together(mut parts: Vec<Part>) -> Vec<Part> {
     let texts: Vec<&str> = parts.iter().map(|part| part.sql.as_str()).collect();
     let (Some(sql), false) = (renames_together(&texts), parts.len() < 2) else { return parts };
     let mut whole = parts.remove(0);
@@ -51,7 +61,7 @@ pub(super) fn together(mut parts: Vec<Part>) -> Vec<Part> {
 
 /// TiDB may give out a table's hidden row ids again if one statement renames a table twice and names several schemas. So it
 /// gets such pairs one by one.
-pub(super) fn confuses_tidb(parts: &[Part]) -> bool {
+fn confuses_tidb(parts: &[Part]) -> bool {
     let renames_again =
         |(at, part): (usize, &Part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first());
     let mut schemas = parts.iter().flat_map(|part| &part.targets).map(|table| &table.schema);

@@ -4,31 +4,10 @@
 //! server has variants, among which the caller has to choose.
 
 use crate::piece::Piece;
-use crate::table::{Index, IndexKind, IndexOn, IndexPart, KeyChanges, Setting, Table};
+use crate::table::{Index, IndexKind, KeyChanges, Setting, Table};
 
 /// Real statements leave one or two keys in doubt. Each one doubles the number of variants.
 const MAX_DOUBTFUL_KEYS: usize = 6;
-
-impl Index {
-    /// A key on whole columns, without a name.
-    pub(crate) fn on_columns(kind: IndexKind, columns: &[String]) -> Self {
-        let part = |name: &String| IndexPart { on: IndexOn::Column(name.clone()), prefix: None, descending: false };
-        Self { name: String::new(), kind, parts: columns.iter().map(part).collect(), invisible: false, implicit: false }
-    }
-
-    /// Whether its first parts are the parts of the other key, in any direction.
-    pub(crate) fn begins_with(&self, other: &Self) -> bool {
-        let is_same = |(own, other): (&IndexPart, &IndexPart)| match (&own.on, &other.on) {
-            (IndexOn::Column(one), IndexOn::Column(two)) => one.eq_ignore_ascii_case(two) && own.prefix == other.prefix,
-            (IndexOn::Expression(_), _) | (_, IndexOn::Expression(_)) => false,
-        };
-        self.parts.len() >= other.parts.len() && self.parts.iter().zip(&other.parts).all(is_same)
-    }
-
-    pub(crate) fn has_parts_of(&self, other: &Self) -> bool {
-        self.begins_with(other) && other.begins_with(self)
-    }
-}
 
 impl Table {
     /// The table once for each choice among the keys that the piece drops if they are implicit. The most likely variant
@@ -54,11 +33,6 @@ impl Table {
     pub fn leaves_key_names_open(&self, piece: &Piece) -> bool {
         let likely = self.variants_before(piece).first().and_then(|table| piece.effect_on(table));
         likely.zip(piece.effect_on(self)).is_some_and(|((likely, _), (known, _))| has_other_names(&likely, &known))
-    }
-
-    /// Leaves what SHOW CREATE TABLE tells of its keys.
-    pub fn forget_implicit_keys(&mut self) {
-        self.indexes.iter_mut().for_each(|key| key.implicit = false);
     }
 
     /// A server would have dropped an implicit key that another one serves.
