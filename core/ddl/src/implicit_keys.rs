@@ -29,10 +29,11 @@ impl Table {
         variants
     }
 
-    /// Whether the piece names a new key in another way if the keys of the table's foreign keys are implicit.
+    /// Whether the piece names a new key in another way if some of the table's keys are implicit.
     pub fn leaves_key_names_open(&self, piece: &Piece) -> bool {
-        let likely = self.variants_before(piece).first().and_then(|table| piece.effect_on(table));
-        likely.zip(piece.effect_on(self)).is_some_and(|((likely, _), (known, _))| has_other_names(&likely, &known))
+        let Some((known, _)) = piece.effect_on(self) else { return false };
+        let variants = self.variants_before(piece);
+        variants.iter().filter_map(|table| piece.effect_on(table)).any(|(other, _)| has_other_names(&other, &known))
     }
 
     /// A server would have dropped an implicit key that another one serves.

@@ -175,18 +175,19 @@ async fn from_mariadb_to_tidb() -> Result<()> {
     play(ServerKind::MariaDb, Version::TIDB).await
 }
 
-/// Both tables are gone from the source when the task comes to their new keys.
+/// The tables are gone from the source when the task comes to their new keys. The key of `c` has outlived its foreign key.
 async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb, target, true).await?;
     let create = |name, key| format!("CREATE TABLE {name} (p INT, {key} FOREIGN KEY (p) REFERENCES parent (id))");
     let (implicit, explicit) = (create("a", ""), create("b", "KEY (p),"));
     pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_bin; USE app", PARENT, &implicit, &explicit]).await?;
+    pair.on_source(&["USE app", &create("c", ""), "ALTER TABLE c DROP FOREIGN KEY c_ibfk_1"]).await?;
     pair.mode = "all";
     let run = pair.begin().await?;
     pair.settle(&run).await?;
     run.drain().await?;
     let in_three = ["RENAME INDEX p TO old", "ADD UNIQUE p (p)", "DROP KEY old"];
-    for (name, clauses) in [("a", &in_three[..]), ("b", &["ADD UNIQUE (p)"])] {
+    for (id, name, clauses) in [(1, "a", &in_three[..]), (2, "b", &["ADD UNIQUE (p)"]), (3, "c", &in_three)] {
         let alter = |clause: &&str| format!("ALTER TABLE app.{name} {clause}");
         let copy = format!("USE app; CREATE TABLE {name}_copy LIKE {name}");
         let gone = format!("RENAME TABLE {name} TO gone; DROP TABLE gone");
@@ -195,7 +196,7 @@ async fn take_the_ways_out(target: impl Into<Version>) -> Result<()> {
         ensure!(failure.report.code == 60640, "{failure:#?}");
         let position = failure.ddl_at.context("the position of the DDL")?;
         let kind = OperatorKind::Replace(clauses.iter().map(alter).collect());
-        let run = pair.begin_with(vec![Operator { id: clauses.len() as u64, position, kind }]).await?;
+        let run = pair.begin_with(vec![Operator { id, position, kind }]).await?;
         pair.settle(&run).await?;
         run.drain().await?;
         let copy = format!("{name}_copy");

@@ -68,29 +68,35 @@ impl KeysThen {
 
     /// For a piece that neither makes nor removes the table.
     fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<&'a str>) -> Self {
-        let mut added = piece.added_foreign_keys();
-        if piece.target().as_ref() == Some(table) {
-            // With IF NOT EXISTS the key may have been there.
-            let is_new = |key: &ForeignKey, name: &str| {
-                key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name)) && !has_word(piece.text(), "EXISTS")
-            };
+        let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
+        // With IF NOT EXISTS the key may have been there.
+        let is_certain = is_own && !has_word(piece.text(), "EXISTS");
+        if is_certain {
+            let is_new =
+                |key: &ForeignKey, name: &str| key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
             let gone;
             (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|name| is_new(key, name)));
             dropped.retain(|name| !gone.iter().any(|key| is_new(key, name)));
-            dropped.extend(dropped_keys(piece));
         }
-        match self {
+        let then = match self {
             Self::Known(mut keys) => {
-                for new in added.iter().filter(|_| piece.target().as_ref() == Some(table)) {
-                    remove(&mut keys, new);
+                for new in added.iter().filter(|_| is_own) {
+                    // A new key that the table does not have any more is one of the dropped ones.
+                    if !remove(&mut keys, new) && new.name.is_none() && is_certain {
+                        let numbers = dropped.iter().enumerate().filter_map(|(at, name)| Some((number(name)?, at)));
+                        if let Some((_, at)) = numbers.max() {
+                            dropped.remove(at);
+                        }
+                    }
                 }
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
-                let may_be_lost =
-                    keys.is_empty() && piece.may_lose_foreign_keys() && piece.target().as_ref() == Some(table);
+                let may_be_lost = keys.is_empty() && piece.may_lose_foreign_keys() && is_own;
                 if may_be_lost { Self::TableGone } else { Self::Known(keys) }
             }
             Self::Dropped | Self::TableGone => self,
-        }
+        };
+        dropped.extend(dropped_keys(piece).filter(|_| is_own));
+        then
     }
 }
 
@@ -109,8 +115,8 @@ pub(super) fn dropped_keys(piece: &Piece) -> impl Iterator<Item = &str> {
         .filter_map(|change| if let Change::DropForeignKey { name } = change { Some(name.as_str()) } else { None })
 }
 
-/// Removes the one key that a statement has added. An older key may have the same columns.
-fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) {
+/// Removes the one key that a statement has added. An older key may have the same columns. False if there is none.
+fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
     let has_name =
         |key: &ForeignKey| key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b));
     let is_alike = |key: &ForeignKey| {
@@ -118,13 +124,17 @@ fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) {
             && added.columns.join(",").eq_ignore_ascii_case(&key.columns.join(","))
     };
     // The server has given it the highest number.
-    let number = |key: &ForeignKey| key.name.as_ref()?.rsplit_once("_ibfk_")?.1.parse::<u32>().ok();
+    let number = |key: &ForeignKey| number(key.name.as_ref()?);
     let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
     let newest = alike
         .max_by_key(|(_, key)| ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key)));
-    if let Some(at) = keys.iter().position(has_name).or(newest.map(|(at, _)| at)) {
-        keys.remove(at);
-    }
+    let at = keys.iter().position(has_name).or(newest.map(|(at, _)| at));
+    at.map(|at| keys.remove(at)).is_some()
+}
+
+/// The number in a name that a server has given to a foreign key.
+fn number(name: &str) -> Option<u32> {
+    name.rsplit_once("_ibfk_")?.1.parse().ok()
 }
 
 /// Gives the columns and the parent of a key the names that they had before the piece.
@@ -197,6 +207,20 @@ mod tests {
                 "ALTER TABLE c ADD CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY G",
                 known("(a) REFERENCES p (id)"),
             ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
+                known("(a) REFERENCES p (id)"),
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); \
+                 ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, DROP FOREIGN KEY c_ibfk_2",
+                KeysThen::Dropped,
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
+                KeysThen::Dropped,
+            ),
+            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, ADD FOREIGN KEY (b) REFERENCES p (id)", KeysThen::Dropped),
             ("ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id)", KeysThen::Dropped),
             (
                 "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY g",
