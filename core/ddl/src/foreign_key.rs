@@ -4,7 +4,10 @@
 //! source's may become InnoDB later: neither may have the key then. And in `CONSTRAINT a FOREIGN KEY b` the name `b`
 //! means nothing, but MariaDB gives it to the key if an ALTER checks no rows, as in the target.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use dm_model::{Flavor, name::quote_identifier};
 
@@ -53,6 +56,39 @@ impl Piece {
         has_fault
             && self.renamed_to().is_some()
             && self.alter_changes().any(|it| !matches!(it, Change::RenameTable { .. }))
+    }
+
+    /// The foreign keys that the piece drops, but the source may have kept. MariaDB ignores their DROP CONSTRAINT if the
+    /// ALTER copies the table, and the binlog does not say whether it has.
+    pub fn foreign_keys_in_doubt<'a>(&self, before: &'a Table) -> Vec<&'a ForeignKey> {
+        let has_fault = self.statement.source.context.flavor == Flavor::MariaDb;
+        let dropped = self.alter_changes().filter_map(|change| match change {
+            Change::DropConstraint { name } if has_fault => before.foreign_key(name),
+            _ => None,
+        });
+        dropped.collect()
+    }
+
+    /// The ALTER without the DROP CONSTRAINT of these names. `None`: nothing is left of it.
+    ///
+    /// # Errors
+    /// As [`pieces`]; it does not fail for a statement that was parsed before.
+    pub fn without_drops_of(self, names: &[String]) -> Result<Option<Self>, Error> {
+        let goes = |clause: &&AlterClause| matches!(&clause.change, Change::DropConstraint { name } if names.iter().any(|it| it.eq_ignore_ascii_case(name)));
+        let (source, mut gone) = (&self.statement.source, BTreeSet::new());
+        let is_comma = |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
+        for clause in self.clauses().iter().filter(goes) {
+            let previous = (0..clause.run.start).rev().find(|at| !gone.contains(at));
+            gone.extend(
+                clause.run.clone().chain([Some(clause.run.end), previous].into_iter().flatten().find(is_comma)),
+            );
+        }
+        if gone.is_empty() {
+            return Ok(Some(self));
+        }
+        let edits: Vec<_> =
+            gone.into_iter().filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new()))).collect();
+        Ok(pieces(&self.edited(&edits), &source.context, "")?.pop())
     }
 
     /// The text of an ALTER of `own` for a table that has the same foreign keys under other names. `None` if it drops none

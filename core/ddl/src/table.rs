@@ -290,6 +290,12 @@ impl Table {
         self.primary_key().into_iter().chain(self.indexes.iter().filter(|i| i.kind == IndexKind::Unique))
     }
 
+    /// The key that DROP CONSTRAINT removes. Only a unique key is a constraint, and a foreign key of that name goes first.
+    pub fn key_of_constraint(&self, name: &str) -> Option<&Index> {
+        let is_named = |key: &&Index| key.name.eq_ignore_ascii_case(name);
+        self.unique_keys().find(is_named).filter(|_| self.foreign_key(name).is_none())
+    }
+
     /// Leaves what SHOW CREATE TABLE tells of its keys.
     pub fn forget_implicit_keys(&mut self) {
         self.indexes.iter_mut().for_each(|key| key.implicit = false);

@@ -91,7 +91,10 @@ impl Family {
             }
             2 => vec![format!("ALTER TABLE {name} ADD {new} INT")],
             _ => vec![
-                format!("ALTER TABLE {name} DROP FOREIGN KEY a{table}"),
+                format!(
+                    "ALTER TABLE {name} DROP {} a{table}",
+                    ["FOREIGN KEY", "CONSTRAINT"][self.n_names as usize % 2]
+                ),
                 "SET foreign_key_checks = 0".to_owned(),
                 format!("ALTER TABLE {name} ADD {}", self.key_a(dice, table, parent)),
                 "SET foreign_key_checks = 1".to_owned(),

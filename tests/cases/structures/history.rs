@@ -110,13 +110,23 @@ impl History {
             source.conn.query_drop(format!("{FORGET_REFUSAL} {}", self.name)).await?;
             return Ok(false);
         }
-        for piece in pieces(&sql, &source.context, &self.name.schema).with_context(|| sql.clone())? {
-            self.tracker.apply(&piece);
+        let pieces = pieces(&sql, &source.context, &self.name.schema).with_context(|| sql.clone())?;
+        for piece in &pieces {
             self.name = piece.renamed_to().or_else(|| piece.target()).context("a table")?;
         }
         let row: Option<(String, String)> = source.conn.query_first(format!("SHOW CREATE TABLE {}", self.name)).await?;
         let (_, shown) = row.context("a table")?;
         let (_, _, there) = parse_create(&shown, SqlMode::default()).with_context(|| shown.clone())?;
+        for piece in pieces {
+            // Only the server knows this, so a task asks it, too.
+            let in_doubt = self.table.iter().flat_map(|before| piece.foreign_keys_in_doubt(before));
+            let is_new = |name: &String| piece.added_foreign_keys().iter().any(|it| it.name.as_ref() == Some(name));
+            let names = in_doubt.filter_map(|key| key.name.clone());
+            let kept: Vec<String> = names.filter(|name| there.foreign_key(name).is_some() && !is_new(name)).collect();
+            if let Some(piece) = piece.without_drops_of(&kept)? {
+                self.tracker.apply(&piece);
+            }
+        }
         let is_damaged = self.table.as_ref().is_some_and(|before| hides_foreign_key(&sql, before, &there));
         let difference = match self.tracker.get(&self.name) {
             _ if is_damaged => None,

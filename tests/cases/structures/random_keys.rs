@@ -10,11 +10,13 @@ pub(crate) const PARENT: &str = "CREATE TABLE parent (id INT PRIMARY KEY, x INT,
 /// After a refused RENAME INDEX, a server's cache has that key as an explicit one. No binlog shows that.
 pub(crate) const FORGET_REFUSAL: &str = "FLUSH LOCAL TABLES";
 
-/// MariaDB and MySQL 5.7 sometimes do not show a foreign key any more after one of several keys for it was dropped.
+/// MariaDB and MySQL 5.7 sometimes do not show a foreign key any more after another key of its table was dropped.
 pub(crate) fn hides_foreign_key(sql: &str, before: &Table, after: &Table) -> bool {
     let n_kept = before.foreign_keys.len() + sql.matches("REFERENCES").count();
-    let n_missing = n_kept.saturating_sub(after.foreign_keys.len() + sql.matches("DROP FOREIGN KEY").count());
-    n_missing > 0 && (sql.contains("DROP KEY") || sql.contains("DROP INDEX")) && !sql.contains("INT REFERENCES")
+    let n_dropped = sql.matches("DROP FOREIGN KEY").count()
+        + sql.split("DROP CONSTRAINT `").skip(1).filter_map(|rest| before.foreign_key(rest.split('`').next()?)).count();
+    let n_missing = n_kept.saturating_sub(after.foreign_keys.len() + n_dropped);
+    n_missing > 0 && sql.contains("DROP ") && !sql.contains("INT REFERENCES")
 }
 
 pub(crate) struct KeyDice(StdRng);
@@ -92,7 +94,9 @@ impl KeyDice {
         match self.0.random_range(0..20) {
             0..=4 => format!("ADD {}", self.key()),
             5..=9 => format!("ADD {}", self.foreign_key(name)),
-            10..=13 if !foreign_keys.is_empty() => format!("DROP FOREIGN KEY `{}`", self.any(&foreign_keys)),
+            10..=12 if !foreign_keys.is_empty() => format!("DROP FOREIGN KEY `{}`", self.any(&foreign_keys)),
+            13 if !foreign_keys.is_empty() => format!("DROP CONSTRAINT `{}`", self.any(&foreign_keys)),
+            16 => format!("DROP CONSTRAINT {}", self.old_key(table)),
             14 => format!("RENAME INDEX {} TO {}", self.old_key(table), self.any(&["p", "q", "k"])),
             15 => format!("ADD s INT{}", self.attributes()),
             _ => format!("DROP KEY {}", self.old_key(table)),

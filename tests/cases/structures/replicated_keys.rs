@@ -59,11 +59,15 @@ impl History {
                 self.name = if sql.ends_with(&format!(" TO {other}")) { other } else { self.name };
                 println!("{}: {sql}", self.schema());
                 let after = shown(source, self.name).await?;
-                self.is_damaged = table.is_some_and(|before| hides_foreign_key(&sql, &before, &after));
+                self.is_damaged |= table.is_some_and(|before| hides_foreign_key(&sql, &before, &after));
                 self.statements.push(sql);
                 break;
             }
             source.query_drop(format!("{FORGET_REFUSAL} {}", self.name)).await?;
+            // MariaDB may lose a foreign key in a statement that it refuses.
+            if let Some(before) = &table {
+                self.is_damaged |= shown(source, self.name).await?.foreign_keys != before.foreign_keys;
+            }
         }
         Ok(())
     }

@@ -228,15 +228,7 @@ async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells(mut ben
     let copies = "ALTER TABLE app.p MODIFY v BIGINT, RENAME TO app.q";
     bench.on_source(&[copies, "DELETE FROM app.q", "RENAME TABLE app.q TO app.p"]).await?;
     ensure!(bench.spawn().await?.failure().await?.report.code == 60640);
-    // As `binlog-schema update` does it.
-    let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);
-    let (connector, cluster) = (Connector::new(&bench.target.config(), Purpose::TargetWrite), "cluster-a".to_owned());
-    let target = FenceTarget::new(&connector, "dm_meta", subtask, ClusterId(cluster), Epoch(0), "", Flavor::MariaDb);
-    let without_key = "CREATE TABLE c (id INT PRIMARY KEY)".to_owned();
-    ensure!(
-        current_structure::replace(&target, &TableName::new("app", "c"), without_key).await?
-            == StructureOutcome::Replaced
-    );
+    give_structure(&bench, "CREATE TABLE c (id INT PRIMARY KEY)").await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.c").await? == 1);
@@ -244,6 +236,79 @@ async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells(mut ben
 }
 
 on_pairs!(a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// As `binlog-schema update` does it, for `app.c`.
+async fn give_structure(bench: &Bench, create: &str) -> Result<()> {
+    let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);
+    let (connector, cluster) = (Connector::new(&bench.target.config(), Purpose::TargetWrite), "cluster-a".to_owned());
+    let target = FenceTarget::new(&connector, "dm_meta", subtask, ClusterId(cluster), Epoch(0), "", Flavor::MariaDb);
+    let outcome = current_structure::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
+    ensure!(outcome == StructureOutcome::Replaced);
+    Ok(())
+}
+
+/// The target has no foreign keys, so only the operator knows that `f` is one.
+async fn a_later_drop_constraint_stops_if_nothing_tells_what_it_removes(bench: Bench) -> Result<()> {
+    let child = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
+    let (parent, rows) = ("CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", "INSERT INTO app.c VALUES (1)");
+    bench.on_source(&[TABLES[0], parent, child, rows]).await?;
+    bench.on_target(&[TABLES[0], parent, "CREATE TABLE app.c (id INT PRIMARY KEY)", rows]).await?;
+    bench.begin().await?.drain().await?;
+    bench.on_source(&["DELETE FROM app.p", "ALTER TABLE app.c DROP CONSTRAINT f"]).await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60036, "{failure:?}");
+    give_structure(&bench, child).await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_later_drop_constraint_stops_if_nothing_tells_what_it_removes:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// The source keeps `f`, because the ALTER copies the table. The later guard hides that.
+async fn a_drop_constraint_that_may_be_ignored_stops_if_nothing_tells(bench: Bench) -> Result<()> {
+    let child =
+        "CREATE TABLE app.c (id INT, v INT, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
+    let run = bench.begin().await?;
+    bench.on_source(&[TABLES[0], "CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", child]).await?;
+    bench.on_source(&["INSERT INTO app.c VALUES (1, 1)"]).await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    bench.on_source(&["ALTER TABLE app.c DROP CONSTRAINT f, MODIFY v BIGINT", "DELETE FROM app.p"]).await?;
+    bench.on_source(&["ALTER TABLE app.c DROP FOREIGN KEY IF EXISTS f"]).await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60640, "{failure:?}");
+    let kind = OperatorKind::Replace(vec!["ALTER TABLE app.c MODIFY v BIGINT".to_owned()]);
+    let run = bench.begin_with(vec![Operator { id: 1, position: failure.ddl_at.context("a position")?, kind }]).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_drop_constraint_that_may_be_ignored_stops_if_nothing_tells:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+);
+
+/// The full copy has stored the structure, so the task has no question about the check.
+async fn a_copied_table_may_lose_a_check_while_the_task_is_behind(mut bench: Bench) -> Result<()> {
+    bench.mode = "all";
+    let table = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f CHECK (id > 0)) SELECT 1 AS id";
+    bench.on_source(&[TABLES[0], table]).await?;
+    let run = bench.begin().await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    bench
+        .on_source(&["UPDATE app.c SET id = 2", "ALTER TABLE app.c DROP CONSTRAINT f", "UPDATE app.c SET id = 0"])
+        .await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_copied_table_may_lose_a_check_while_the_task_is_behind:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 

@@ -347,7 +347,7 @@ fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     tracker.table(name).is_some_and(|after| after.column(MARK).is_some())
 }
 
-fn has_word(sql: &str, name: &str) -> bool {
+pub(crate) fn has_word(sql: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || name.contains(c);
     sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
 }

@@ -61,6 +61,10 @@ pub enum Error {
     #[error("the source changed the foreign keys of {table} later, and nothing shows what they were at this position")]
     ForeignKeysUnknown { table: TableName },
     #[error(
+        "a later DROP CONSTRAINT removes {names} from {table}, and nothing shows whether that is a foreign key at this position"
+    )]
+    ConstraintUnknown { table: TableName, names: String },
+    #[error(
         "only the target shows the foreign keys that {table} had at this position, and nothing tells which source table its parent {parent} stands for"
     )]
     ParentUnknown { table: TableName, parent: TableName },
@@ -207,7 +211,7 @@ impl Coded for Error {
                 Level::High,
                 "give the target table the foreign keys that the source table had at this position, then resume the task",
             ),
-            Self::ParentUnknown { .. } => Code::new(
+            Self::ConstraintUnknown { .. } | Self::ParentUnknown { .. } => Code::new(
                 60036,
                 SyncUnit,
                 Upstream,

@@ -96,10 +96,11 @@ impl SourceStructure {
         config: &Config,
     ) -> Result<Option<Arc<Table>>, String> {
         let Some(mut structure) = self.columns_and_keys(table, target, config)? else { return Ok(None) };
-        match &self.foreign_keys {
-            KeysThen::Known(keys) => structure.foreign_keys.clone_from(keys),
-            KeysThen::TableGone if structure.foreign_keys.is_empty() => {}
-            KeysThen::TableGone | KeysThen::Dropped => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
+        let has_none = structure.foreign_keys.is_empty();
+        match (self.foreign_keys.known(target), &self.foreign_keys) {
+            (Some(keys), _) => structure.foreign_keys = keys.to_vec(),
+            (None, KeysThen::TableGone) if has_none => {}
+            (None, _) => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
         Ok(Some(Arc::new(structure)))
     }
@@ -157,6 +158,8 @@ pub struct Structures {
     pub(crate) unnamed_engine: Option<UnnamedEngine>,
     /// The foreign keys of tables after the DDL that is being read, where the source shows them and the statement does not.
     pub(crate) foreign_keys_after: BTreeMap<TableName, Vec<ForeignKey>>,
+    /// The foreign keys that the source has kept, although the DDL that is being read drops them.
+    pub(crate) ignored_drops: Vec<String>,
     /// The DDL for which nothing has to be looked up any more.
     pub(crate) looked_up_for: Option<SequenceNumber>,
     /// Stored structures that begin at a transaction that is still to be read.
@@ -196,6 +199,10 @@ impl Trial<'_> {
 
     pub(crate) fn doubt(&self, table: &TableName) -> Option<&Doubt> {
         self.structures.doubts.get(table)
+    }
+
+    pub(crate) fn ignored_drops(&self) -> &[String] {
+        &self.structures.ignored_drops
     }
 
     pub(crate) fn unnamed_engine(&self) -> Option<UnnamedEngine> {
@@ -249,6 +256,7 @@ impl Structures {
             doubts: BTreeMap::new(),
             unnamed_engine: None,
             foreign_keys_after: BTreeMap::new(),
+            ignored_drops: Vec::new(),
             looked_up_for: None,
             later: BTreeMap::new(),
             taken_for: None,

@@ -46,13 +46,7 @@ impl<'a> NewKeys<'a> {
 
     /// The keys that stand in a column's definition.
     pub(super) fn add_of_column(&mut self, def: &ColumnDef) {
-        let columns = std::slice::from_ref(&def.column.name);
-        if def.primary {
-            self.add_index(Index { name: "PRIMARY".to_owned(), ..Index::on_columns(IndexKind::Primary, columns) });
-        }
-        if def.unique {
-            self.add_index(Index::on_columns(IndexKind::Unique, columns));
-        }
+        def.keys().for_each(|key| self.add_index(key));
         if let Some(key) = &def.references {
             self.add_foreign_key(key.clone());
         }
@@ -123,6 +117,15 @@ impl<'a> NewKeys<'a> {
             self.table.indexes.push(index);
         }
         Ok(KeyChanges { replaced, added: self.foreign_keys.into_iter().map(|(added, _)| added).collect() })
+    }
+}
+
+impl ColumnDef {
+    /// The primary and the unique key that stand in the definition.
+    pub fn keys(&self) -> impl Iterator<Item = Index> {
+        let key = |kind| Index::on_columns(kind, std::slice::from_ref(&self.column.name));
+        let primary = self.primary.then(|| Index { name: "PRIMARY".to_owned(), ..key(IndexKind::Primary) });
+        primary.into_iter().chain(self.unique.then(|| key(IndexKind::Unique)))
     }
 }
 

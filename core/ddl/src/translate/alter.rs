@@ -184,8 +184,12 @@ impl<'a> Rewrite<'a> {
                 self.warn(format!("the visibility of column `{column}` does not change"));
                 self.editor.remove(run);
             }
+            Change::DropConstraint { name }
+                if self.before.and_then(|table| self.missing_kind(table.key_of_constraint(name)?)).is_some() =>
+            {
+                self.editor.remove(run);
+            }
             Change::DropIndex { name, .. }
-            | Change::DropConstraint { name }
             | Change::RenameIndex { from: name, .. }
             | Change::IndexVisibility { name, .. }
                 if self.before.and_then(|table| self.missing_kind(table.index(name)?)).is_some() =>
@@ -328,14 +332,16 @@ impl<'a> Rewrite<'a> {
 
     /// In TiDB, DROP CONSTRAINT means only checks. MySQL 5.7 does not know it.
     fn drop_constraint(&mut self, name: &str, run: Range<usize>, out: &mut Clauses) {
-        if !self.servers.is_to_tidb() && !self.servers.target_lacks(Feature::Check) {
+        // MariaDB ignores this clause for a foreign key if it copies the table. MySQL refuses a name that a unique key has, too.
+        let is_foreign_key = self.before.is_some_and(|table| table.foreign_key(name).is_some());
+        if !is_foreign_key && !self.servers.is_to_tidb() && !self.servers.target_lacks(Feature::Check) {
             return;
         }
         let [foreign_key, index] =
             ["FOREIGN KEY", "INDEX"].map(|kind| format!("DROP {kind} {}", quote_identifier(name)));
         match self.before {
-            Some(table) if table.foreign_key(name).is_some() => self.editor.replace(run, foreign_key),
-            Some(table) if table.index(name).is_some() => self.editor.replace(run, index),
+            _ if is_foreign_key => self.editor.replace(run, foreign_key),
+            Some(table) if table.key_of_constraint(name).is_some() => self.editor.replace(run, index),
             Some(_) => self.change_check(run),
             // It may be any of them. A statement that finds nothing to drop is no error.
             None if self.piece.clauses().len() == 1 => {

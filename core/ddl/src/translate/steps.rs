@@ -234,7 +234,11 @@ impl Rewrite<'_> {
 
     pub(super) fn is_dropped(&self, key: &Index) -> bool {
         self.changes().any(|change| match change {
-            Change::DropIndex { name, .. } | Change::DropConstraint { name } => name.eq_ignore_ascii_case(&key.name),
+            Change::DropIndex { name, .. } => name.eq_ignore_ascii_case(&key.name),
+            Change::DropConstraint { name } => {
+                name.eq_ignore_ascii_case(&key.name)
+                    && self.before.is_none_or(|it| it.key_of_constraint(name).is_some())
+            }
             other => *other == Change::DropPrimaryKey && key.kind == IndexKind::Primary,
         })
     }

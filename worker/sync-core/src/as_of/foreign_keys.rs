@@ -6,6 +6,7 @@
 use dm_ddl::{
     Piece, StatementKind,
     alter::Change,
+    index::Constraint,
     table::{ForeignKey, Table},
 };
 use dm_model::TableName;
@@ -17,10 +18,25 @@ use crate::changed_tables::changed_tables;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeysThen {
     Known(Vec<ForeignKey>),
-    /// The table had a key that is gone now.
-    Dropped,
+    /// The table had a key that is gone now, and `n_kept` that are not.
+    Dropped {
+        n_kept: usize,
+    },
+    /// The table had these keys. Each of the `constraints` may have been another one: DROP CONSTRAINT does not say what it
+    /// removes.
+    MayBeDropped {
+        kept: Vec<ForeignKey>,
+        constraints: Vec<String>,
+    },
     /// The table was dropped later, or may have lost its keys. So the source does not show them any more.
     TableGone,
+}
+
+/// A name that a statement drops, if it may be that of a foreign key.
+struct DroppedName<'a> {
+    name: &'a str,
+    /// False if it may also be a check or a unique key.
+    is_foreign_key: bool,
 }
 
 impl KeysThen {
@@ -46,14 +62,45 @@ impl KeysThen {
                 None => then.before(&name, piece, &mut dropped),
             };
         }
-        if dropped.is_empty() { then } else { Self::Dropped }
+        let is_certain = dropped.iter().any(|it| it.is_foreign_key);
+        match then {
+            _ if dropped.is_empty() => then,
+            Self::Known(kept) if is_certain => Self::Dropped { n_kept: kept.len() },
+            Self::Known(kept) => {
+                Self::MayBeDropped { kept, constraints: dropped.iter().map(|it| it.name.to_owned()).collect() }
+            }
+            _ if is_certain => Self::Dropped { n_kept: 0 },
+            _ => then,
+        }
+    }
+
+    /// The keys, unless they have to be those of the target table.
+    pub(crate) fn known(&self, target: Option<&Table>) -> Option<&[ForeignKey]> {
+        match self {
+            Self::Known(keys) => Some(keys),
+            Self::MayBeDropped { kept, constraints } => {
+                let are_unique_keys = |it: &Table| constraints.iter().all(|name| it.key_of_constraint(name).is_some());
+                target.is_none_or(are_unique_keys).then_some(kept)
+            }
+            Self::Dropped { .. } | Self::TableGone => None,
+        }
+    }
+
+    /// Whether the target table was created with its foreign keys, as far as their number shows.
+    pub(crate) fn may_be_those_of(&self, target: &Table) -> bool {
+        let n_kept = match self {
+            Self::Known(kept) | Self::MayBeDropped { kept, .. } => kept.len(),
+            Self::Dropped { n_kept } => *n_kept,
+            Self::TableGone => 0,
+        };
+        target.foreign_keys.len() >= n_kept.max(1)
     }
 
     pub(crate) fn needs_target(&self) -> bool {
         !matches!(self, Self::Known(_))
     }
 
-    fn before<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<&'a str>) -> Self {
+    fn before<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
         let is_own = changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
         let is_created = piece.kind() == StatementKind::CreateTable && (self.needs_target() || !dropped.is_empty());
         if is_own && (is_created || piece.renamed_to().as_ref() == Some(table)) {
@@ -67,36 +114,78 @@ impl KeysThen {
     }
 
     /// For a piece that neither makes nor removes the table.
-    fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<&'a str>) -> Self {
+    fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
         let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
         // With IF NOT EXISTS the key may have been there.
         let is_certain = is_own && !has_word(piece.text(), "EXISTS");
+        let mut gone = Vec::new();
         if is_certain {
-            let is_new =
-                |key: &ForeignKey, name: &str| key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
-            let gone;
-            (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|name| is_new(key, name)));
-            dropped.retain(|name| !gone.iter().any(|key| is_new(key, name)));
+            let is_new = |key: &ForeignKey, gone: &DroppedName<'_>| {
+                key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(gone.name))
+            };
+            (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|it| is_new(key, it)));
+            dropped.retain(|it| !gone.iter().any(|key| is_new(key, it)));
+            dropped.retain(|it| it.is_foreign_key || !adds_check(piece, it.name));
         }
         let then = match self {
             Self::Known(mut keys) => {
+                // The source may have ignored the DROP CONSTRAINT.
+                keys.retain(|key| gone.iter().all(|it| it.name != key.name));
                 for new in added.iter().filter(|_| is_own) {
                     // A new key that the table does not have any more is one of the dropped ones.
                     if !remove(&mut keys, new) && new.name.is_none() && is_certain {
-                        let numbers = dropped.iter().enumerate().filter_map(|(at, name)| Some((number(name)?, at)));
+                        let numbers = dropped.iter().enumerate().filter_map(|(at, it)| Some((number(it.name)?, at)));
                         if let Some((_, at)) = numbers.max() {
                             dropped.remove(at);
                         }
                     }
                 }
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
-                let may_be_lost = keys.is_empty() && piece.may_lose_foreign_keys() && is_own;
+                // A key that is dropped later has not been lost.
+                let may_be_lost = keys.is_empty()
+                    && dropped.iter().all(|it| !it.is_foreign_key)
+                    && piece.may_lose_foreign_keys()
+                    && is_own;
                 if may_be_lost { Self::TableGone } else { Self::Known(keys) }
             }
-            Self::Dropped | Self::TableGone => self,
+            Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::TableGone => self,
         };
-        dropped.extend(dropped_keys(piece).filter(|_| is_own));
+        dropped.extend(dropped_names(piece).filter(|_| is_own));
         then
+    }
+}
+
+impl Lineage {
+    /// Whether the table still has the foreign key after its first statement. `None` if nothing tells.
+    pub(crate) fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
+        let mut key = key.clone();
+        // Later keys without a name, which may have got the free number.
+        let mut rivals: Vec<&ForeignKey> = Vec::new();
+        for (at, piece) in self.pieces.iter().enumerate() {
+            let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
+            let is_it = |other: &str| other.eq_ignore_ascii_case(name);
+            let is_certain = at == 0 || !has_word(piece.text(), "EXISTS");
+            if at > 0 && dropped_names(piece).any(|it| is_it(it.name)) {
+                return (is_certain && rivals.is_empty()).then_some(true);
+            }
+            if added.iter().any(|new| new.name.as_deref().is_some_and(is_it)) {
+                return is_certain.then_some(false);
+            }
+            rivals.extend(added.into_iter().filter(|new| at > 0 && new.name.is_none() && number(name).is_some()));
+            let shows_none = self.last.as_ref().is_none_or(|it| it.foreign_keys.is_empty());
+            if at > 0 && piece.may_lose_foreign_keys() && shows_none {
+                return None;
+            }
+            if let Some((old, new)) = piece.target().zip(piece.renamed_to()) {
+                key.follow_table(&old.table, &new.table);
+            }
+        }
+        let Some(today) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else { return Some(false) };
+        if rivals.is_empty() {
+            return Some(true);
+        }
+        let renames = self.pieces.iter().any(|piece| piece.renamed_columns().next().is_some());
+        (!renames && !rivals.iter().any(|it| has_same_columns(it, &key))).then(|| has_same_columns(today, &key))
     }
 }
 
@@ -105,24 +194,38 @@ pub(crate) fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item 
     later.iter().filter_map(|statement| statement.pieces.as_deref()).flatten()
 }
 
-pub(crate) fn drops_key(piece: &Piece) -> bool {
-    dropped_keys(piece).next().is_some()
+pub(crate) fn may_drop_key(piece: &Piece) -> bool {
+    dropped_names(piece).next().is_some()
 }
 
-pub(super) fn dropped_keys(piece: &Piece) -> impl Iterator<Item = &str> {
-    piece
-        .alter_changes()
-        .filter_map(|change| if let Change::DropForeignKey { name } = change { Some(name.as_str()) } else { None })
+fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
+    // The names that MySQL and MariaDB give to a check.
+    let is_check = |name: &str| {
+        let number = name.rsplit_once("_chk_").map(|it| it.1).or(name.strip_prefix("CONSTRAINT_"));
+        number.is_some_and(|it| it.parse::<u32>().is_ok())
+    };
+    piece.alter_changes().filter_map(move |change| match change {
+        Change::DropForeignKey { name } => Some(DroppedName { name, is_foreign_key: true }),
+        Change::DropConstraint { name } if !is_check(name) && !name.eq_ignore_ascii_case("PRIMARY") => {
+            Some(DroppedName { name, is_foreign_key: number(name).is_some() })
+        }
+        _ => None,
+    })
+}
+
+/// Whether the piece adds a check with this name. A unique key proves nothing: a foreign key may have its name, too.
+fn adds_check(piece: &Piece, name: &str) -> bool {
+    piece.alter_changes().any(
+        |change| matches!(change, Change::AddConstraint(Constraint::Check { name: Some(it) }) if it.eq_ignore_ascii_case(name)),
+    )
 }
 
 /// Removes the one key that a statement has added. An older key may have the same columns. False if there is none.
 fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
     let has_name =
         |key: &ForeignKey| key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b));
-    let is_alike = |key: &ForeignKey| {
-        added.parent_table.eq_ignore_ascii_case(&key.parent_table)
-            && added.columns.join(",").eq_ignore_ascii_case(&key.columns.join(","))
-    };
+    let is_alike =
+        |key: &ForeignKey| added.parent_table.eq_ignore_ascii_case(&key.parent_table) && has_same_columns(added, key);
     // The server has given it the highest number.
     let number = |key: &ForeignKey| number(key.name.as_ref()?);
     let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
@@ -130,6 +233,10 @@ fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
         .max_by_key(|(_, key)| ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key)));
     let at = keys.iter().position(has_name).or(newest.map(|(at, _)| at));
     at.map(|at| keys.remove(at)).is_some()
+}
+
+fn has_same_columns(one: &ForeignKey, other: &ForeignKey) -> bool {
+    one.columns.join(",").eq_ignore_ascii_case(&other.columns.join(","))
 }
 
 /// The number in a name that a server has given to a foreign key.
@@ -196,13 +303,25 @@ mod tests {
 
     #[test]
     fn later_statements_are_undone() {
+        const DROPPED: KeysThen = KeysThen::Dropped { n_kept: 1 };
+        let unclear = KeysThen::MayBeDropped {
+            kept: child("(a) REFERENCES p (id)").foreign_keys,
+            constraints: vec!["g".to_owned()],
+        };
         let known = |key| KeysThen::Known(child(key).foreign_keys);
         for (later, expected) in [
             ("ALTER TABLE c ADD b INT", known("(a) REFERENCES p (id)")),
             ("ALTER TABLE c ADD FOREIGN KEY (A) REFERENCES p (id)", KeysThen::Known(Vec::new())),
             ("ALTER TABLE c CHANGE x a INT", known("(x) REFERENCES p (id)")),
             ("ALTER TABLE o.q RENAME COLUMN n TO id; RENAME TABLE o.q TO p", known("(a) REFERENCES o.q (n)")),
-            ("ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Dropped),
+            ("ALTER TABLE c DROP FOREIGN KEY g", DROPPED),
+            ("ALTER TABLE c DROP CONSTRAINT g", unclear),
+            ("ALTER TABLE c DROP CONSTRAINT c_ibfk_1", DROPPED),
+            ("ALTER TABLE c DROP CONSTRAINT c_chk_1, DROP CONSTRAINT CONSTRAINT_1", known("(a) REFERENCES p (id)")),
+            (
+                "ALTER TABLE c ADD CONSTRAINT g CHECK (a > 0); ALTER TABLE c DROP CONSTRAINT g",
+                known("(a) REFERENCES p (id)"),
+            ),
             (
                 "ALTER TABLE c ADD CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY G",
                 known("(a) REFERENCES p (id)"),
@@ -214,17 +333,20 @@ mod tests {
             (
                 "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); \
                  ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, DROP FOREIGN KEY c_ibfk_2",
-                KeysThen::Dropped,
+                DROPPED,
             ),
             (
                 "ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
-                KeysThen::Dropped,
+                KeysThen::Dropped { n_kept: 0 },
             ),
-            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, ADD FOREIGN KEY (b) REFERENCES p (id)", KeysThen::Dropped),
-            ("ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id)", KeysThen::Dropped),
+            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, ADD FOREIGN KEY (b) REFERENCES p (id)", DROPPED),
+            (
+                "ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id)",
+                KeysThen::Dropped { n_kept: 0 },
+            ),
             (
                 "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY g",
-                KeysThen::Dropped,
+                KeysThen::Dropped { n_kept: 0 },
             ),
             ("RENAME TABLE c TO old, new TO c", KeysThen::TableGone),
             ("CREATE TABLE c (a INT); ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Known(Vec::new())),
@@ -233,6 +355,57 @@ mod tests {
             let now = child("(a) REFERENCES p (id)");
             assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements), expected, "{later}");
         }
+    }
+
+    #[test]
+    fn later_statements_show_whether_the_source_has_ignored_a_drop_constraint() {
+        const KEY: &str = "FOREIGN KEY (a) REFERENCES p (id)";
+        let table = |name: &str| {
+            let key = if name.is_empty() { String::new() } else { format!(", CONSTRAINT {name} {KEY}") };
+            parse_create(&format!("CREATE TABLE c (a INT{key})"), SqlMode::default()).unwrap().2
+        };
+        for (later, today, expected) in [
+            (String::new(), "c_ibfk_1", Some(true)),
+            (String::new(), "", Some(false)),
+            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1".to_owned(), "", Some(true)),
+            ("ALTER TABLE c DROP FOREIGN KEY IF EXISTS c_ibfk_1".to_owned(), "", None),
+            (format!("ALTER TABLE c ADD CONSTRAINT c_ibfk_1 {KEY}"), "c_ibfk_1", Some(false)),
+            (format!("ALTER TABLE c ADD {KEY}"), "c_ibfk_1", None),
+            ("ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id)".to_owned(), "c_ibfk_1", Some(true)),
+            ("RENAME TABLE c TO d; ALTER TABLE d DROP CONSTRAINT d_ibfk_1".to_owned(), "", Some(true)),
+            ("RENAME TABLE c TO d; DROP TABLE d".to_owned(), "", None),
+        ] {
+            let all = ["ALTER TABLE c DROP CONSTRAINT c_ibfk_1, FORCE"].into_iter().chain(later.split_terminator("; "));
+            let statements: Vec<_> = all.map(statement).collect();
+            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&table(today)), &statements);
+            assert_eq!(lineage.outlives_first_piece(&table("c_ibfk_1").foreign_keys[0]), expected, "{later}");
+        }
+    }
+
+    #[test]
+    fn the_target_shows_what_a_drop_constraint_removes() {
+        let table = |keys| parse_create(&format!("CREATE TABLE c (a INT {keys})"), SqlMode::default()).unwrap().2;
+        let later = [statement("ALTER TABLE c DROP CONSTRAINT g")];
+        let then = KeysThen::of(&TableName::new("d", "c"), Some(&table("")), &later);
+        for (keys, is_known, is_shown) in [
+            ("", false, false),
+            (", KEY g (a)", false, false),
+            (", UNIQUE g (a)", true, false),
+            (", UNIQUE g (a), CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id)", false, true),
+        ] {
+            let target = table(keys);
+            assert_eq!(
+                (then.known(Some(&target)).is_some(), then.may_be_those_of(&target)),
+                (is_known, is_shown),
+                "{keys}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_target_with_fewer_keys_than_the_source_has_kept_shows_nothing() {
+        let target = child("(a) REFERENCES p (id)");
+        assert_eq!([1, 2].map(|n_kept| KeysThen::Dropped { n_kept }.may_be_those_of(&target)), [true, false]);
     }
 
     #[test]

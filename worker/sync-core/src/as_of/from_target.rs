@@ -114,7 +114,10 @@ impl Lineage {
             }
             for change in piece.alter_changes() {
                 match change {
-                    Change::DropIndex { name, .. } | Change::DropConstraint { name } => dropped.extend(of_target(name)),
+                    Change::DropIndex { name, .. } => dropped.extend(of_target(name)),
+                    Change::DropConstraint { name } => {
+                        dropped.extend(target.and_then(|it| it.key_of_constraint(name)).cloned())
+                    }
                     Change::DropPrimaryKey => dropped.extend(of_target("PRIMARY")),
                     other => undo_key(&mut keys, other),
                 }
@@ -159,6 +162,9 @@ impl Lineage {
 fn undo_key(keys: &mut Vec<Index>, change: &Change) {
     match change {
         Change::AddConstraint(Constraint::Index(def)) => remove(keys, &def.index),
+        Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+            def.keys().for_each(|key| remove(keys, &key))
+        }
         Change::AddList { elements, .. } => {
             for listed in elements {
                 if let Element::Constraint(Constraint::Index(def)) = &listed.element {

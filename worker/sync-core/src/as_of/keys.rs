@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use dm_ddl::{
     Piece,
+    alter::Change,
     statement::Body,
     table::{ForeignKey, Index, Table},
     tracker::Tracker,
 };
 
-use super::{foreign_keys::dropped_keys, from_target::columns, lineage::Lineage};
+use super::{from_target::columns, lineage::Lineage};
 
 /// Each key in doubt doubles the number of tables that are followed. Real histories have a few.
 const MAX_VARIANTS: usize = 256;
@@ -70,8 +71,11 @@ pub(crate) fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
 
 fn after(mut table: Table, piece: &Piece) -> Option<Table> {
     // The tracker gives up where IF EXISTS finds no foreign key, but the keys do not depend on that.
-    let dropped = |name: &str| ForeignKey { name: Some(name.to_owned()), ..ForeignKey::default() };
-    table.foreign_keys.extend(dropped_keys(piece).map(dropped));
+    for change in piece.alter_changes() {
+        if let Change::DropForeignKey { name } = change {
+            table.foreign_keys.push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });
+        }
+    }
     let (name, mut tracker) = (piece.target()?, Tracker::new(true));
     tracker.put(name.clone(), table);
     tracker.apply(piece);

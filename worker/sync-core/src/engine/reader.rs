@@ -12,6 +12,7 @@ mod children;
 mod dml_target;
 mod events;
 mod foreign_keys;
+mod ignored_drops;
 mod lost_foreign_keys;
 mod numbering;
 mod online_ddl;

@@ -45,7 +45,7 @@ fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Chang
     for change in changes {
         match change {
             Change::DropIndex { name, .. } if is_own(name) => return None,
-            Change::DropConstraint { name } if is_own(name) => return None,
+            Change::DropConstraint { name } if before.key_of_constraint(name) == Some(index) => return None,
             Change::DropPrimaryKey if index.kind == IndexKind::Primary => return None,
             Change::RenameIndex { from, to } if is_own(from) => {
                 (kept.name, kept.implicit) = (to.clone(), false);

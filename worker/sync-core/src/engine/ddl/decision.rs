@@ -116,6 +116,8 @@ impl Judge<'_> {
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
             let unnamed = self.structures.unnamed_engine().map_or(ForeignKeyFate::Kept, |engine| engine.keys);
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
+            let ignored = self.structures.ignored_drops();
+            let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }

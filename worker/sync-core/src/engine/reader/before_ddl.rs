@@ -37,6 +37,7 @@ impl Reader {
         self.structures.doubts.clear();
         self.structures.unnamed_engine = None;
         self.structures.foreign_keys_after.clear();
+        self.structures.ignored_drops.clear();
         if self.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
@@ -63,6 +64,9 @@ impl Reader {
             _ => Ok(()),
         };
         let mut learned = learned.and_then(|()| self.learn_engine(&table, &piece));
+        if !self.numbering.was_committed(transaction) {
+            learned = learned.and_then(|()| self.learn_ignored_drops(&table, &piece, event));
+        }
         // An operator who replaces the statement says that no key is lost.
         if event.instead.is_none() && !self.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));

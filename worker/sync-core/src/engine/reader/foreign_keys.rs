@@ -68,7 +68,7 @@ impl ForeignKeys {
     /// Later statements show tables that have foreign keys here, but not in the source as it is now.
     pub(super) fn look_ahead(&mut self, later: &[LaterStatement]) {
         for piece in foreign_keys::pieces(later).rev() {
-            if foreign_keys::drops_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
+            if foreign_keys::may_drop_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
                 self.children.extend(piece.target());
             } else if piece.kind() == StatementKind::DropTable || piece.may_lose_foreign_keys() {
                 self.dropped.extend(piece.target());
@@ -158,10 +158,16 @@ impl Reader {
         // The keys of a later table with this name say nothing of a dropped one.
         let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::TableGone;
         let had_keys = self.foreign_keys.children.contains(&routed.source) && !is_other_table;
-        let foreign_keys = match (&answer.foreign_keys, target) {
-            (KeysThen::Known(keys), _) => keys.clone(),
-            (_, Some(target)) if target.foreign_keys.is_empty() && had_keys && self.config.cascades => {
-                return Err(self.error(&Error::ForeignKeysUnknown { table: routed.source.clone() }));
+        let foreign_keys = match (answer.foreign_keys.known(target), target) {
+            (Some(keys), _) => keys.to_vec(),
+            (_, Some(target)) if !answer.foreign_keys.may_be_those_of(target) && had_keys && self.config.cascades => {
+                let table = routed.source.clone();
+                return Err(self.error(&match &answer.foreign_keys {
+                    KeysThen::MayBeDropped { constraints, .. } => {
+                        Error::ConstraintUnknown { table, names: constraints.join(", ") }
+                    }
+                    _ => Error::ForeignKeysUnknown { table },
+                }));
             }
             (_, Some(target)) => {
                 let keys = target.foreign_keys.iter().map(|key| self.in_source_names(routed, key, answer));

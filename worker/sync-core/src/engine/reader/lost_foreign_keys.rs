@@ -35,8 +35,10 @@ impl Reader {
                     found.insert(name.clone(), keys.clone());
                 }
                 // A key that is dropped later has not been lost.
-                KeysThen::Dropped if *name == new_name => {}
-                KeysThen::Known(_) | KeysThen::Dropped | KeysThen::TableGone => is_open |= has_cascades,
+                KeysThen::Dropped { .. } if *name == new_name => {}
+                KeysThen::Known(_) | KeysThen::Dropped { .. } | KeysThen::MayBeDropped { .. } | KeysThen::TableGone => {
+                    is_open |= has_cascades
+                }
             }
         }
         if is_open && self.config.cascades {

@@ -1,0 +1,14 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE child (p INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+CREATE TABLE other (a INT, CONSTRAINT u UNIQUE (a))
+INSERT INTO parent VALUES (1), (2)
+INSERT INTO child VALUES (1), (2)
+-- dump
+DELETE FROM parent WHERE id = 1
+ALTER TABLE child DROP CONSTRAINT f
+ALTER TABLE other DROP CONSTRAINT u
+DELETE FROM parent WHERE id = 2
+-- follow from the dump or the beginning

@@ -1,0 +1,15 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE keeps (p INT, v INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+CREATE TABLE loses (p INT, v INT, CONSTRAINT g FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+INSERT INTO parent VALUES (1), (2), (3)
+INSERT INTO keeps VALUES (1, 1), (2, 2), (3, 3)
+INSERT INTO loses VALUES (1, 1), (2, 2), (3, 3)
+-- dump
+DELETE FROM parent WHERE id = 1
+ALTER TABLE keeps DROP CONSTRAINT f, MODIFY v BIGINT
+ALTER TABLE loses DROP CONSTRAINT g, ADD w INT
+DELETE FROM parent WHERE id = 2
+-- follow from the dump or the beginning

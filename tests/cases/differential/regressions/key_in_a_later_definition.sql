@@ -1,0 +1,13 @@
+-- mysql-9.7 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE t (a INT NOT NULL, v INT)
+CREATE TABLE u (a INT NOT NULL, v INT)
+INSERT INTO t VALUES (1, 1), (1, 2), (1, 3)
+INSERT INTO u VALUES (1, 1), (1, 2), (1, 3)
+-- dump
+DELETE FROM t WHERE v <> 2
+DELETE FROM u WHERE v <> 2
+ALTER TABLE t MODIFY a INT NOT NULL PRIMARY KEY
+ALTER TABLE u CHANGE a b INT NOT NULL UNIQUE
+-- follow from the dump or the beginning

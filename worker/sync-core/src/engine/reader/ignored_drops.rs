@@ -1,0 +1,42 @@
+//! Finds out whether MariaDB has ignored the DROP CONSTRAINT of a foreign key ([`Piece::foreign_keys_in_doubt`]). If it has,
+//! the task goes on applying the key's cascades, and the target keeps the key.
+//!
+//! The source's table of today tells, or else the statements that an operator has given instead of the ALTER.
+
+use dm_ddl::{Piece, table::ForeignKey};
+use dm_model::TableName;
+
+use super::{Blocked, DdlEvent, Reader};
+use crate::{as_of::has_word, structures::Doubt};
+
+impl Reader {
+    pub(super) fn learn_ignored_drops(
+        &mut self,
+        table: &TableName,
+        piece: &Piece,
+        event: &DdlEvent<'_>,
+    ) -> Result<(), Blocked> {
+        let before = self.structures.table(table);
+        let keys: Vec<ForeignKey> = before.iter().flat_map(|it| piece.foreign_keys_in_doubt(it)).cloned().collect();
+        for key in keys {
+            let lineage = &self.answer_from(table, self.stream.transaction_location())?.lineage;
+            let name = key.name.as_deref().unwrap_or_default();
+            let said = event.instead.map(|_| {
+                let given = event.text.statements(event.instead);
+                !given.is_empty() && !given.iter().any(|sql| has_word(sql, name))
+            });
+            // Only a setting of the session can make this clause alone copy the table.
+            let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
+            match lineage.outlives_first_piece(&key).or(said) {
+                Some(true) => self.structures.ignored_drops.push(name.to_owned()),
+                None if matters && !lineage.is_dropped => {
+                    let why = "the source has ignored its DROP CONSTRAINT if it has copied the table, and later statements hide \
+                               that. If the foreign key is gone, `binlog replace` the ALTER with itself. If not, leave out that clause";
+                    self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                }
+                Some(false) | None => {}
+            }
+        }
+        Ok(())
+    }
+}
