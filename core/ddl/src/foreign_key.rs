@@ -4,10 +4,7 @@
 //! source's may become InnoDB later: neither may have the key then. And in `CONSTRAINT a FOREIGN KEY b` the name `b`
 //! means nothing, but MariaDB gives it to the key if an ALTER checks no rows, as in the target.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-};
+use std::{collections::BTreeMap, ops::Range};
 
 use dm_model::{Flavor, name::quote_identifier};
 
@@ -75,20 +72,11 @@ impl Piece {
     /// As [`pieces`]; it does not fail for a statement that was parsed before.
     pub fn without_drops_of(self, names: &[String]) -> Result<Option<Self>, Error> {
         let goes = |clause: &&AlterClause| matches!(&clause.change, Change::DropConstraint { name } if names.iter().any(|it| it.eq_ignore_ascii_case(name)));
-        let (source, mut gone) = (&self.statement.source, BTreeSet::new());
-        let is_comma = |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
-        for clause in self.clauses().iter().filter(goes) {
-            let previous = (0..clause.run.start).rev().find(|at| !gone.contains(at));
-            gone.extend(
-                clause.run.clone().chain([Some(clause.run.end), previous].into_iter().flatten().find(is_comma)),
-            );
-        }
-        if gone.is_empty() {
+        let edits = self.removals(self.clauses().iter().filter(goes).map(|clause| clause.run.clone()));
+        if edits.is_empty() {
             return Ok(Some(self));
         }
-        let edits: Vec<_> =
-            gone.into_iter().filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new()))).collect();
-        Ok(pieces(&self.edited(&edits), &source.context, "")?.pop())
+        Ok(pieces(&self.edited(&edits), &self.statement.source.context, "")?.pop())
     }
 
     /// The text of an ALTER of `own` for a table that has the same foreign keys under other names. `None` if it drops none

@@ -1,6 +1,8 @@
 //! One change to one table or database. This is the unit that is filtered, routed, tracked and executed. All names in
 //! it are qualified, so it means the same in every session. Created by [`split`](crate::split::split).
 
+use std::{collections::BTreeSet, ops::Range};
+
 use dm_model::name::quote_identifier;
 use dm_model::{KnownFault, TableName};
 
@@ -205,6 +207,26 @@ impl Piece {
     pub(crate) fn edited(&self, edits: &[(Span, String)]) -> String {
         let source = &self.statement.source;
         source.slice_with(0..source.lexed.tokens.len(), edits)
+    }
+
+    /// The edits that take these items out of a list, each with a comma. Token by token, because an item may begin or end
+    /// inside `/*! … */`.
+    pub(crate) fn removals(&self, items: impl Iterator<Item = Range<usize>>) -> Vec<(Span, String)> {
+        let (source, mut gone) = (&self.statement.source, BTreeSet::new());
+        let is_comma = |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
+        for run in items {
+            let previous = (0..run.start).rev().find(|at| !gone.contains(at));
+            gone.extend([Some(run.end), previous].into_iter().flatten().find(is_comma).into_iter().chain(run));
+        }
+        gone.into_iter().filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new()))).collect()
+    }
+
+    /// MariaDB's ALTER TABLE IF EXISTS and RENAME TABLE IF EXISTS, which it also logs if there is no such table.
+    pub fn may_find_no_table(&self) -> bool {
+        match &self.statement.body {
+            Body::AlterTable(alter) => alter.if_exists,
+            other => matches!(other, Body::RenameTable { if_exists: true }),
+        }
     }
 
     /// Its kinds for event filter rules, one for each clause that cannot be separated from the others, see

@@ -277,6 +277,7 @@ impl Translator {
             steps.push(Step { if_unsupported: Some(reason), ..Step::of(query) });
             Ok::<(), Refusal>(())
         };
+        rewrite.warn_of_numbers();
         for Doubt { reason, stops_if } in rewrite.value_check().into_iter().chain(std::mem::take(&mut rewrite.doubts)) {
             check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
         }

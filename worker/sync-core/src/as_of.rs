@@ -352,6 +352,11 @@ pub(crate) fn has_word(sql: &str, name: &str) -> bool {
     sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
 }
 
+/// Whether the text has IF EXISTS or IF NOT EXISTS. Then the statement may have done nothing.
+fn has_guard(sql: &str) -> bool {
+    sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case("EXISTS"))
+}
+
 fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
     match piece.database() {
         Some(schema) => {

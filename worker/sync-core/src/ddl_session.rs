@@ -17,4 +17,10 @@ pub struct DdlSession {
     pub charset: Option<[u16; 3]>,
     /// `explicit_defaults_for_timestamp`.
     pub timestamps: Timestamps,
+    /// `auto_increment_increment` and `auto_increment_offset`, unless both are 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_increment: Option<(u16, u16)>,
+    /// The number of `lc_time_names`, unless that is `en_US`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lc_time_names: Option<u16>,
 }

@@ -61,7 +61,7 @@ pub enum Error {
     #[error("the source changed the foreign keys of {table} later, and nothing shows what they were at this position")]
     ForeignKeysUnknown { table: TableName },
     #[error(
-        "a later DROP CONSTRAINT removes {names} from {table}, and nothing shows whether that is a foreign key at this position"
+        "neither the later statements nor the target show whether {table} has a foreign key {names} at this position"
     )]
     ConstraintUnknown { table: TableName, names: String },
     #[error(

@@ -160,6 +160,8 @@ pub struct Structures {
     pub(crate) foreign_keys_after: BTreeMap<TableName, Vec<ForeignKey>>,
     /// The foreign keys that the source has kept, although the DDL that is being read drops them.
     pub(crate) ignored_drops: Vec<String>,
+    /// The tables that the IF EXISTS of the DDL that is being read has not found.
+    pub(crate) missing_tables: Vec<TableName>,
     /// The DDL for which nothing has to be looked up any more.
     pub(crate) looked_up_for: Option<SequenceNumber>,
     /// Stored structures that begin at a transaction that is still to be read.
@@ -203,6 +205,10 @@ impl Trial<'_> {
 
     pub(crate) fn ignored_drops(&self) -> &[String] {
         &self.structures.ignored_drops
+    }
+
+    pub(crate) fn is_missing(&self, table: &TableName) -> bool {
+        self.structures.missing_tables.contains(table)
     }
 
     pub(crate) fn unnamed_engine(&self) -> Option<UnnamedEngine> {
@@ -257,6 +263,7 @@ impl Structures {
             unnamed_engine: None,
             foreign_keys_after: BTreeMap::new(),
             ignored_drops: Vec::new(),
+            missing_tables: Vec::new(),
             looked_up_for: None,
             later: BTreeMap::new(),
             taken_for: None,

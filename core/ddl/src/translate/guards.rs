@@ -1,6 +1,7 @@
 //! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated for targets that lack them.
 
 use crate::alter::{AlterClause, Change};
+use crate::create_table::Element;
 use crate::error::Error;
 use crate::index::Constraint;
 use crate::lexer::Span;
@@ -23,7 +24,14 @@ impl Piece {
         let Some(rest) = self.with_clauses(&kept)? else { return Ok(None) };
         let Body::AlterTable(alter) = &rest.statement.body else { return Ok(Some(rest)) };
         let guards = alter.clauses.iter().filter_map(|clause| rest.guard(clause));
-        let edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
+        let mut edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
+        let listed = alter.clauses.iter().flat_map(|clause| match &clause.change {
+            Change::AddList { if_not_exists: true, elements } => elements.as_slice(),
+            _ => &[],
+        });
+        let found = listed.filter(|it| before.is_some_and(|table| is_there(&it.element, table)));
+        edits.extend(rest.removals(found.map(|it| it.run.clone())));
+        edits.sort_by_key(|(span, _)| span.start);
         Ok(Some(Self { statement: parse(&rest.edited(&edits), &rest.statement.source.context)? }))
     }
 
@@ -35,10 +43,15 @@ impl Piece {
     }
 }
 
+fn is_there(element: &Element, table: &Table) -> bool {
+    matches!(element, Element::Column(def) if table.column(&def.column.name).is_some())
+}
+
 /// Whether a clause with IF EXISTS or IF NOT EXISTS had an effect on the table.
 fn takes_effect(change: &Change, table: &Table) -> bool {
     match change {
         Change::AddColumn { if_not_exists: true, def, .. } => table.column(&def.column.name).is_none(),
+        Change::AddList { if_not_exists: true, elements } => !elements.iter().all(|it| is_there(&it.element, table)),
         Change::DropColumn { if_exists: true, name } => table.column(name).is_some(),
         Change::ModifyColumn { if_exists: true, def, .. } => table.column(&def.column.name).is_some(),
         Change::ChangeColumn { if_exists: true, old, .. } => table.column(old).is_some(),

@@ -577,6 +577,11 @@ pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[S
         // the source has accepted the statement, maybe with a parent table that does not exist yet
         ("foreign_key_checks".to_owned(), "0".to_owned()),
     ];
+    // They decide the values that a new column gets in the existing rows.
+    let (increment, offset) = session.auto_increment.unwrap_or((1, 1));
+    variables.push(("auto_increment_increment".to_owned(), increment.to_string()));
+    variables.push(("auto_increment_offset".to_owned(), offset.to_string()));
+    variables.extend(session.lc_time_names.map(|number| ("lc_time_names".to_owned(), number.to_string())));
     if session.timestamp_secs > 0 {
         variables.push(("timestamp".to_owned(), format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros)));
     }

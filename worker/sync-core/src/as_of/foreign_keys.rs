@@ -3,6 +3,8 @@
 //! Later DDL is undone: added keys are removed, and tables and columns get their former names. The definition of a
 //! dropped key is not in the binlog; only the target table can still show it.
 
+use std::iter::repeat;
+
 use dm_ddl::{
     Piece, StatementKind,
     alter::Change,
@@ -11,7 +13,7 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 
-use super::{LaterStatement, drops, has_word, lineage::Lineage};
+use super::{LaterStatement, drops, has_guard, lineage::Lineage};
 use crate::changed_tables::changed_tables;
 
 /// The foreign keys of a table at an earlier position.
@@ -22,11 +24,11 @@ pub(crate) enum KeysThen {
     Dropped {
         n_kept: usize,
     },
-    /// The table had these keys. Each of the `constraints` may have been another one: DROP CONSTRAINT does not say what it
-    /// removes.
+    /// The table had these keys. It may also have had the `doubtful` ones: DROP CONSTRAINT does not say what it removes, and
+    /// a clause with IF EXISTS or IF NOT EXISTS may have done nothing. Only a key that such a clause adds has columns here.
     MayBeDropped {
         kept: Vec<ForeignKey>,
-        constraints: Vec<String>,
+        doubtful: Vec<ForeignKey>,
     },
     /// The table was dropped later, or may have lost its keys. So the source does not show them any more.
     TableGone,
@@ -35,19 +37,32 @@ pub(crate) enum KeysThen {
 /// A name that a statement drops, if it may be that of a foreign key.
 struct DroppedName<'a> {
     name: &'a str,
-    /// False if it may also be a check or a unique key.
+    /// False if it may also be a check, a unique key or nothing.
     is_foreign_key: bool,
+    /// Empty if the statement does not say them.
+    columns: &'a [String],
 }
 
 impl KeysThen {
-    pub(crate) fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
+    pub(crate) fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
         let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
         let mut then = renamed.or(now).map_or(Self::TableGone, |last| Self::Known(last.foreign_keys.clone()));
         // The names of keys that were dropped after this point, and not added before that.
         let mut dropped = Vec::new();
-        for piece in pieces(later).rev() {
+        let with_guard =
+            |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(has_guard(&it.sql)));
+        let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
+        for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
+            // A key keeps the name of a parent that is dropped. So it may not have followed this rename.
+            let was_dropped = |parent: &TableName| all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent));
+            if let (Self::Known(keys), Some(to)) = (&then, piece.renamed_to().filter(|to| *to != name))
+                && keys.iter().any(|key| key.parent(&name) == to)
+                && was_dropped(&to)
+            {
+                then = Self::TableGone;
+            }
             then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
                 Some(former) => {
                     if let Self::Known(keys) = &mut then {
@@ -59,7 +74,7 @@ impl KeysThen {
                     name = former;
                     then.before_change(&name, piece, &mut dropped)
                 }
-                None => then.before(&name, piece, &mut dropped),
+                None => then.before(&name, piece, is_guarded, &mut dropped),
             };
         }
         let is_certain = dropped.iter().any(|it| it.is_foreign_key);
@@ -67,7 +82,12 @@ impl KeysThen {
             _ if dropped.is_empty() => then,
             Self::Known(kept) if is_certain => Self::Dropped { n_kept: kept.len() },
             Self::Known(kept) => {
-                Self::MayBeDropped { kept, constraints: dropped.iter().map(|it| it.name.to_owned()).collect() }
+                let key = |it: &DroppedName<'_>| ForeignKey {
+                    name: Some(it.name.to_owned()),
+                    columns: it.columns.to_vec(),
+                    ..ForeignKey::default()
+                };
+                Self::MayBeDropped { kept, doubtful: dropped.iter().map(key).collect() }
             }
             _ if is_certain => Self::Dropped { n_kept: 0 },
             _ => then,
@@ -78,9 +98,12 @@ impl KeysThen {
     pub(crate) fn known(&self, target: Option<&Table>) -> Option<&[ForeignKey]> {
         match self {
             Self::Known(keys) => Some(keys),
-            Self::MayBeDropped { kept, constraints } => {
-                let are_unique_keys = |it: &Table| constraints.iter().all(|name| it.key_of_constraint(name).is_some());
-                target.is_none_or(are_unique_keys).then_some(kept)
+            Self::MayBeDropped { kept, doubtful } => {
+                let rules_out = |target: &Table, key: &ForeignKey| {
+                    let has_no_key = !key.columns.is_empty() && !target.indexes.iter().any(|it| key.is_served_by(it));
+                    has_no_key || key.name.as_deref().is_some_and(|name| target.key_of_constraint(name).is_some())
+                };
+                target.is_none_or(|target| doubtful.iter().all(|key| rules_out(target, key))).then_some(kept)
             }
             Self::Dropped { .. } | Self::TableGone => None,
         }
@@ -100,13 +123,26 @@ impl KeysThen {
         !matches!(self, Self::Known(_))
     }
 
-    fn before<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
+    /// `is_guarded`: see [`has_guard`].
+    fn before<'a>(
+        self,
+        table: &TableName,
+        piece: &'a Piece,
+        is_guarded: bool,
+        dropped: &mut Vec<DroppedName<'a>>,
+    ) -> Self {
         let is_own = changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
         let is_created = piece.kind() == StatementKind::CreateTable && (self.needs_target() || !dropped.is_empty());
-        if is_own && (is_created || piece.renamed_to().as_ref() == Some(table)) {
+        let makes = is_own && (is_created || piece.renamed_to().as_ref() == Some(table));
+        if makes && is_guarded {
+            // The table may have been there before.
+            self
+        } else if makes {
             dropped.clear();
             Self::Known(Vec::new())
         } else if is_own && (drops(piece) || piece.renamed_to().is_some()) {
+            // The later statements are about another table.
+            dropped.clear();
             Self::TableGone.before_change(table, piece, dropped)
         } else {
             self.before_change(table, piece, dropped)
@@ -117,7 +153,7 @@ impl KeysThen {
     fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
         let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
         // With IF NOT EXISTS the key may have been there.
-        let is_certain = is_own && !has_word(piece.text(), "EXISTS");
+        let is_certain = is_own && !has_guard(piece.text());
         let mut gone = Vec::new();
         if is_certain {
             let is_new = |key: &ForeignKey, gone: &DroppedName<'_>| {
@@ -140,16 +176,25 @@ impl KeysThen {
                         }
                     }
                 }
+                let renamed = keys.clone();
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
+                let may_not_be_renamed = keys != renamed && has_guard(piece.text());
                 // A key that is dropped later has not been lost.
                 let may_be_lost = keys.is_empty()
                     && dropped.iter().all(|it| !it.is_foreign_key)
                     && piece.may_lose_foreign_keys()
                     && is_own;
-                if may_be_lost { Self::TableGone } else { Self::Known(keys) }
+                if may_be_lost || may_not_be_renamed { Self::TableGone } else { Self::Known(keys) }
             }
             Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::TableGone => self,
         };
+        for key in added.into_iter().filter(|key| is_own && key.if_not_exists) {
+            dropped.extend(key.name.as_deref().map(|name| DroppedName {
+                name,
+                is_foreign_key: false,
+                columns: &key.columns,
+            }));
+        }
         dropped.extend(dropped_names(piece).filter(|_| is_own));
         then
     }
@@ -164,7 +209,7 @@ impl Lineage {
         for (at, piece) in self.pieces.iter().enumerate() {
             let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
             let is_it = |other: &str| other.eq_ignore_ascii_case(name);
-            let is_certain = at == 0 || !has_word(piece.text(), "EXISTS");
+            let is_certain = at == 0 || !has_guard(piece.text());
             if at > 0 && dropped_names(piece).any(|it| is_it(it.name)) {
                 return (is_certain && rivals.is_empty()).then_some(true);
             }
@@ -194,6 +239,10 @@ pub(crate) fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item 
     later.iter().filter_map(|statement| statement.pieces.as_deref()).flatten()
 }
 
+fn drops_table(piece: &Piece, table: &TableName) -> bool {
+    drops(piece) && (piece.target().as_ref() == Some(table) || piece.database() == Some(&table.schema))
+}
+
 pub(crate) fn may_drop_key(piece: &Piece) -> bool {
     dropped_names(piece).next().is_some()
 }
@@ -204,10 +253,11 @@ fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
         let number = name.rsplit_once("_chk_").map(|it| it.1).or(name.strip_prefix("CONSTRAINT_"));
         number.is_some_and(|it| it.parse::<u32>().is_ok())
     };
+    let is_certain = !has_guard(piece.text());
     piece.alter_changes().filter_map(move |change| match change {
-        Change::DropForeignKey { name } => Some(DroppedName { name, is_foreign_key: true }),
+        Change::DropForeignKey { name } => Some(DroppedName { name, is_foreign_key: is_certain, columns: &[] }),
         Change::DropConstraint { name } if !is_check(name) && !name.eq_ignore_ascii_case("PRIMARY") => {
-            Some(DroppedName { name, is_foreign_key: number(name).is_some() })
+            Some(DroppedName { name, is_foreign_key: is_certain && number(name).is_some(), columns: &[] })
         }
         _ => None,
     })
@@ -306,7 +356,7 @@ mod tests {
         const DROPPED: KeysThen = KeysThen::Dropped { n_kept: 1 };
         let unclear = KeysThen::MayBeDropped {
             kept: child("(a) REFERENCES p (id)").foreign_keys,
-            constraints: vec!["g".to_owned()],
+            doubtful: vec![ForeignKey { name: Some("g".to_owned()), ..ForeignKey::default() }],
         };
         let known = |key| KeysThen::Known(child(key).foreign_keys);
         for (later, expected) in [

@@ -108,7 +108,10 @@ impl Lineage {
         for piece in self.pieces.iter().rev().filter(|_| self.last.is_some()) {
             let mut dropped = Vec::new();
             match &piece.statement().body {
-                Body::CreateIndex { def, .. } => remove(&mut keys, &def.index),
+                Body::CreateIndex { def, or_replace } => {
+                    remove(&mut keys, &def.index);
+                    dropped.extend(of_target(&def.index.name).filter(|_| *or_replace));
+                }
                 Body::DropIndex { name, .. } => dropped.extend(of_target(name)),
                 _ => {}
             }

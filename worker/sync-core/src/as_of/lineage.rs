@@ -16,7 +16,7 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 
-use super::{LaterStatement, drops, has_word};
+use super::{LaterStatement, drops, has_guard, has_word};
 
 /// See the module.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Lineage {
     pub(crate) is_dropped: bool,
     /// No table had the name at the place.
     pub(crate) is_created_later: bool,
-    /// The first statement about it is a CREATE TABLE IF NOT EXISTS.
+    /// The first statement about it is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF EXISTS to its name.
     pub(crate) may_be_created_later: bool,
 }
 
@@ -67,12 +67,15 @@ impl Lineage {
                     return Self { is_dropped: name == table, ..lineage };
                 }
                 // Each piece says IF NOT EXISTS, so the statement's own text decides.
-                let creates = piece.kind() == StatementKind::CreateTable && !has_word(&statement.sql, "EXISTS");
-                if (is_own && creates) || (!is_own && piece.renamed_to().as_ref() == Some(name)) {
+                let makes = if is_own {
+                    piece.kind() == StatementKind::CreateTable
+                } else {
+                    piece.renamed_to().as_ref() == Some(name)
+                };
+                if makes && !has_guard(&statement.sql) {
                     return Self { is_created_later: true, ..lineage };
                 }
-                lineage.may_be_created_later |=
-                    is_own && piece.kind() == StatementKind::CreateTable && lineage.pieces.is_empty();
+                lineage.may_be_created_later |= makes && lineage.pieces.is_empty();
                 if is_own && !matches!(piece.kind(), StatementKind::CreateTable | StatementKind::TruncateTable) {
                     lineage.last_name = piece.renamed_to().unwrap_or(lineage.last_name);
                     lineage.pieces.push(piece.clone());
@@ -116,9 +119,8 @@ impl Lineage {
         }
         // A table cannot leave InnoDB while it has a key. So if some are missing, the first ones are.
         let drops = |change: &Change| matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. });
-        let may_lack = |piece: &Piece| {
-            piece.alter_changes().any(drops) || (piece.adds_foreign_key() && has_word(piece.text(), "EXISTS"))
-        };
+        let may_lack =
+            |piece: &Piece| piece.alter_changes().any(drops) || (piece.adds_foreign_key() && has_guard(piece.text()));
         // A column's REFERENCES is no key in every server.
         let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
         let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);

@@ -88,7 +88,11 @@ pub(super) fn chunk(
     ordered: bool,
 ) -> Vec<u8> {
     let mut sql = Vec::new();
-    write_to(&mut sql, format_args!("SELECT {select_list} FROM {name}"));
+    // Without a key, the target stores the rows in the order in which they arrive, and a later AUTO_INCREMENT column
+    // numbers them in that order. So they are not read through another index.
+    let hint =
+        if table.identity().is_none() && key.is_none() && !table.indexes.is_empty() { " USE INDEX ()" } else { "" };
+    write_to(&mut sql, format_args!("SELECT {select_list} FROM {name}{hint}"));
     let (lower, upper) = match key {
         Some(key) => {
             (range(table, key, chunk.lower.as_ref(), ">", ">"), range(table, key, chunk.upper.as_ref(), "<", "<="))

@@ -47,12 +47,23 @@ pub struct LookAhead {
     found: Vec<LaterStatement>,
     /// Only if they are wanted, because table maps have to be read for them.
     first_events: Option<FirstEvents>,
+    /// The next statement is the beginning of an ALTER, or its failure (`binlog_alter_two_phase`).
+    is_deferred: bool,
 }
 
 impl LookAhead {
     pub fn new(config: Arc<Config>, from: BinlogPosition, until: BinlogPosition) -> Self {
         let decoder = Decoder::new(config.flavor);
-        Self { decoder, config, at: from.clone(), from, until, found: Vec::new(), first_events: None }
+        Self {
+            decoder,
+            config,
+            at: from.clone(),
+            from,
+            until,
+            found: Vec::new(),
+            first_events: None,
+            is_deferred: false,
+        }
     }
 
     /// Collects the first event about each table, and no statements.
@@ -69,7 +80,8 @@ impl LookAhead {
     pub fn read(&mut self, raw: &[u8]) -> Result<(), dm_binlog::Error> {
         let header = Header::read(raw)?;
         let names_tables = matches!(header.event_type, EventType::TABLE_MAP | EventType::TRANSACTION_PAYLOAD);
-        if matters(header.event_type) || (names_tables && self.first_events.is_some()) {
+        let may_defer = header.event_type == EventType::MARIADB_GTID;
+        if matters(header.event_type) || may_defer || (names_tables && self.first_events.is_some()) {
             let event = self.decoder.decode(raw)?;
             match &event.body {
                 Body::Rotate(rotate) => {
@@ -78,7 +90,8 @@ impl LookAhead {
                 }
                 // The server has nothing more to send.
                 Body::Heartbeat(_) if self.until.offset > u64::from(u32::MAX) => self.at = self.until.clone(),
-                Body::Query(query) if !query.is_begin() && !query.is_commit() => {
+                Body::MariaDbGtid(event) => self.is_deferred = event.defers_statement(),
+                Body::Query(query) if !query.is_begin() && !query.is_commit() && !self.is_deferred => {
                     self.advance(&header);
                     let text = Text::of(query, &header, &self.config);
                     match &mut self.first_events {

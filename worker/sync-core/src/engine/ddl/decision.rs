@@ -112,6 +112,9 @@ impl Judge<'_> {
         self.structures.include(named.iter().cloned());
         let (n_before, mut renames) = (decision.parts.len(), Vec::new());
         for piece in pieces {
+            if piece.target().is_some_and(|table| self.structures.is_missing(&table)) {
+                continue;
+            }
             let before = piece.target().and_then(|table| self.structures.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
             let unnamed = self.structures.unnamed_engine().map_or(ForeignKeyFate::Kept, |engine| engine.keys);

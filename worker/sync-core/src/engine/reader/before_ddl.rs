@@ -13,7 +13,7 @@ use dm_ddl::{
     tracker::Tracker,
     translate::{Product, Translator},
 };
-use dm_fence::StreamId;
+use dm_fence::{Existence, StreamId};
 use dm_model::{KnownFault, Location, TableName};
 
 use super::{Blocked, Command, DdlEvent, Need, Reader};
@@ -38,12 +38,17 @@ impl Reader {
         self.structures.unnamed_engine = None;
         self.structures.foreign_keys_after.clear();
         self.structures.ignored_drops.clear();
+        self.structures.missing_tables.clear();
         if self.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
         // Only OR REPLACE puts a piece before those that need something.
         let mut pieces = event.pieces(statement).ok()?;
+        if let Err(blocked) = self.learn_missing_tables(&pieces) {
+            return Some(blocked);
+        }
+        pieces.retain(|piece| piece.target().is_none_or(|it| !self.structures.missing_tables.contains(&it)));
         if statement.kind == StatementKind::RenameTable {
             return self.learn_renamed_children(&pieces).err();
         }
@@ -57,7 +62,9 @@ impl Reader {
                 .learn_named_default(&table, &piece)
                 .and_then(|()| self.learn_table(&table, &piece))
                 .and_then(|()| self.learn_implicit_keys(&table, &piece)),
-            (Body::CreateTable(_), Some(like)) => self.learn_table(like, &piece),
+            (Body::CreateTable(create), Some(like)) => {
+                self.learn_table(like, &piece).and_then(|()| self.check_is_new(&table, create, &piece))
+            }
             (Body::CreateTable(create), None) => {
                 self.learn_schema(&table, create).and_then(|()| self.check_is_new(&table, create, &piece))
             }
@@ -85,6 +92,23 @@ impl Reader {
     fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
         let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return false };
         self.overlap.enter(&self.stream.place()).is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
+    }
+
+    /// MySQL and TiDB have no IF EXISTS for an ALTER or a RENAME. So it is left out if the target has no such table.
+    fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
+        let transaction = self.intake.current();
+        // The target may show the statement's own result.
+        if self.numbering.was_committed(transaction) || self.away.begun_ddls.contains_key(&transaction) {
+            return Ok(());
+        }
+        let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
+        for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
+            let may_be_missing = self.structures.table(&table).is_none() && !new_names.contains(&table);
+            if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
+                self.structures.missing_tables.push(table);
+            }
+        }
+        Ok(())
     }
 
     fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
@@ -170,12 +194,17 @@ impl Reader {
     }
 
     fn has_foreign_keys_in_target(&mut self, table: &TableName) -> Result<bool, Blocked> {
-        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(false) };
+        Ok(self.table_in_target(table)?.is_some_and(|it| !it.foreign_keys.is_empty()))
+    }
+
+    /// After all earlier DDL of it.
+    fn table_in_target(&mut self, table: &TableName) -> Result<Option<Arc<Table>>, Blocked> {
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(None) };
         if self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource)) {
             return Err(Blocked::Ddl(target));
         }
         match self.target_structure(&target) {
-            Need::Here(structure) => Ok(structure.is_some_and(|it| !it.foreign_keys.is_empty())),
+            Need::Here(structure) => Ok(structure),
             Need::Wait(blocked) => Err(blocked),
         }
     }
@@ -255,8 +284,15 @@ impl Reader {
         if !create.if_not_exists || self.structures.table(table).is_some() || KnownFault::TrustsCreate.is_back() {
             return Ok(());
         }
+        if self.may_exist_already(table)? {
+            self.structures.doubts.insert(table.clone(), Doubt::Result);
+            return Ok(());
+        }
         let answer = self.answer_from(table, self.after_event())?;
         let mut tracker = Tracker::new(true);
+        for (_, like) in piece.tables().filter(|(role, _)| *role == TableRole::LikeSource) {
+            self.structures.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
+        }
         let defaults = self.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
         tracker.set_schema_defaults(&table.schema, defaults);
         tracker.apply(piece);
@@ -264,6 +300,21 @@ impl Reader {
             self.structures.doubts.entry(table.clone()).or_insert(Doubt::Result);
         }
         Ok(())
+    }
+
+    /// For a table whose structure is not known. The target of shards says nothing about one of them.
+    fn may_exist_already(&mut self, table: &TableName) -> Result<bool, Blocked> {
+        if self.structures.without_structure().any(|(name, existence)| name == table && existence == Existence::Exists)
+        {
+            return Ok(true);
+        }
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(false) };
+        // A DDL that still runs has removed the table here, or it would be known.
+        let is_running = self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource));
+        if is_running || self.config.merges.is_sharded || self.config.merges.targets.contains(&target) {
+            return Ok(false);
+        }
+        Ok(self.table_in_target(table)?.is_some())
     }
 
     pub(super) fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<SourceStructure>, Blocked> {

@@ -39,6 +39,8 @@ pub(super) struct ForeignKeys {
     children: BTreeSet<TableName>,
     /// Tables that may have had some, and are dropped later.
     dropped: BTreeSet<TableName>,
+    /// Schemas that are dropped later. Their tables are only known as the parents of others.
+    dropped_schemas: BTreeSet<String>,
     /// Tables whose name, or the name of a column, a DDL of this run has changed.
     renamed: BTreeSet<TableName>,
     /// Tables of which only the keys are certain, not the columns. Valid until the next DDL.
@@ -70,7 +72,14 @@ impl ForeignKeys {
         for piece in foreign_keys::pieces(later).rev() {
             if foreign_keys::may_drop_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
                 self.children.extend(piece.target());
-            } else if piece.kind() == StatementKind::DropTable || piece.may_lose_foreign_keys() {
+            } else if piece.kind() == StatementKind::DropDatabase {
+                self.dropped_schemas.extend(piece.database().map(str::to_owned));
+            } else if piece.kind() == StatementKind::DropTable
+                || piece.may_lose_foreign_keys()
+                || piece
+                    .renamed_to()
+                    .is_some_and(|to| self.dropped.contains(&to) || self.dropped_schemas.contains(&to.schema))
+            {
                 self.dropped.extend(piece.target());
             }
         }
@@ -134,6 +143,12 @@ impl Reader {
             return Ok(Need::Wait(blocked));
         }
         let links = self.links()?;
+        let (n_dropped, keys) = (self.foreign_keys.dropped.len(), &mut self.foreign_keys);
+        let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
+        keys.dropped.extend(parents.cloned());
+        if keys.dropped.len() > n_dropped {
+            return self.refresh_cascades();
+        }
         Ok(match self.without_unmarked_shards(links) {
             Need::Here(links) => {
                 let acting = links.iter().filter(|link| crate::catalog::is_replicated(&self.config, &link.parent));
@@ -163,8 +178,9 @@ impl Reader {
             (_, Some(target)) if !answer.foreign_keys.may_be_those_of(target) && had_keys && self.config.cascades => {
                 let table = routed.source.clone();
                 return Err(self.error(&match &answer.foreign_keys {
-                    KeysThen::MayBeDropped { constraints, .. } => {
-                        Error::ConstraintUnknown { table, names: constraints.join(", ") }
+                    KeysThen::MayBeDropped { doubtful, .. } => {
+                        let names: BTreeSet<&str> = doubtful.iter().filter_map(|key| key.name.as_deref()).collect();
+                        Error::ConstraintUnknown { table, names: Vec::from_iter(names).join(" or ") }
                     }
                     _ => Error::ForeignKeysUnknown { table },
                 }));

@@ -68,7 +68,7 @@ fn may_lead_from(schema: &str, target: &TableName, config: &Config) -> bool {
 }
 
 fn gets_name_later(table: &TableName, later: &[LaterStatement]) -> bool {
-    let first = pieces(later).find(|piece| changed_tables(piece).contains(table));
+    let first = pieces(later).find(|piece| changed_tables(piece).contains(table) && !piece.may_find_no_table());
     first.is_some_and(|it| it.renamed_to().as_ref() == Some(table) && it.target().as_ref() != Some(table))
 }
 

@@ -225,6 +225,8 @@ impl Text {
             timestamp_micros: status.microseconds.unwrap_or_default(),
             charset: status.charset.map(|triple| [triple.client, triple.connection, triple.server]),
             timestamps: timestamps(config, status),
+            auto_increment: status.auto_increment,
+            lc_time_names: status.lc_time_names,
         };
         let (sql, unreadable) = decode(&query.sql, status.charset.map(|triple| triple.client));
         let sql = sql.into_owned();

@@ -1,0 +1,8 @@
+-- mariadb-10.11 to mysql-9.7
+CREATE DATABASE app
+USE app
+CREATE TABLE t (id INT PRIMARY KEY, a INT)
+INSERT INTO t VALUES (1,1)
+-- copy and follow
+-- compare
+ALTER TABLE t ADD COLUMN IF NOT EXISTS (a INT, b INT DEFAULT 7)

@@ -1,0 +1,15 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE child (id INT PRIMARY KEY, p INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+INSERT INTO parent VALUES (1), (2), (3)
+INSERT INTO child VALUES (1,1), (2,2), (3,3)
+CREATE TABLE grand (id INT PRIMARY KEY, c INT, CONSTRAINT g FOREIGN KEY (c) REFERENCES child (id) ON DELETE CASCADE)
+INSERT INTO grand VALUES (1,1),(2,2)
+-- dump
+DELETE FROM parent WHERE id = 1
+ALTER TABLE grand DROP FOREIGN KEY g
+RENAME TABLE child TO child_old
+DROP TABLE child_old
+-- follow from the dump or the beginning

@@ -1,0 +1,12 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE n (id INT PRIMARY KEY, d DATE)
+INSERT INTO n VALUES (1,'2020-03-01')
+-- copy and follow
+-- compare
+SET time_zone='+05:00'
+ALTER TABLE n ADD c DATETIME(6) DEFAULT NOW(6), ADD e DATE DEFAULT CURDATE(), ADD u BIGINT DEFAULT UNIX_TIMESTAMP()
+-- compare
+SET lc_time_names='de_DE'
+ALTER TABLE n ADD m VARCHAR(20) DEFAULT (DATE_FORMAT(d,'%M'))
