@@ -84,6 +84,11 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
     if let Some((_, rest)) = error.split_once("be trusted to compute the same values for ") {
         let (columns, _) = rest.split_once(" as the source")?;
         let mut columns = columns.split(" or ").map(|column| column.trim_matches('`'));
+        if error.contains("AUTO_INCREMENT") && has_other_engine(history) {
+            return Some(
+                "the target stores the rows of another engine in another order, and would give them other numbers",
+            );
+        }
         let is_doubtful = columns.any(|it| may_be_converted(it, history) || may_lose_characters(it, error, history));
         return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
     }
@@ -91,6 +96,15 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
         return Some(why);
     }
     REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
+}
+
+fn has_other_engine(history: &History) -> bool {
+    let names_one = |sql: &str| {
+        ["MYISAM", "ARIA", "MEMORY"]
+            .iter()
+            .any(|it| sql.to_uppercase().split(|c: char| !c.is_alphanumeric()).any(|word| word == *it))
+    };
+    undecided::statements(&history.steps).into_iter().any(names_one)
 }
 
 /// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with the command that the error offers.
