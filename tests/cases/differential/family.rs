@@ -2,6 +2,7 @@
 //! children and deleted keys come again.
 
 use dm_model::TableName;
+use dm_tests::Version;
 use rand::{Rng as _, rngs::StdRng};
 
 use super::column::pick;
@@ -75,11 +76,14 @@ impl Family {
     }
 
     /// Renames a table or its key, or gives it another parent, perhaps one of its own children.
-    pub(crate) fn ddl(&mut self, dice: &mut StdRng) -> Vec<String> {
+    pub(crate) fn ddl(&mut self, dice: &mut StdRng, source: Version) -> Vec<String> {
         let [table, parent] = [0; 2].map(|_| dice.random_range(0..N_TABLES));
         let (name, id) = self.names[table].clone();
         self.n_names += 1;
         let new = format!("n{}", self.n_names);
+        // MySQL 5.7 has no DROP CONSTRAINT.
+        let kind =
+            if self.n_names.is_multiple_of(2) || source == Version::MYSQL_5_7 { "FOREIGN KEY" } else { "CONSTRAINT" };
         match dice.random_range(0..4) {
             0 => {
                 self.names[table].0 = self.table_name(dice, &new);
@@ -91,10 +95,7 @@ impl Family {
             }
             2 => vec![format!("ALTER TABLE {name} ADD {new} INT")],
             _ => vec![
-                format!(
-                    "ALTER TABLE {name} DROP {} a{table}",
-                    ["FOREIGN KEY", "CONSTRAINT"][self.n_names as usize % 2]
-                ),
+                format!("ALTER TABLE {name} DROP {kind} a{table}"),
                 "SET foreign_key_checks = 0".to_owned(),
                 format!("ALTER TABLE {name} ADD {}", self.key_a(dice, table, parent)),
                 "SET foreign_key_checks = 1".to_owned(),

@@ -52,7 +52,7 @@ impl History {
     /// Creates the history for a seed. Every third one is about foreign keys.
     pub(crate) fn new(seed: u64, servers: Servers, switches: &Switches) -> Self {
         if switches.is_only(FOREIGN_KEYS) || seed.is_multiple_of(3) && switches.is_on(FOREIGN_KEYS) {
-            return Self { servers, steps: of_family(&mut StdRng::seed_from_u64(seed), switches) };
+            return Self { servers, steps: of_family(&mut StdRng::seed_from_u64(seed), servers.source, switches) };
         }
         Self { servers, steps: of_world(World::new(seed, servers), switches) }
     }
@@ -129,7 +129,7 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     steps
 }
 
-fn of_family(dice: &mut StdRng, switches: &Switches) -> Vec<Step> {
+fn of_family(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Step> {
     const N_STEPS: usize = 60;
     let sql = |text: &str| Step::Sql(text.to_owned());
     let layout = Layout::new(dice, switches).min(Layout::Routed);
@@ -146,7 +146,7 @@ fn of_family(dice: &mut StdRng, switches: &Switches) -> Vec<Step> {
             0..3 if n > starts_at => steps.push(Step::Kill),
             3..5 if n > starts_at => steps.push(Step::Move),
             5..10 if n > starts_at => steps.push(Step::Compare),
-            10..18 => steps.extend(family.ddl(dice).into_iter().map(Step::Sql)),
+            10..18 => steps.extend(family.ddl(dice, source).into_iter().map(Step::Sql)),
             _ => {
                 steps.push(sql("BEGIN"));
                 steps.extend((0..dice.random_range(1..4)).flat_map(|_| family.rows(dice)).map(Step::Sql));
