@@ -112,7 +112,7 @@ impl Judge<'_> {
         self.structures.include(named.iter().cloned());
         let (n_before, mut renames) = (decision.parts.len(), Vec::new());
         for piece in pieces {
-            if piece.target().is_some_and(|table| self.structures.is_missing(&table)) {
+            if piece.may_find_no_table() && piece.target().is_some_and(|table| self.structures.is_missing(&table)) {
                 continue;
             }
             let before = piece.target().and_then(|table| self.structures.table(&table));

@@ -103,7 +103,7 @@ impl Reader {
         }
         let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
         for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
-            let may_be_missing = self.structures.table(&table).is_none() && !new_names.contains(&table);
+            let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
             if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
                 self.structures.missing_tables.push(table);
             }
@@ -302,10 +302,14 @@ impl Reader {
         Ok(())
     }
 
+    fn is_known_to_exist(&self, table: &TableName) -> bool {
+        self.structures.table(table).is_some()
+            || self.structures.without_structure().any(|(name, it)| name == table && it == Existence::Exists)
+    }
+
     /// For a table whose structure is not known. The target of shards says nothing about one of them.
     fn may_exist_already(&mut self, table: &TableName) -> Result<bool, Blocked> {
-        if self.structures.without_structure().any(|(name, existence)| name == table && existence == Existence::Exists)
-        {
+        if self.is_known_to_exist(table) {
             return Ok(true);
         }
         let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(false) };
