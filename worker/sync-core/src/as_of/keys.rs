@@ -33,7 +33,8 @@ impl Lineage {
 
     /// The target's keys, if they lead exactly to today's. Going back from today's does not bring back a replaced implicit key.
     pub(super) fn keys_of_target(&self, then: &Table, target: &Table) -> Option<Vec<Index>> {
-        let has_foreign_keys = [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty());
+        let has_foreign_keys = [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty())
+            || self.pieces.iter().any(Piece::adds_foreign_key);
         let guess =
             Table { indexes: target.indexes.clone(), foreign_keys: target.foreign_keys.clone(), ..then.clone() };
         let variants = guess.variants_before(self.pieces.first()?);
@@ -111,6 +112,14 @@ mod tests {
             ["KEY p (p)", "UNIQUE p (p)"].map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
         let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(statement);
         let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later);
+        assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
+    }
+
+    #[test]
+    fn the_key_of_a_later_foreign_key_is_undone_also_if_that_is_gone_again() {
+        let (target, today) = (table("KEY q (q)"), table("KEY q (q), KEY p (p)"));
+        let later = ["ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)", "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1"];
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later.map(statement));
         assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
     }
 
