@@ -30,7 +30,8 @@ pub(crate) enum KeysThen {
         kept: Vec<ForeignKey>,
         doubtful: Vec<ForeignKey>,
     },
-    /// The table was dropped later, or may have lost its keys. So the source does not show them any more.
+    /// The source does not show the keys any more: the table was dropped later, it may have lost them, or nothing tells
+    /// whether they have followed a later rename.
     TableGone,
 }
 
