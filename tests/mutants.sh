@@ -47,6 +47,7 @@ finds ClauseByClause regression options_first
 finds TargetCharsets regression renamed_later
 finds TrustsCreate regression created_before
 finds SplitAlter regression automatic_key
+finds TrustsNumbers regression numbers_differ
 finds ReplacementSplit regression replaced
 finds SkipKeepsStructure regression skipped
 finds AlterWithoutStructure regression alter_first

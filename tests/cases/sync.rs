@@ -33,6 +33,8 @@ mod later_tables;
 mod long_ddls;
 #[path = "sync/names.rs"]
 mod names;
+#[path = "sync/new_numbers.rs"]
+mod new_numbers;
 #[path = "sync/non_strict.rs"]
 mod non_strict;
 #[path = "sync/online_ddl.rs"]

@@ -25,6 +25,7 @@ mod implicit_keys;
 mod key;
 mod key_collation;
 mod multi_change;
+mod numbering;
 mod options;
 mod own_results;
 mod partition;
@@ -45,6 +46,7 @@ pub use self::capabilities::{Capabilities, Feature, Product, Servers};
 pub use self::collation::{CollationPolicy, standard_name};
 use self::conversion::Conversions;
 use self::doubt::{Doubt, StopsIf};
+pub use self::numbering::NewNumbers;
 pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
 pub use self::refusal::{Refusal, Unsupported, VALUE_FOUND};
 pub use self::renamed_tables::RenamedTable;
@@ -277,7 +279,6 @@ impl Translator {
             steps.push(Step { if_unsupported: Some(reason), ..Step::of(query) });
             Ok::<(), Refusal>(())
         };
-        rewrite.warn_of_numbers();
         for Doubt { reason, stops_if } in rewrite.value_check().into_iter().chain(std::mem::take(&mut rewrite.doubts)) {
             check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
         }

@@ -27,6 +27,8 @@ known_faults! {
     TrustsCreate,
     /// Each clause of an ALTER runs alone.
     SplitAlter,
+    /// The numbers that the target gives to a new AUTO_INCREMENT column count as the source's.
+    TrustsNumbers,
     /// The first clause of an operator's ALTER runs alone.
     ReplacementSplit,
     /// After a skipped DDL the source's table has its old structure.

@@ -6,7 +6,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 10] = [
+const OURS: [&str; 11] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -16,6 +16,7 @@ const OURS: [&str; 10] = [
     "dm_table_stream",
     "dm_merged_table",
     "dm_table_copy",
+    "dm_table_check",
     "dm_prepared_transaction",
 ];
 /// DM's tables begin with the task's name.

@@ -27,6 +27,7 @@ pub mod session;
 mod sql_mode_hint;
 pub mod stream;
 pub mod structure;
+pub mod table_check;
 pub mod table_copy;
 pub mod table_stream;
 pub mod tables;

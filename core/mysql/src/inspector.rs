@@ -4,6 +4,7 @@
 //! contain neither the query nor values. After an error the connection must not be used again.
 
 mod activity;
+mod checksums;
 mod objects;
 
 use std::time::Duration;

@@ -115,8 +115,11 @@ impl Comparison<'_> {
         let n_rows_read = Arc::clone(&self.n_rows_read);
         let reading = async move {
             let mut checksums = Checksums::default();
+            let count = || {
+                n_rows_read.fetch_add(1, Ordering::Relaxed);
+            };
             for (server, scan) in &scans {
-                read(&mut Inspector::connect(server).await?, scan, &mut checksums, &n_rows_read).await?;
+                Inspector::connect(server).await?.scan(scan, &mut checksums, count).await?;
             }
             dm_mysql::Result::Ok(checksums)
         };
@@ -131,28 +134,4 @@ fn side(name: &TableName, create_sql: &str) -> Result<ComparisonSide, String> {
     let (_, _, structure) = parse_create(create_sql, SqlMode::default())
         .map_err(|error| format!("cannot read the structure of {name}: {error}"))?;
     Ok(ComparisonSide { name: name.clone(), structure, extracted: Vec::new(), is_tidb: false })
-}
-
-async fn read(
-    server: &mut Inspector,
-    scan: &Scan,
-    checksums: &mut Checksums,
-    n_rows_read: &AtomicU64,
-) -> dm_mysql::Result<()> {
-    let mut add = |row: &[Option<&[u8]>]| {
-        scan.add_row(row, checksums);
-        n_rows_read.fetch_add(1, Ordering::Relaxed);
-    };
-    let mut lower = None;
-    while let Some(query) = scan.bound_query(lower.as_ref()) {
-        let mut upper = None;
-        server.read_rows(&query, |row| upper = row.first().and_then(|value| scan.bound((*value)?))).await?;
-        // An empty chunk means that the bound did not survive the conversion to UTF-8.
-        if upper.is_none() || server.read_rows(&scan.chunk_query(lower.as_ref(), upper.as_ref()), &mut add).await? == 0
-        {
-            break;
-        }
-        lower = upper;
-    }
-    server.read_rows(&scan.chunk_query(lower.as_ref(), None), &mut add).await.map(drop)
 }

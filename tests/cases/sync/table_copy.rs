@@ -18,7 +18,7 @@ use crate::{
     shard_group::Group,
 };
 
-async fn script(server: &Server, script: &str) -> Result<()> {
+pub(crate) async fn script(server: &Server, script: &str) -> Result<()> {
     server.execute(&format!("USE app; {script}").split("; ").collect::<Vec<_>>()).await
 }
 
@@ -31,11 +31,11 @@ fn fill(table: &str) -> String {
     )
 }
 
-async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
+pub(crate) async fn command(run: &Run, table: &str, action: TableAction) -> Result<()> {
     run.command(TableName::new("app", table), action).await
 }
 
-async fn until_reason(run: &Run, table: &str, text: &str) -> Result<()> {
+pub(crate) async fn until_reason(run: &Run, table: &str, text: &str) -> Result<()> {
     run.until(text, |view| view.away.iter().any(|it| it.table.table == table && it.reason.contains(text))).await
 }
 
@@ -52,7 +52,11 @@ async fn hold(target: &Server, statement: &str) -> Result<Conn> {
 }
 
 /// Repeats a script, in which `#` is a new number each time, until `work` is done.
-async fn while_writing<T>(source: &Server, writes: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn while_writing<T>(
+    source: &Server,
+    writes: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let is_done = AtomicBool::new(false);
     let writer = async {
         let mut pace = tokio::time::interval(Duration::from_millis(30));

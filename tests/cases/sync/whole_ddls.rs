@@ -61,27 +61,6 @@ on_pairs!(an_alter_runs_as_it_was_written:
     mariadb_to_mysql = (MariaDb, MySql, true),
 );
 
-/// The source numbers `c`, `a`, `B`, and the target would take them in another order.
-async fn new_numbers_stop_if_the_target_has_another_order(bench: Bench) -> Result<()> {
-    bench.begin().await?.drain().await?;
-    bench.on_source(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
-    let mut operators = Vec::new();
-    for (id, options) in [(1, "ENGINE=MyISAM"), (2, "COLLATE utf8mb4_uca1400_ai_ci")] {
-        let create = format!("CREATE TABLE app.t{id} (k VARCHAR(9) PRIMARY KEY) {options}");
-        let alter = format!("ALTER TABLE app.t{id} ADD id INT AUTO_INCREMENT UNIQUE");
-        bench.on_source(&[&create, &format!("INSERT INTO app.t{id} VALUES ('c'), ('a'), ('B')"), &alter]).await?;
-        let failure = bench.spawn_with(operators.clone()).await?.failure().await?;
-        ensure!(failure.report.code == 60501 && failure.report.workaround.contains("table copy"), "{failure:#?}");
-        let Some(position) = failure.ddl_at else { anyhow::bail!("no position: {failure:#?}") };
-        operators.push(Operator { id, kind: OperatorKind::Skip, position });
-    }
-    Ok(())
-}
-
-on_pairs!(new_numbers_stop_if_the_target_has_another_order:
-    mariadb_to_mysql = (MariaDb, MySql, true),
-);
-
 async fn charsets_are_the_sources(bench: Bench) -> Result<()> {
     bench.on_target(&["CREATE DATABASE there CHARACTER SET ascii"]).await?;
     let run = bench.begin().await?;

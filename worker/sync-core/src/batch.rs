@@ -37,17 +37,19 @@ pub struct StoredStructure {
     pub structure: Option<Arc<Table>>,
     /// Set instead of the structure for a table of an online schema change tool.
     pub tool_table: Option<crate::tool_table::ToolTable>,
+    /// The DDL also adds the table to `dm_table_check`. Never set in what is read from the target.
+    pub needs_check: bool,
 }
 
 impl StoredStructure {
     /// Without a structure, the table is gone.
     pub fn new(table: TableName, from_sequence_number: SequenceNumber, structure: Option<Arc<Table>>) -> Self {
         let existence = if structure.is_some() { Existence::Exists } else { Existence::Gone };
-        Self { table, from_sequence_number, existence, structure, tool_table: None }
+        Self { table, from_sequence_number, existence, structure, tool_table: None, needs_check: false }
     }
 
     pub fn without_structure(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
-        Self { table, from_sequence_number, existence, structure: None, tool_table: None }
+        Self { table, from_sequence_number, existence, structure: None, tool_table: None, needs_check: false }
     }
 
     /// It comes from the [list](crate::table_list), and does not show that anything of the table was replicated.

@@ -38,6 +38,8 @@ pub struct Config {
     pub router: Router,
     pub event_filter: EventFilter,
     pub expression_filters: ExpressionFilters,
+    /// The task's `where` leaves rows out of every copy.
+    pub has_condition: bool,
     /// The target's dialect.
     pub dialect: Dialect,
     /// Translates DDL for the target.
@@ -61,6 +63,15 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether a rule may leave out rows of the table, or changes of them.
+    pub(crate) fn filters_rows_of(&self, table: &TableName) -> bool {
+        use dm_rules::{EventName, event_filter::FilterDecision};
+        let is_left_out = |event| self.event_filter.judge_dml(table, event) != FilterDecision::Keep;
+        self.has_condition
+            || self.expression_filters_of(table).next().is_some()
+            || [EventName::Insert, EventName::Update, EventName::Delete].into_iter().any(is_left_out)
+    }
+
     pub(crate) fn expression_filters_of(&self, table: &TableName) -> impl Iterator<Item = &dm_expression::Filter> {
         self.expression_filters.filters.iter().filter(move |filter| filter.is_about(table, self.case_sensitive))
     }
@@ -178,6 +189,7 @@ pub struct StreamRole {
     pub sent_ddls: BTreeSet<SequenceNumber>,
     /// The DDLs of which an earlier stream has sent or finished a statement, with their GTIDs.
     pub begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
+    pub to_check: crate::table_check::TablesToCheck,
 }
 
 /// A stream that reads up to the snapshot of a table's copy. It executes no DDL, and of its tables only the keys count.

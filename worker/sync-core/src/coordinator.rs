@@ -4,6 +4,7 @@
 //! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's
 //! row may be written here while streams run: the row of any other table belongs to its stream.
 
+mod check;
 mod copy;
 mod lock;
 mod long_ddls;
@@ -23,8 +24,9 @@ use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::{GtidSet, TableName, UnixMillis};
 use dm_shard::MergedTable;
 
-use self::{copy::Attempts, refusal::Retries};
+use self::{check::Check, copy::Attempts, refusal::Retries};
 pub use self::{
+    check::{CheckResult, CheckStep, Comparison, SourceAnswer},
     copy::{CopyStep, CopyWait},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
     long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
@@ -58,6 +60,7 @@ pub struct Coordinator {
     ddl_waits: BTreeMap<SequenceNumber, (String, BTreeSet<TableName>)>,
     retries: BTreeMap<TableName, Retries>,
     copies: BTreeMap<TableName, Attempts>,
+    checks: BTreeMap<TableName, Check>,
     /// Counts the commits that it was told.
     revision: u64,
 }
@@ -84,6 +87,7 @@ impl Coordinator {
             ddl_waits: BTreeMap::new(),
             retries: BTreeMap::new(),
             copies: BTreeMap::new(),
+            checks: BTreeMap::new(),
             revision: 0,
         };
         coordinator.committed(stored);
@@ -96,6 +100,9 @@ impl Coordinator {
         for entry in metadata.structures.into_iter().filter(|entry| !entry.table.table.is_empty()) {
             let table = Spelling::new(&self.config).of_table(&entry.table);
             Arc::make_mut(&mut self.history).note(table.clone(), entry.from_sequence_number, entry.existence);
+            if entry.needs_check {
+                self.add_checks([(entry.table.clone(), entry.from_sequence_number)]);
+            }
             if self.structures.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
             {
                 self.structures.insert(table, entry);

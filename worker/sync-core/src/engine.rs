@@ -150,6 +150,7 @@ impl Engine {
             }
             Input::Behind(tables) => (self.reader.away.behind, self.reader.away.has_foreign_keys) = (tables, true),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
+            Input::ToCheck(tables) => self.reader.unchecked.tell(tables),
             Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),
             Input::Drain => self.drain(),
         }

@@ -41,6 +41,7 @@ pub mod sqlgen;
 pub mod stop;
 pub mod stream;
 pub mod structures;
+pub mod table_check;
 pub mod table_copy;
 pub mod table_list;
 pub mod table_map_check;

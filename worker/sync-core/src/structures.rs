@@ -532,7 +532,11 @@ impl Structures {
             false if self.with_rows_left.contains(table) => Existence::RowsLeft,
             false => self.without_structure.get(table).copied().unwrap_or(Existence::Gone),
         };
-        StoredStructure { table: table.clone(), from_sequence_number, existence, structure, tool_table }
+        StoredStructure {
+            existence,
+            tool_table,
+            ..StoredStructure::new(table.clone(), from_sequence_number, structure)
+        }
     }
 
     pub(crate) fn set(&mut self, entry: StoredStructure) {

@@ -73,6 +73,8 @@ pub enum Method {
     Overwrite,
     /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
     Leave,
+    /// The source has dropped or renamed a table that was to be repaired. It goes on without a copy.
+    Resume,
 }
 
 /// What the servers say about a table before its copy.
@@ -83,8 +85,6 @@ pub struct TableSurvey<'a> {
     pub target: Option<&'a Table>,
     pub is_target_empty: bool,
     pub has_family: bool,
-    /// The task's `where` leaves rows out of the copy.
-    pub has_condition: bool,
 }
 
 impl DueTable {
@@ -119,6 +119,9 @@ impl DueTable {
 
     pub fn method(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
+        if self.row.is_to_repair() {
+            return self.method_of_repair(config, found);
+        }
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
         match (found.kind, self.row.reason.rows, found.source) {
             (TargetKind::Own, Rows::None | Rows::Unknown, _) if is_added && !found.is_target_empty => {
@@ -140,19 +143,26 @@ impl DueTable {
         }
     }
 
+    /// Nobody has allowed it to delete rows, or to copy other tables.
+    fn method_of_repair(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
+        let obstacle = match found.source {
+            None if self.row.reason.rows == TargetRows::Replicated => return Ok(Method::Resume),
+            None => Some("the source has dropped or renamed it"),
+            Some(_) if found.has_family => Some("foreign keys or a DDL connect it with other tables"),
+            Some(_) if found.kind != TargetKind::Own => Some("other tables share its target"),
+            Some(now) => self.obstacle(config, now, found),
+        };
+        obstacle.map_or(Ok(Method::Overwrite), |why| Err(self.refusal(why)))
+    }
+
     /// Why the binlog would not lead to exactly the snapshot's keys.
     fn obstacle(&self, config: &Config, now: &Table, found: TableSurvey<'_>) -> Option<&'static str> {
-        let is_filtered = found.has_condition
-            || config.expression_filters_of(&self.row.table).next().is_some()
-            || [EventName::Insert, EventName::Update, EventName::Delete]
-                .into_iter()
-                .any(|event| config.event_filter.judge_dml(&self.row.table, event) != FilterDecision::Keep);
         let has_cascades = now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
         if found.target.is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err()) {
             Some("the two tables share no unique key without NULL")
         } else if self.stored.as_ref().is_some_and(|before| !keys::are_kept(before, now)) {
             Some("a column of its key was changed")
-        } else if is_filtered {
+        } else if config.filters_rows_of(&self.row.table) {
             Some("a filter leaves out some of its rows")
         } else if has_cascades || (config.parent_keys && found.has_family) {
             Some("foreign keys act on its rows")
@@ -162,7 +172,12 @@ impl DueTable {
     }
 
     pub fn refusal(&self, why: impl Into<String>) -> Error {
-        Error::RowsUnknown { table: self.row.table.clone(), target: self.target.table.clone(), why: why.into() }
+        let (table, why) = (self.row.table.clone(), why.into());
+        if self.row.is_to_repair() {
+            Error::NoRepair { table, why }
+        } else {
+            Error::RowsUnknown { table, target: self.target.table.clone(), why }
+        }
     }
 
     fn keeps(&self, config: &Config, event: EventName) -> bool {

@@ -71,6 +71,10 @@ pub enum TableState {
         can_resume: bool,
         /// Nobody has asked to delete rows that its target table may have.
         is_added: bool,
+        /// Nobody has asked for the copy: the table's [check](crate::table_check) has found a difference. Rows may only
+        /// be replaced by key.
+        #[serde(default)]
+        is_repair: bool,
     },
 }
 
@@ -140,6 +144,15 @@ impl TableStream {
 
     pub fn is_to_copy(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { .. })
+    }
+
+    /// It has to be copied, but could also go on without that.
+    pub fn can_resume(&self) -> bool {
+        matches!(self.reason.state, TableState::Copy { can_resume: true, .. })
+    }
+
+    pub fn is_to_repair(&self) -> bool {
+        matches!(self.reason.state, TableState::Copy { is_repair: true, .. })
     }
 
     /// False if it waits for an operator, or for a lock that may need one.

@@ -7,7 +7,6 @@
 
 mod ignored_checks;
 mod members;
-mod numbering;
 mod substitutes;
 
 use dm_model::name::quote_identifier;
@@ -73,11 +72,7 @@ impl TypeClass {
 impl Rewrite<'_> {
     pub(super) fn value_check(&self) -> Option<Doubt> {
         let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
-        let doubts = self
-            .doubtful_defaults()
-            .chain(ignored)
-            .chain(self.doubtful_numbers())
-            .chain(self.doubtful_columns().unwrap_or_default());
+        let doubts = self.doubtful_defaults().chain(ignored).chain(self.doubtful_columns().unwrap_or_default());
         let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
         let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
         let page = "sql-statement-modify-column/#mysql-compatibility";

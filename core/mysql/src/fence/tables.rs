@@ -18,12 +18,13 @@ pub const PREPARED: &str = "dm_prepared_transaction";
 pub const TABLE_STREAM: &str = "dm_table_stream";
 pub const MERGED_TABLE: &str = "dm_merged_table";
 pub const TABLE_COPY: &str = "dm_table_copy";
+pub const TABLE_CHECK: &str = "dm_table_check";
 
 /// All of them.
-pub const ALL: [&str; 10] =
-    [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE, TABLE_COPY];
+pub const ALL: [&str; 11] =
+    [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE, TABLE_COPY, TABLE_CHECK];
 
-const COLUMNS: [(&str, &str); 10] = [
+const COLUMNS: [(&str, &str); 11] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -111,6 +112,12 @@ const COLUMNS: [(&str, &str); 10] = [
         "task VARCHAR(128), source VARCHAR(64), table_schema VARCHAR(64), table_name VARCHAR(64), batch BIGINT UNSIGNED,
   contents LONGBLOB NOT NULL,
   PRIMARY KEY (task, table_schema, table_name, source, batch)",
+    ),
+    (
+        TABLE_CHECK,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  sequence_number BIGINT UNSIGNED NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table)",
     ),
 ];
 

@@ -197,6 +197,7 @@ fn config() -> Config {
         expression_filters: Default::default(),
         dialect: Dialect::MySql,
         translator: Arc::new(Translator { servers, policy: CollationPolicy::Loose }),
+        has_condition: false,
         parent_keys: false,
         cascades: false,
         mode: WriteMode::NORMAL,

@@ -58,6 +58,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
             filters: ownership.rules.expression_filters.clone(),
             zone: config.timezone.as_ref().and_then(|zone| zone.rules()),
         },
+        has_condition: false,
         dialect: dialect(ownership),
         translator: ownership.translator.clone(),
         parent_keys,

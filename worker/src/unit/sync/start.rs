@@ -16,7 +16,7 @@ use dm_mysql::{
     fence::{
         SqlWrite,
         outcome::OWNERSHIP_ENDED,
-        prepared_xa, stream, structure, table_stream,
+        prepared_xa, stream, structure, table_check, table_stream,
         task_fact::{self, Fact},
     },
     foreign_keys,
@@ -30,6 +30,7 @@ use dm_sync_core::{
     engine::{Merges, Views},
     name_case::Spelling,
     overlap_filter::Copied,
+    table_check::TablesToCheck,
     table_list,
     table_stream::TableStream,
     xa::Xid,
@@ -67,6 +68,7 @@ pub(super) struct EngineStart {
     pub(super) structures: Vec<StoredStructure>,
     /// Those of earlier owners with which the streams go on.
     pub(super) intents: Vec<Intent>,
+    pub(super) to_check: TablesToCheck,
     pub(super) copied: Copied,
     /// Changes that DM may have written before the task came here.
     pub(super) replay: Option<Replay>,
@@ -109,6 +111,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let mut replay = task_fact::replay(&mut conn, target).await?;
     let stored = prepared_xa::load(&mut conn, target).await?;
     let mut away = structures::load_tables(&mut conn, target).await?;
+    let to_check = table_check::load(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
     if let Some(triggers) = triggers? {
@@ -190,6 +193,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         rows,
         structures,
         intents,
+        to_check,
         copied,
         replay,
         prepared,

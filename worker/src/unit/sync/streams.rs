@@ -5,6 +5,7 @@
 //! this loop does. An error that cannot be limited to some tables ends all streams.
 
 mod catch_up;
+mod check;
 mod control;
 mod copy;
 mod lock;
@@ -41,6 +42,7 @@ use tokio::{
 
 use self::{
     catch_up::Round,
+    check::RunningCheck,
     control::{Control, StoredStream},
     copy::RunningCopy,
     lock::{LockEvent, LockWork},
@@ -64,7 +66,7 @@ use crate::{
     },
 };
 
-/// The longest time between two steps: while tables are away, and while none is.
+/// The longest time between two steps: while tables are away or wait for a check, and while none does.
 const SHORT_STEP: Duration = Duration::from_millis(25);
 const LONG_STEP: Duration = Duration::from_secs(1);
 /// A stream that has to end gets this long to finish what it has sent.
@@ -85,6 +87,7 @@ pub(super) struct Streams {
     long_ddls: LongDdls,
     snapshots: &'static dyn Snapshots,
     copy: Option<RunningCopy>,
+    check: Option<RunningCheck>,
     /// What the main stream begins with, unless something has changed since.
     first: Option<StoredStream>,
     running: BTreeMap<StreamId, Handle>,
@@ -119,7 +122,11 @@ impl Streams {
         let ownership = Arc::new(ownership);
         let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
         Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
-        let config = Arc::new(Config { replay: begin.replay.take(), ..config });
+        let config = Arc::new(Config {
+            replay: begin.replay.take(),
+            has_condition: snapshots.has_condition(&ownership),
+            ..config
+        });
         let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
         let (mut merged, mut last_command) = (Vec::new(), None);
         if !begin.control_rows.is_empty() {
@@ -134,7 +141,7 @@ impl Streams {
             control.write(&structures::put(target, &learned, &[])).await?;
             begin.structures.extend(learned);
         }
-        let EngineStart { resume, rows, structures, prepared, away, intents, .. } = begin;
+        let EngineStart { resume, rows, structures, prepared, away, intents, to_check, .. } = begin;
         let stored = Metadata { structures: structures.clone(), suspended: away };
         let (tasks, source) = (Tasks::new(), &ownership.source);
         let (end_tx, source_end) = watch::channel(SourceEnd::default());
@@ -152,7 +159,8 @@ impl Streams {
             long_ddls: LongDdls::new(),
             snapshots,
             copy: None,
-            first: Some(StoredStream { resume, rows, structures, prepared, intents }),
+            check: None,
+            first: Some(StoredStream { resume, rows, structures, prepared, intents, to_check }),
             running: BTreeMap::new(),
             rounds: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -203,7 +211,8 @@ impl Streams {
             } else if self.running.keys().all(|stream| self.drained.contains(stream)) {
                 return Ok(UnitEnd::Drained);
             }
-            let step = if self.core.rows().any(TableStream::is_away) { SHORT_STEP } else { LONG_STEP };
+            let has_work = self.core.rows().any(TableStream::is_away) || self.core.open_checks().next().is_some();
+            let step = if has_work { SHORT_STEP } else { LONG_STEP };
             // every branch is cancel safe
             let turn = tokio::select! {
                 biased;
@@ -234,6 +243,7 @@ impl Streams {
         for stream in StreamId::CATCH_UP {
             self.steer(stream).await?;
         }
+        Box::pin(self.steer_checks()).await?;
         Box::pin(self.steer_copy()).await?;
         self.clean_up().await?;
         self.ask_lock();
@@ -256,7 +266,9 @@ impl Streams {
     }
 
     fn open(&mut self, role: StreamRole, stored: StoredStream) {
-        let StoredStream { resume, rows, structures, prepared, intents } = stored;
+        let StoredStream { resume, rows, structures, prepared, intents, to_check } = stored;
+        self.core.add_checks(to_check);
+        self.tell_checks();
         let mut config =
             Config { operators: config::operators(&self.desired.borrow().operators), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
@@ -268,8 +280,16 @@ impl Streams {
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
         let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
-        let (stream, role) =
-            (role.stream, StreamRole { tables: self.core.rows().cloned().collect(), sent_ddls, begun_ddls, ..role });
+        let (stream, role) = (
+            role.stream,
+            StreamRole {
+                tables: self.core.rows().cloned().collect(),
+                sent_ddls,
+                begun_ddls,
+                to_check: self.core.tables_to_check(),
+                ..role
+            },
+        );
         let start = Start {
             resume,
             rows,
@@ -361,7 +381,13 @@ impl Streams {
 
     fn note(&mut self, stream: StreamId, event: StreamEvent) {
         match event {
-            StreamEvent::Committed(metadata) => self.core.committed(metadata),
+            StreamEvent::Committed(metadata) => {
+                let adds_check = metadata.structures.iter().any(|entry| entry.needs_check);
+                self.core.committed(metadata);
+                if adds_check {
+                    self.tell_checks();
+                }
+            }
             StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),
             StreamEvent::Ended(end) => drop(self.ended.insert(stream, *end)),
         }
@@ -370,6 +396,7 @@ impl Streams {
     /// Waits until every task has ended. A DDL on a merged table goes on in the target, and the next owner adopts it.
     async fn close(mut self) {
         self.lock.abort().await;
+        self.check = None;
         if let Some(copy) = self.copy.take() {
             self.stop.kill.run_until_cancelled(copy.end()).await;
         }

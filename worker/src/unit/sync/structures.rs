@@ -13,7 +13,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Connector, Purpose,
-    fence::{FenceTarget, SqlWrite, structure, table_stream},
+    fence::{FenceTarget, SqlWrite, structure, table_check, table_stream},
     schema,
 };
 use dm_sync_core::{
@@ -235,6 +235,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
                 existence: row.existence,
                 structure,
                 tool_table,
+                needs_check: false,
             })
         })
         .collect()
@@ -276,6 +277,8 @@ pub(super) fn put(
             copied: None,
         };
         statements.push(structure::put(target, &row));
+        statements
+            .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));
     }
     statements.extend(obsolete.iter().map(|rows| structure::prune(target, &rows.table, rows.before)));
     statements

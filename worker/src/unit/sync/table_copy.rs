@@ -56,6 +56,8 @@ pub(super) struct CopyJob {
 #[derive(Debug)]
 pub(super) enum CopyEnd {
     Complete,
+    /// Nothing was written, and the tables go on where they are.
+    Needless,
     /// These tables belong to the family, too.
     NeedsParents(Vec<TableName>),
     /// These shards have to join their groups first.
@@ -83,6 +85,11 @@ impl CopyJob {
     pub(super) async fn run(self) -> Result<CopyEnd, EarlyEnd> {
         Box::pin(self.end_old_ddl()).await?;
         let mut plans = Box::pin(self.survey()).await?;
+        if let Some(gone) = plans.iter().find(|plan| plan.method == Method::Resume) {
+            let can_go_on = plans.iter().all(|it| it.method == Method::Resume || it.due.row.can_resume());
+            let why = "a DDL connects it with a table that has to be copied";
+            return if can_go_on { Ok(CopyEnd::Needless) } else { Err(failed(gone.due.refusal(why))) };
+        }
         let family: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
         let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
         for plan in &mut plans {

@@ -100,7 +100,14 @@ impl TableStream {
             | TableState::DuplicateKey(_)
             | TableState::Refused(_) => true,
         };
-        give_up_binlog(self, TableState::Copy { can_resume, is_added: false });
+        give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
+    }
+
+    /// Only for a table that could go on.
+    pub fn mark_for_repair(&mut self) {
+        if self.reason.state == TableState::Ready {
+            self.reason.state = TableState::Copy { can_resume: true, is_added: false, is_repair: true };
+        }
     }
 
     /// Rows without their values must not stay in a merged table unnoticed.
@@ -227,6 +234,13 @@ impl Coordinator {
         }
     }
 
+    /// The tables that wait for a repair, and would be copied together with this one. Its commands count for them, too.
+    pub fn repairs_with(&self, table: &TableName) -> Vec<TableName> {
+        let mut family = self.copy_family(table);
+        family.retain(|it| self.rows.get(it).is_some_and(TableStream::is_to_repair));
+        family
+    }
+
     /// All tables of the family must be in the state `Copy`.
     pub fn copy_order(&self, family: &[TableName]) -> Result<CopyOrder, Report> {
         let with_rows = self.structures.iter().filter(|(_, row)| row.existence != Existence::Gone);
@@ -318,10 +332,7 @@ impl Coordinator {
     pub fn without_refused_copy(&self, table: &TableName) -> Option<Vec<TableStream>> {
         self.copies.get(table).filter(|attempts| attempts.needs_operator())?;
         let resumed = |member: &TableName| {
-            let row = self
-                .rows
-                .get(member)
-                .filter(|row| matches!(row.reason.state, TableState::Copy { can_resume: true, .. }))?;
+            let row = self.rows.get(member).filter(|row| row.can_resume())?;
             let mut row = row.clone().with_state(TableState::Ready);
             row.reason.is_paused &= member != table;
             Some(row)
@@ -374,7 +385,7 @@ impl Coordinator {
             let membership = JoinState::Rejected { structure: ddl.after.clone(), reason: reason.clone() };
             self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
             let mut row = row.clone();
-            give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true });
+            give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true, is_repair: false });
             rows.push(row);
             return true;
         }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 const NOW: UnixMillis = UnixMillis(1_000);
-const TO_COPY: TableState = TableState::Copy { can_resume: true, is_added: false };
+const TO_COPY: TableState = TableState::Copy { can_resume: true, is_added: false, is_repair: false };
 
 fn name(table: &str) -> TableName {
     TableName::new("s", table)

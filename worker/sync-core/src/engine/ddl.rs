@@ -12,6 +12,7 @@ mod dropped_schema;
 mod existing;
 mod merged;
 mod missing_schemas;
+mod new_numbers;
 mod parent_names;
 mod renames;
 mod rules;
@@ -100,8 +101,10 @@ impl Reader {
         self.sharing.forget();
         let scope = self.scope_before(&decision, event);
         let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
+        let to_check = self.tables_to_check(&decision, event);
         let mut structures = self.follow(&decision, online.living_on(), transaction, runs);
         structures.extend(self.follow_online_change(&online));
+        self.add_checks(to_check, &mut structures);
         structures.retain(|entry| self.away.applies(&entry.table, transaction));
         if !structures.is_empty() && self.numbering.was_committed_elsewhere(transaction) {
             // Its result is stored under another number.

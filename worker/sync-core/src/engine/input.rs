@@ -63,6 +63,8 @@ pub enum Input {
     Behind(Vec<(TableName, SequenceNumber)>),
     /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
     MergedTarget(TableName),
+    /// All of `dm_table_check`, after every change.
+    ToCheck(crate::table_check::TablesToCheck),
     /// Time has passed. Needed at least once a second for idle progress and reports.
     Tick,
     /// Read no more, commit the transactions that were read completely, update a progress row, then return `Drained`.

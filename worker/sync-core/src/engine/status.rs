@@ -35,6 +35,11 @@ pub struct Status {
 
 impl Status {
     pub const MAX_PREPARED: usize = 20;
+
+    /// Whether everything before this place is committed.
+    pub fn has_passed(&self, place: &Location) -> bool {
+        self.reached.location.has_reached(place) || (self.n_transactions_in_flight == 0 && self.read.has_reached(place))
+    }
 }
 
 /// Counts since this engine was made.

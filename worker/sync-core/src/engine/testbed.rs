@@ -339,6 +339,7 @@ pub(crate) fn config(shape: Shape) -> Config {
         event_filter: EventFilter::default(),
         expression_filters: crate::expression_filter::ExpressionFilters::default(),
         dialect: Dialect::MySql,
+        has_condition: false,
         parent_keys: false,
         cascades: false,
         mode: WriteMode::NORMAL,

@@ -15,6 +15,11 @@ pub enum Error {
     Rows { table: TableName, why: String, retry: Retry },
     #[error("{target} cannot be given the structure of {table}: {why}")]
     Structure { table: TableName, target: TableName, why: String },
+    #[error(
+        "{table} has got a new AUTO_INCREMENT column, and was not equal to its source afterwards. Its rows may have other \
+         numbers in the target, and the task cannot replace them by itself: {why}"
+    )]
+    NoRepair { table: TableName, why: String },
     #[error("{0}")]
     NotNow(String),
 }
@@ -37,6 +42,11 @@ impl Coded for Error {
                 (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
             }
             Self::NotNow(_) => (60714, "The copy begins again by itself."),
+            Self::NoRepair { .. } => (
+                60715,
+                "`table copy` deletes the table's rows in the target, and copies it with the tables that foreign keys connect \
+                 with it. If you know that the numbers are right, run `table resume`.",
+            ),
         };
         Code::new(number, Class::SyncUnit, Scope::Downstream, Level::High, workaround)
     }
@@ -45,7 +55,9 @@ impl Coded for Error {
 impl From<Error> for Report {
     fn from(error: Error) -> Self {
         let retry = match &error {
-            Error::RowsUnknown { .. } | Error::NotEmpty { .. } | Error::Structure { .. } => Retry::Never,
+            Error::RowsUnknown { .. } | Error::NotEmpty { .. } | Error::Structure { .. } | Error::NoRepair { .. } => {
+                Retry::Never
+            }
             Error::Rows { retry, .. } => *retry,
             Error::NotNow(_) => Retry::Backoff,
         };

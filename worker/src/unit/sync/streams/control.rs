@@ -6,9 +6,9 @@ use dm_fence::{Intent, ProgressRow, Resume, StreamId};
 use dm_model::error::{Report, Retry};
 use dm_mysql::{
     Purpose,
-    fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared_xa, stream},
+    fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared_xa, stream, table_check},
 };
-use dm_sync_core::{batch::StoredStructure, xa::Xid};
+use dm_sync_core::{batch::StoredStructure, table_check::TablesToCheck, xa::Xid};
 use mysql_async::Conn;
 use tokio::time::Instant;
 
@@ -27,6 +27,7 @@ pub(super) struct StoredStream {
     pub(super) structures: Vec<StoredStructure>,
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
     pub(super) intents: Vec<Intent>,
+    pub(super) to_check: TablesToCheck,
 }
 
 #[derive(Debug)]
@@ -67,6 +68,7 @@ impl Control {
         let rows = stream::rows(&mut conn, target, stream).await?;
         let structures = structures::load(&mut conn, target).await?;
         let intents = intent::read(&mut conn, target).await?;
+        let to_check = table_check::load(&mut conn, target).await?;
         let prepared = if stream == StreamId::MAIN { prepared_xa::load(&mut conn, target).await? } else { Vec::new() };
         let _closed = conn.disconnect().await;
         // The rows are ours only if nobody has taken them over before they were read.
@@ -76,7 +78,7 @@ impl Control {
             resume.location.gtid = None;
         }
         let prepared = prepared.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
-        Ok(StoredStream { resume, rows, structures, prepared, intents })
+        Ok(StoredStream { resume, rows, structures, prepared, intents, to_check })
     }
 
     pub(super) async fn keep_alive(&mut self) {

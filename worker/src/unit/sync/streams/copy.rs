@@ -15,6 +15,7 @@ use dm_sync_core::{
     batch::Metadata,
     coordinator::{CopyStep, CopyWait},
     engine::Config,
+    table_check::TablesToCheck,
     table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
 };
@@ -65,7 +66,9 @@ impl Streams {
             row.mark_for_copy();
             row.reason.is_paused = false;
         };
-        self.suspend(std::slice::from_ref(&table), done, change).await?;
+        let mut tables = self.core.repairs_with(&table);
+        tables.push(table.clone());
+        self.suspend(&tables, done, change).await?;
         self.core.forget_attempts(&table);
         Ok(())
     }
@@ -79,7 +82,8 @@ impl Streams {
         let rows = self.core.rows_of_added(&table);
         let change = |row: &mut TableStream| {
             if row.table == table {
-                (row.reason.state, row.reason.rows) = (TableState::Copy { can_resume: false, is_added: true }, rows);
+                (row.reason.state, row.reason.rows) =
+                    (TableState::Copy { can_resume: false, is_added: true, is_repair: false }, rows);
                 row.reason.partners.extend(family.iter().cloned());
             }
         };
@@ -88,11 +92,16 @@ impl Streams {
 
     /// `table resume`.
     pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
-        let mut rows = Vec::new();
+        let (mut rows, mut waived) = (Vec::new(), TablesToCheck::new());
         if self.copy.as_ref().is_none_or(|copy| !copy.family.contains(table)) {
+            waived = self.core.checks_to_waive(table);
             rows =
                 self.core.without_refused_copy(table).unwrap_or_else(|| self.core.resumed(table).into_iter().collect());
             self.core.forget_attempts(table);
+        }
+        for (table, ddl) in waived {
+            warn!(%table, "an operator has accepted the table's numbers");
+            self.end_check(&table, ddl).await?;
         }
         self.commit(rows, done).await
     }
@@ -165,7 +174,15 @@ impl Streams {
         let family = self.copy.as_ref().map(|copy| copy.family.clone()).unwrap_or_default();
         self.end_copy_of(&family).await?;
         match ended {
-            Ok(CopyEnd::Complete) => {}
+            Ok(CopyEnd::Complete) => {
+                for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| family.contains(it)) {
+                    self.end_check(&table, ddl).await?;
+                }
+            }
+            Ok(CopyEnd::Needless) => {
+                let rows = family.iter().filter_map(|table| self.core.row(table).cloned());
+                self.commit(rows.map(|row| row.with_state(TableState::Ready)).collect(), Vec::new()).await?;
+            }
             Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&family, shards, clock::wall()),
             Ok(CopyEnd::NeedsParents(parents)) => {
                 let change = |row: &mut TableStream| {

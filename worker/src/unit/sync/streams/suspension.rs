@@ -122,6 +122,7 @@ impl Streams {
         suspended.retain(|row| row.is_away() && self.core.stream_of(&row.table) == Some(stream));
         stored.structures.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
         self.core.committed(Metadata { structures: stored.structures, suspended });
+        self.core.add_checks(stored.to_check);
         Ok(stored.resume)
     }
 }

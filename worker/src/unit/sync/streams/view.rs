@@ -57,7 +57,8 @@ impl Streams {
         let source = self.source_end.borrow().clone();
         let held = self.core.held_back(clock::wall());
         let away = self.core.rows().filter(|it| it.is_away());
-        let away: Vec<AwayTable> = away.map(|it| self.describe(it, held.get(&it.table), &source)).collect();
+        let mut away: Vec<AwayTable> = away.map(|it| self.describe(it, held.get(&it.table), &source)).collect();
+        away.extend(self.describe_checks(&main.status));
         let mut status = main.status.clone();
         if let Some((number, location)) =
             self.oldest_away().filter(|(number, _)| *number <= status.reached.low_watermark)
@@ -129,6 +130,29 @@ impl Streams {
             command,
             is_held_back: held_by.is_some(),
         }
+    }
+
+    /// Such a table is in the main stream, but not known to be equal to its source.
+    fn describe_checks(&self, main: &Status) -> impl Iterator<Item = AwayTable> {
+        self.core.open_checks().map(|(table, since, error)| {
+            let next = match error {
+                None => "it is compared with its source when replication has caught up".to_owned(),
+                Some(error) => {
+                    format!("the comparison with its source is tried again, unless `table resume` ends it: {error}")
+                }
+            };
+            AwayTable {
+                table: table.clone(),
+                target: self.core.target_of(table).unwrap_or_else(|| table.clone()),
+                state: AwayState::CatchingUp,
+                reason: format!("the target has numbered its rows for a new AUTO_INCREMENT column; {next}"),
+                since: since.unwrap_or_else(clock::wall),
+                position: main.reached.location.position.clone(),
+                ddls: Vec::new(),
+                command: String::new(),
+                is_held_back: false,
+            }
+        })
     }
 
     /// What ends the partner's wait also ends that of the table which it holds back.

@@ -50,7 +50,7 @@ impl CopyJob {
             Method::Refill => TargetRows::Partial,
             Method::Insert => TargetRows::Inserted,
             Method::Overwrite => TargetRows::Keys,
-            Method::Leave => {
+            Method::Leave | Method::Resume => {
                 warn!(%table, "the table is gone from the source: the target keeps the rows that it has");
                 return Ok(());
             }
@@ -110,7 +110,7 @@ impl CopyJob {
                     Method::Insert => {
                         statements.push(table_copy::put_batch(&self.ownership.target, table, number, condition))
                     }
-                    Method::Refill | Method::Leave => {}
+                    Method::Refill | Method::Leave | Method::Resume => {}
                 }
             }
             statements.extend(inserts);
@@ -142,6 +142,7 @@ impl CopyJob {
         let target = &plan.due.target;
         let condition = match plan.kind {
             TargetKind::Unmarked => return Ok(()),
+            _ if plan.method == Method::Overwrite => return Ok(()),
             TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
             TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
         };

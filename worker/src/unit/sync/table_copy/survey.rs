@@ -66,11 +66,10 @@ impl CopyJob {
                 target: there.as_ref(),
                 is_target_empty,
                 has_family: self.order.tables.len() > 1,
-                has_condition: self.snapshots.has_condition(&self.ownership),
             };
             let method = due.method(config, found).map_err(failed)?;
             // With REPLACE another shard can take a key that this one still has.
-            if self.is_in_safe_mode && method == Method::Overwrite {
+            if self.is_in_safe_mode && method == Method::Overwrite && kind != TargetKind::Own {
                 return Err(not_now("a shard is not copied again while the task writes in safe mode"));
             }
             plans.push(TableCopyPlan { due, source, kind, method, void_batch });

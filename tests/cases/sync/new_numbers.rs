@@ -1,0 +1,117 @@
+//! The rows of a table with a new AUTO_INCREMENT column end with the source's numbers, in whatever order the target has them.
+
+use anyhow::{Result, ensure};
+use dm_tests::Server;
+use dm_worker::assignment::TableAction::{Copy, Resume};
+use mysql_async::prelude::Queryable;
+
+use crate::{
+    fixture::Bench,
+    on_pairs,
+    table_copy::{command, script, until_reason, while_writing},
+};
+
+const ADD_ID: &str = "ADD id INT NOT NULL AUTO_INCREMENT, ADD PRIMARY KEY (id)";
+
+/// The source stores the row 1 before the row 2, and the binlog has it after that row.
+async fn insert_in_two_sessions(source: &Server, table: &str) -> Result<()> {
+    let mut first = source.session().await?;
+    first.query_drop(format!("BEGIN; INSERT INTO app.{table} (a) VALUES (1)")).await?;
+    script(source, &format!("INSERT INTO {table} (a) VALUES (2)")).await?;
+    first.query_drop("COMMIT").await?;
+    Ok(first.disconnect().await?)
+}
+
+async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
+    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
+    script(source, "CREATE TABLE t (a INT); CREATE TABLE x (a INT); CREATE TABLE gone (a INT)").await?;
+    for table in ["t", "x", "gone"] {
+        insert_in_two_sessions(source, table).await?;
+    }
+    script(source, "CREATE TABLE m (k VARCHAR(9) PRIMARY KEY) ENGINE=MyISAM; INSERT INTO m VALUES ('c'), ('a')")
+        .await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+
+    let partitions = "PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN MAXVALUE)";
+    let ddls = format!(
+        "ALTER TABLE t {ADD_ID}; RENAME TABLE t TO u; ALTER TABLE m ADD id INT AUTO_INCREMENT UNIQUE; \
+         ALTER TABLE gone {ADD_ID}; DROP TABLE gone; \
+         ALTER TABLE x {ADD_ID}; CREATE TABLE p LIKE x; ALTER TABLE p {partitions}; \
+         ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE x"
+    );
+    script(source, &ddls).await?;
+    let repair = async {
+        let run = bench.begin().await?;
+        until_reason(&run, "p", "has numbered its rows").await?;
+        run.abort().await;
+        script(target, "INSERT INTO u VALUES (-1, -1)").await?;
+        let run = bench.begin().await?;
+        until_reason(&run, "u", "has numbered its rows").await?;
+        run.until("all tables are checked", |view| view.away.is_empty()).await.map(|()| run)
+    };
+    let writes = "INSERT INTO u VALUES (0, #); DELETE FROM u WHERE id = # - 3";
+    let run = while_writing(source, writes, Box::pin(repair)).await?;
+    ensure!(target.number("SELECT COUNT(*) FROM app.u WHERE id = -1").await? == 1, "the repair has deleted a row");
+    script(target, "DELETE FROM u WHERE id = -1").await?;
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(target.number("SELECT COUNT(*) FROM dm_meta.dm_table_check").await? == 0, "a check is left");
+    run.drain().await
+}
+
+on_pairs!(other_numbers_are_replaced_by_the_sources:
+    mariadb_to_mysql = (MariaDb, MySql, true),
+    mysql_to_mariadb = (MySql, MariaDb, false),
+);
+
+async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Bench) -> Result<()> {
+    let (run, source) = (bench.begin().await?, &bench.source);
+    source.execute(&["CREATE DATABASE app"]).await?;
+    script(source, "CREATE TABLE p (a INT PRIMARY KEY); INSERT INTO p VALUES (1), (2)").await?;
+    for table in ["equal", "copied", "accepted"] {
+        let create = format!("CREATE TABLE {table} (a INT, FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE)");
+        script(source, &create).await?;
+        if table == "equal" {
+            script(source, "INSERT INTO equal VALUES (2), (1)").await?;
+        } else {
+            insert_in_two_sessions(source, table).await?;
+        }
+        script(source, &format!("ALTER TABLE {table} {ADD_ID}")).await?;
+        if table != "equal" {
+            until_reason(&run, table, "60715").await?;
+            command(&run, "p", if table == "copied" { Copy } else { Resume }).await?;
+        }
+        if table != "accepted" {
+            bench.settle_same(&run, &["app"]).await?;
+        }
+    }
+    script(source, "INSERT INTO accepted (a) VALUES (1)").await?;
+    bench.settle(&run).await?;
+    let sql = "SELECT SUM(a * id) FROM app.accepted";
+    ensure!((source.number(sql).await?, bench.target.number(sql).await?) == (8, 7), "the table was copied");
+    run.drain().await
+}
+
+on_pairs!(only_an_operator_lets_other_tables_be_copied_for_new_numbers:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+);
+
+/// The key gives both servers the same order, but the target has another row.
+async fn a_filter_makes_new_numbers_doubtful(mut bench: Bench) -> Result<()> {
+    bench.instance = "filter-rules: [f]".to_owned();
+    bench.sections = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
+    let (run, source) = (bench.begin().await?, &bench.source);
+    source.execute(&["CREATE DATABASE app"]).await?;
+    script(source, "CREATE TABLE t (a INT PRIMARY KEY); INSERT INTO t VALUES (1), (2); DELETE FROM t WHERE a = 1")
+        .await?;
+    script(source, "ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE").await?;
+    until_reason(&run, "t", "a filter leaves out some of its rows").await?;
+    command(&run, "t", Copy).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_filter_makes_new_numbers_doubtful:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+);

@@ -1,0 +1,119 @@
+//! Compares tables with their source after an ALTER has numbered their rows, one at a time. Replication goes on meanwhile.
+
+use std::sync::Arc;
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::{fence::table_check, inspector::Inspector};
+use dm_runtime::clock;
+use dm_sync_core::{
+    coordinator::{CheckResult, CheckStep, Comparison, SourceAnswer},
+    engine::Input,
+    table_stream::TableStream,
+};
+use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Equality, Scan};
+use tokio::task::JoinSet;
+use tracing::{Instrument, info, warn};
+
+use super::{BUG, Streams, structures::StructureReader};
+use crate::unit::{end::EarlyEnd, ownership::Ownership};
+
+/// Dropping it cancels the comparison.
+pub(super) struct RunningCheck {
+    comparison: Comparison,
+    task: JoinSet<Result<CheckResult, Report>>,
+}
+
+impl Streams {
+    /// Does what is due for checks.
+    pub(super) async fn steer_checks(&mut self) -> Result<(), EarlyEnd> {
+        if let Some(ended) = self.check.as_mut().and_then(|check| check.task.try_join_next())
+            && let Some(RunningCheck { comparison, .. }) = self.check.take()
+        {
+            let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the comparison of a table ended unexpectedly"));
+            let result = ended.unwrap_or_else(panicked).unwrap_or_else(CheckResult::Failed);
+            info!(table = %comparison.table, ?result, "a table with new numbers was compared with its source");
+            self.core.compared(&comparison, result, clock::wall());
+        }
+        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let step = {
+            let end = self.source_end.borrow();
+            let source = SourceAnswer { end: &end.location, at: end.answered_at };
+            self.core.check_step(
+                |place| main.status.has_passed(place),
+                source,
+                self.check.as_ref().map(|it| &it.comparison),
+                clock::wall(),
+            )
+        };
+        match step {
+            Some(CheckStep::Compare(comparison)) => {
+                let mut task = JoinSet::new();
+                task.spawn(Box::pin(compare(Arc::clone(&self.ownership), comparison.clone())).in_current_span());
+                self.check = Some(RunningCheck { comparison, task });
+            }
+            Some(CheckStep::End(table, ddl)) => {
+                self.begin_control().await?;
+                self.end_check(&table, ddl).await?;
+            }
+            Some(CheckStep::Repair(table)) => {
+                warn!(%table, "the table may have other numbers than its source: its rows are copied again");
+                self.begin_control().await?;
+                self.suspend(&[table], Vec::new(), TableStream::mark_for_repair).await?;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) async fn end_check(&mut self, table: &TableName, ddl: SequenceNumber) -> Result<(), EarlyEnd> {
+        self.control.write(&[table_check::remove(&self.ownership.target, table, ddl)]).await?;
+        self.core.end_check(table, ddl);
+        self.check.take_if(|check| check.comparison.table == *table);
+        self.tell_checks();
+        Ok(())
+    }
+
+    /// A stream has to know them when it reads a RENAME.
+    pub(super) fn tell_checks(&self) {
+        self.feed_all(&Input::ToCheck(self.core.tables_to_check()));
+    }
+}
+
+async fn compare(
+    ownership: Arc<Ownership>,
+    Comparison { table, target, .. }: Comparison,
+) -> Result<CheckResult, Report> {
+    let Some(in_source) = StructureReader::new(ownership.source.connector.clone()).read(&table).await? else {
+        return Ok(CheckResult::NotInSource);
+    };
+    let in_target = StructureReader::new(ownership.target.connector().clone()).read(&target).await?;
+    let side = |name, structure, is_tidb| ComparisonSide { name, structure, extracted: Vec::new(), is_tidb };
+    let sides =
+        in_target.map(|it| ([side(table, in_source, false)], side(target, it, ownership.takeover.facts.is_tidb)));
+    let Some(plan) = sides.and_then(|(sources, target)| ComparisonPlan::new(&sources, &target)) else {
+        return Ok(CheckResult::Different);
+    };
+    let config = &ownership.config;
+    let both = tokio::try_join!(
+        checksums(&config.from, &plan.sources),
+        checksums(&config.target, std::slice::from_ref(&plan.target))
+    );
+    let (of_source, of_target) = both.map_err(|error| Report::of(&error, error.retry()))?;
+    Ok(match plan.verdict(of_source, of_target) {
+        Equality::Different(_) => CheckResult::Different,
+        // The target lacks columns, and all others are equal.
+        Equality::Equal | Equality::NotCompared(_) => CheckResult::Equal,
+    })
+}
+
+async fn checksums(server: &dm_config::db::DbConfig, scans: &[Scan]) -> dm_mysql::Result<Checksums> {
+    let (mut inspector, mut checksums) = (Inspector::connect(server).await?, Checksums::default());
+    for scan in scans {
+        inspector.scan(scan, &mut checksums, || {}).await?;
+    }
+    Ok(checksums)
+}

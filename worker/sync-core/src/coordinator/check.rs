@@ -1,0 +1,181 @@
+//! When a table is compared with its source, and what follows from the result (internals/table-copy.md, "New numbers").
+//!
+//! Only the need for a check is stored. A new owner compares again.
+
+use std::time::Duration;
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::{Location, Pauses, TableName, UnixMillis, error::Report};
+
+use super::Coordinator;
+use crate::table_check::TablesToCheck;
+
+/// A change that the target does not have yet looks like a difference, too. So one difference is not enough.
+const N_DIFFERENCES: u32 = 2;
+const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// What the shell has to do next for checks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CheckStep {
+    Compare(Comparison),
+    /// Remove the table from `dm_table_check`, and call [`Coordinator::end_check`].
+    End(TableName, SequenceNumber),
+    /// Suspend the table, and mark it for a repair.
+    Repair(TableName),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Comparison {
+    pub table: TableName,
+    pub target: TableName,
+    version: Version,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CheckResult {
+    Equal,
+    Different,
+    NotInSource,
+    Failed(Report),
+}
+
+/// The source's last answer about the end of its binlog.
+#[derive(Debug, Clone, Copy)]
+pub struct SourceAnswer<'a> {
+    pub end: &'a Location,
+    pub at: Option<UnixMillis>,
+}
+
+/// The DDL that has made the check necessary, and the table's last DDL. A result says nothing about another version.
+type Version = (SequenceNumber, Option<SequenceNumber>);
+
+#[derive(Debug)]
+pub(super) struct Check {
+    ddl: SequenceNumber,
+    since: Option<UnixMillis>,
+    last: Option<(Version, CheckResult)>,
+    n_differences: u32,
+    wait: Wait,
+    pauses: Pauses,
+}
+
+/// Before each step the main stream passes the end that the binlog had after the last one. A DDL may explain the result.
+#[derive(Debug)]
+enum Wait {
+    /// From when to when. A clock that was set back ends it.
+    Pause(UnixMillis, UnixMillis),
+    /// For an answer with another time.
+    Answer(Option<UnixMillis>),
+    Main(Location),
+}
+
+impl Check {
+    fn new(ddl: SequenceNumber) -> Self {
+        Self { ddl, since: None, last: None, n_differences: 0, wait: Wait::Answer(None), pauses: PAUSES }
+    }
+
+    fn is_due(
+        &mut self,
+        has_main_passed: impl Fn(&Location) -> bool,
+        source: SourceAnswer<'_>,
+        now: UnixMillis,
+    ) -> bool {
+        match self.wait {
+            Wait::Pause(from, to) if !(from..to).contains(&now) => self.wait = Wait::Answer(source.at),
+            Wait::Answer(old) if old != source.at => self.wait = Wait::Main(source.end.clone()),
+            Wait::Pause(..) | Wait::Answer(_) | Wait::Main(_) => {}
+        }
+        matches!(&self.wait, Wait::Main(end) if has_main_passed(end))
+    }
+}
+
+impl Coordinator {
+    /// Takes rows of `dm_table_check`.
+    pub fn add_checks(&mut self, tables: impl IntoIterator<Item = (TableName, SequenceNumber)>) {
+        for (table, ddl) in tables {
+            if self.checks.get(&table).is_none_or(|known| known.ddl != ddl) {
+                self.checks.insert(table, Check::new(ddl));
+            }
+        }
+    }
+
+    pub fn tables_to_check(&self) -> TablesToCheck {
+        self.checks.iter().map(|(table, check)| (table.clone(), check.ddl)).collect()
+    }
+
+    /// The tables of the main stream that wait for their check: since when, and why the last comparison has failed.
+    pub fn open_checks(&self) -> impl Iterator<Item = (&TableName, Option<UnixMillis>, Option<&Report>)> {
+        self.checks.iter().filter(|(table, _)| !self.is_away(table)).map(|(table, check)| match &check.last {
+            Some((_, CheckResult::Failed(error))) => (table, check.since, Some(error)),
+            Some(_) | None => (table, check.since, None),
+        })
+    }
+
+    /// The checks that an operator ends with `table resume`: those whose repair was refused, or that cannot compare.
+    pub fn checks_to_waive(&self, table: &TableName) -> TablesToCheck {
+        let mut meant = if self.without_refused_copy(table).is_some() { self.repairs_with(table) } else { Vec::new() };
+        if self.open_checks().any(|(it, _, error)| it == table && error.is_some()) {
+            meant.push(table.clone());
+        }
+        self.tables_to_check().into_iter().filter(|(it, _)| meant.contains(it)).collect()
+    }
+
+    /// The table's row with this number is removed.
+    pub fn end_check(&mut self, table: &TableName, ddl: SequenceNumber) {
+        if self.checks.get(table).is_some_and(|check| check.ddl == ddl) {
+            self.checks.remove(table);
+        }
+    }
+
+    /// `running`: the comparison that has no result yet.
+    pub fn check_step(
+        &mut self,
+        has_main_passed: impl Fn(&Location) -> bool,
+        source: SourceAnswer<'_>,
+        running: Option<&Comparison>,
+        now: UnixMillis,
+    ) -> Option<CheckStep> {
+        for table in self.tables_to_check().into_keys() {
+            let (target, version) = (self.target_of(&table), self.version_of(&table)?);
+            let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
+            let check = self.checks.get_mut(&table)?;
+            check.since.get_or_insert(now);
+            let Some(target) = target else { return Some(CheckStep::End(table, check.ddl)) };
+            if !is_in_main || check.last.as_ref().is_some_and(|(compared, _)| *compared != version) {
+                *check = Check { since: check.since, ..Check::new(check.ddl) };
+            }
+            if !is_in_main
+                || running.is_some_and(|it| it.table == table)
+                || !check.is_due(&has_main_passed, source, now)
+            {
+                continue;
+            }
+            match check.last.as_ref().map(|(_, result)| result) {
+                Some(CheckResult::Equal | CheckResult::NotInSource) => return Some(CheckStep::End(table, check.ddl)),
+                Some(CheckResult::Different) if check.n_differences >= N_DIFFERENCES => {
+                    return Some(CheckStep::Repair(table));
+                }
+                _ if running.is_none() => return Some(CheckStep::Compare(Comparison { table, target, version })),
+                _ => {}
+            }
+        }
+        None
+    }
+
+    pub fn compared(&mut self, comparison: &Comparison, result: CheckResult, now: UnixMillis) {
+        let Some(check) = self.checks.get_mut(&comparison.table) else { return };
+        let pause =
+            if matches!(result, CheckResult::Failed(_)) { check.pauses.after_failure() } else { Duration::ZERO };
+        let pause_ms = i64::try_from(pause.as_millis()).unwrap_or_default();
+        check.wait = Wait::Pause(now, UnixMillis(now.0.saturating_add(pause_ms)));
+        check.n_differences += u32::from(result == CheckResult::Different);
+        check.last = Some((comparison.version, result));
+    }
+
+    fn version_of(&self, table: &TableName) -> Option<Version> {
+        Some((self.checks.get(table)?.ddl, self.structures.get(table).map(|it| it.from_sequence_number)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

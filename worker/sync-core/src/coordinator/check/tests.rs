@@ -1,0 +1,108 @@
+//! The steps of a check, with a source that answers once in each turn.
+
+use std::sync::Arc;
+
+use dm_model::{BinlogPosition, error::Retry};
+
+use super::*;
+use crate::{
+    batch::{Metadata, StoredStructure},
+    engine::{
+        Error,
+        testbed::{Shape, config, structure},
+    },
+};
+
+struct Bench {
+    core: Coordinator,
+    now: i64,
+    is_main_behind: bool,
+}
+
+fn table() -> TableName {
+    TableName::new("s", "t")
+}
+
+impl Bench {
+    fn new() -> Self {
+        let core = Coordinator::new(Arc::new(config(Shape::MariaDb)), Metadata::default(), Vec::new());
+        let mut bench = Self { core, now: 0, is_main_behind: false };
+        bench.commit_ddl(1, true);
+        bench
+    }
+
+    fn commit_ddl(&mut self, number: u64, needs_check: bool) {
+        let after = Some(structure("CREATE TABLE t (id INT PRIMARY KEY)").into());
+        let entry = StoredStructure { needs_check, ..StoredStructure::new(table(), SequenceNumber(number), after) };
+        self.core.committed(Metadata { structures: vec![entry], suspended: Vec::new() });
+    }
+
+    fn next(&mut self) -> Option<CheckStep> {
+        (0..9).find_map(|_| {
+            self.now += 1_000;
+            let end = Location::new(BinlogPosition::default(), None);
+            let source = SourceAnswer { end: &end, at: Some(UnixMillis(self.now)) };
+            self.core.check_step(|_| !self.is_main_behind, source, None, UnixMillis(self.now))
+        })
+    }
+
+    fn compare(&mut self, result: CheckResult) {
+        let Some(CheckStep::Compare(comparison)) = self.next() else { panic!("no comparison is due") };
+        self.core.compared(&comparison, result, UnixMillis(self.now));
+    }
+}
+
+#[test]
+fn only_two_differences_lead_to_a_repair() {
+    use CheckResult::{Different, Equal, NotInSource};
+    let failed = CheckResult::Failed(Report::of(&Error::TargetMissing { table: table() }, Retry::Never));
+    let end = CheckStep::End(table(), SequenceNumber(1));
+    for (results, expected) in [
+        (vec![Equal], end.clone()),
+        (vec![NotInSource], end.clone()),
+        (vec![Different, Equal], end.clone()),
+        (vec![failed.clone(), failed, Equal], end),
+        (vec![Different, Different], CheckStep::Repair(table())),
+    ] {
+        let mut bench = Bench::new();
+        results.iter().for_each(|result| bench.compare(result.clone()));
+        assert_eq!(bench.next(), Some(expected), "{results:?}");
+    }
+}
+
+#[test]
+fn every_step_waits_for_the_main_stream() {
+    let mut bench = Bench::new();
+    for _ in 0..3 {
+        bench.is_main_behind = true;
+        assert_eq!(bench.next(), None);
+        bench.is_main_behind = false;
+        if let Some(CheckStep::Compare(comparison)) = bench.next() {
+            bench.core.compared(&comparison, CheckResult::Different, UnixMillis(bench.now));
+        }
+    }
+    assert_eq!(bench.next(), Some(CheckStep::Repair(table())));
+}
+
+#[test]
+fn a_ddl_makes_earlier_results_void() {
+    for (result, needs_check) in
+        [(CheckResult::Equal, false), (CheckResult::Equal, true), (CheckResult::Different, false)]
+    {
+        let mut bench = Bench::new();
+        bench.compare(CheckResult::Different);
+        let Some(CheckStep::Compare(comparison)) = bench.next() else { panic!("no comparison is due") };
+        bench.commit_ddl(2, needs_check);
+        bench.core.compared(&comparison, result, UnixMillis(bench.now));
+        bench.compare(CheckResult::Different);
+        assert!(matches!(bench.next(), Some(CheckStep::Compare(_))));
+    }
+}
+
+#[test]
+fn an_operator_can_only_end_a_check_that_does_not_get_on() {
+    let mut bench = Bench::new();
+    assert!(bench.core.checks_to_waive(&table()).is_empty());
+    bench.compare(CheckResult::Failed(Report::of(&Error::TargetMissing { table: table() }, Retry::Never)));
+    assert_eq!(bench.core.checks_to_waive(&table()), bench.core.tables_to_check());
+}

@@ -1,0 +1,42 @@
+//! Notes the tables whose rows may get other numbers in the target than in the source (internals/table-copy.md, "New numbers").
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{Piece, translate::NewNumbers};
+use dm_fence::Existence;
+use dm_model::{KnownFault, TableName};
+
+use super::{DdlEvent, Reader, decision::Decision};
+use crate::{batch::StoredStructure, catalog::is_replicated};
+
+impl Reader {
+    /// Call it before the structures follow the DDL.
+    pub(super) fn tables_to_check(&mut self, decision: &Decision, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
+        let (ddl, config, structures) = (self.intake.current(), &self.config, &self.structures);
+        if structures.is_stored(ddl) || self.numbering.was_committed(ddl) || KnownFault::TrustsNumbers.is_back() {
+            return BTreeSet::new();
+        }
+        // An operator who replaces the statement decides about the rows.
+        let is_executed = event.instead.is_none() && !decision.parts.is_empty();
+        let renumbers = |piece: &Piece| {
+            let Some(table) = piece.target().filter(|_| is_executed) else { return false };
+            config.translator.new_numbers(piece, structures.table(&table)).is_some_and(|numbers| {
+                // An online schema change tool numbers the rows while it copies them.
+                numbers == NewNumbers::MayDiffer || event.rewritten.is_some() || config.filters_rows_of(&table)
+            })
+        };
+        self.unchecked.follow(&decision.followed, ddl, renumbers)
+    }
+
+    pub(super) fn add_checks(&self, tables: BTreeSet<TableName>, stored: &mut Vec<StoredStructure>) {
+        for table in tables.into_iter().filter(|table| is_replicated(&self.config, table)) {
+            match stored.iter_mut().find(|entry| entry.table == table) {
+                Some(entry) => entry.needs_check = true,
+                None => {
+                    let entry = self.structures.entry(&table, self.intake.current());
+                    stored.push(StoredStructure { existence: Existence::Exists, needs_check: true, ..entry });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Which tables have to be compared with their source, as a stream knows it (internals/table-copy.md, "New numbers").
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::{Piece, statement::TableRole};
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+
+/// The rows of `dm_table_check`: source tables, each with the DDL that has made its check necessary.
+pub type TablesToCheck = BTreeMap<TableName, SequenceNumber>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Unchecked {
+    committed: TablesToCheck,
+    /// Of DDLs that this stream has read, until the coordinator tells them.
+    own: TablesToCheck,
+}
+
+impl Unchecked {
+    pub(crate) fn new(committed: TablesToCheck) -> Self {
+        Self { committed, own: TablesToCheck::new() }
+    }
+
+    pub(crate) fn tell(&mut self, committed: TablesToCheck) {
+        self.own.retain(|table, ddl| committed.get(table).is_none_or(|told| told < ddl));
+        self.committed = committed;
+    }
+
+    /// The names under which a DDL leaves rows with doubtful numbers. `renumbers`: whether a piece gives new ones.
+    pub(crate) fn follow(
+        &mut self,
+        pieces: &[Piece],
+        ddl: SequenceNumber,
+        renumbers: impl Fn(&Piece) -> bool,
+    ) -> BTreeSet<TableName> {
+        let mut changed: BTreeMap<TableName, bool> = BTreeMap::new();
+        for piece in pieces {
+            let Some(table) = piece.target() else { continue };
+            let is_unchecked = |it: &TableName| {
+                changed.get(it).copied().unwrap_or_else(|| self.committed.contains_key(it) || self.own.contains_key(it))
+            };
+            let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, it)| it);
+            match (piece.renamed_to(), partner) {
+                (Some(to), _) => {
+                    let is_doubtful = is_unchecked(&table) || renumbers(piece);
+                    changed.extend([(table, false), (to, is_doubtful)]);
+                }
+                (None, Some(partner)) if is_unchecked(&table) || is_unchecked(&partner) => {
+                    changed.extend([(table, true), (partner, true)]);
+                }
+                (None, _) => changed.extend(renumbers(piece).then_some((table, true))),
+            }
+        }
+        let tables: BTreeSet<TableName> = changed.into_iter().filter_map(|(table, is)| is.then_some(table)).collect();
+        self.own.extend(tables.iter().map(|table| (table.clone(), ddl)));
+        tables
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::ParseContext;
+
+    use super::*;
+
+    fn follow(unchecked: &mut Unchecked, ddl: u64, sql: &str) -> Vec<String> {
+        let pieces = dm_ddl::pieces(sql, &ParseContext::default(), "s").unwrap();
+        let tables = unchecked.follow(&pieces, SequenceNumber(ddl), |it| it.text().contains("AUTO_INCREMENT"));
+        tables.into_iter().map(|it| it.table).collect()
+    }
+
+    fn of_t(ddl: u64) -> TablesToCheck {
+        TablesToCheck::from([(TableName::new("s", "t"), SequenceNumber(ddl))])
+    }
+
+    #[test]
+    fn the_check_goes_where_the_rows_go() {
+        for (sql, expected) in [
+            ("RENAME TABLE t TO u", vec!["u"]),
+            ("RENAME TABLE t TO x, u TO t, x TO u", vec!["u"]),
+            ("RENAME TABLE u TO v", vec![]),
+            ("ALTER TABLE u ADD id INT AUTO_INCREMENT UNIQUE, RENAME TO v", vec!["v"]),
+            ("ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE t", vec!["p", "t"]),
+            ("ALTER TABLE t EXCHANGE PARTITION p0 WITH TABLE u", vec!["t", "u"]),
+            ("ALTER TABLE p EXCHANGE PARTITION p0 WITH TABLE u", vec![]),
+            ("CREATE TABLE u LIKE t", vec![]),
+        ] {
+            assert_eq!(follow(&mut Unchecked::new(of_t(1)), 2, sql), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn the_end_of_an_older_check_does_not_end_a_newer_one() {
+        let mut unchecked = Unchecked::new(of_t(1));
+        assert_eq!(follow(&mut unchecked, 5, "ALTER TABLE t ADD no INT AUTO_INCREMENT UNIQUE"), ["t"]);
+        unchecked.tell(of_t(1));
+        unchecked.tell(TablesToCheck::new());
+        assert_eq!(follow(&mut unchecked, 6, "RENAME TABLE t TO u"), ["u"]);
+        unchecked.tell(of_t(5));
+        unchecked.tell(TablesToCheck::new());
+        assert!(follow(&mut unchecked, 7, "RENAME TABLE t TO v").is_empty());
+    }
+}
