@@ -6,7 +6,7 @@
 
 use dm_model::name::quote_identifier;
 
-use super::multi_change::{begins_with, columns, has};
+use super::multi_change::{columns, has};
 use super::{capabilities::Product, collation::charset_of, editor::Editor, refusal::Refusal, rewrite::Rewrite};
 use crate::Piece;
 use crate::alter::{AlterClause, Change};
@@ -270,13 +270,12 @@ fn is_of_text(collation: &str) -> bool {
 }
 
 fn covers(index: &Index, key: &ForeignKey) -> bool {
-    begins_with(index, &key.columns) && index.parts.iter().take(key.columns.len()).all(|it| it.prefix.is_none())
+    index.begins_with(&Index::on_columns(IndexKind::Key, &key.columns))
 }
 
 /// Whether a key for the first foreign key is one for the second, too.
 fn serves(first: &ForeignKey, second: &ForeignKey) -> bool {
-    first.columns.len() >= second.columns.len()
-        && first.columns.iter().zip(&second.columns).all(|(one, other)| one.eq_ignore_ascii_case(other))
+    covers(&Index::on_columns(IndexKind::Key, &first.columns), second)
 }
 
 /// A name that depends on the key's definition. So a key that a skipped ALTER has left is not taken for another one.
