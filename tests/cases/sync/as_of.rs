@@ -239,6 +239,36 @@ on_pairs!(a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
+/// `c` is a shard. Its later MODIFY gives the same table whether the CREATE has found it or not.
+async fn a_guarded_create_of_a_shard_stops_if_nothing_tells_whether_it_was_there(mut bench: Bench) -> Result<()> {
+    let route =
+        |name| format!("{name}: {{schema-pattern: app, table-pattern: {name}, target-schema: app, target-table: m}}");
+    bench.sections = format!("routes: {{{}}}", ["c", "d", "e"].map(route).join(", "));
+    let old = |name: &str| format!("CREATE TABLE {name} (id INT PRIMARY KEY, s ENUM('draft','new'))");
+    bench.on_source(&[TABLES[0], &old("app.c"), &old("app.d"), &old("app.e")]).await?;
+    bench.on_target(&[TABLES[0], &old("app.m")]).await?;
+    begin_here(&mut bench).await?;
+    bench.instance.push_str(", route-rules: [c, d, e]");
+    bench
+        .on_source(&[
+            "CREATE TABLE IF NOT EXISTS app.c (id INT PRIMARY KEY, s ENUM('new','draft'))",
+            "INSERT INTO app.c VALUES (1, 'draft')",
+            "ALTER TABLE app.c MODIFY s ENUM('draft','new','paid')",
+        ])
+        .await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.code == 60640 && failure.report.message.contains("may have found a shard"), "{failure:#?}");
+    give_structure(&bench, &old("c")).await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.message.contains("MODIFY"), "{failure:#?}");
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.m WHERE s = 'draft'").await? == 1);
+    Ok(())
+}
+
+on_pairs!(a_guarded_create_of_a_shard_stops_if_nothing_tells_whether_it_was_there:
+    mysql_to_mysql = (MySql, MySql, false),
+);
+
 /// As `binlog-schema update` does it, for `app.c`.
 async fn give_structure(bench: &Bench, create: &str) -> Result<()> {
     let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);

@@ -115,3 +115,24 @@ async fn a_filter_makes_new_numbers_doubtful(mut bench: Bench) -> Result<()> {
 on_pairs!(a_filter_makes_new_numbers_doubtful:
     mariadb_to_mariadb = (MariaDb, MariaDb, false),
 );
+
+/// The source deletes a duplicate by its number, and the target another row.
+async fn a_stop_before_the_comparison_ends_with_a_copy(bench: Bench) -> Result<()> {
+    let (run, source) = (bench.begin().await?, &bench.source);
+    source.execute(&["CREATE DATABASE app", "CREATE TABLE app.t (a INT)"]).await?;
+    insert_in_two_sessions(source, "t").await?;
+    bench.settle(&run).await?;
+    run.drain().await?;
+    let ddls = format!("ALTER TABLE t {ADD_ID}; DELETE FROM t WHERE id = 2; ALTER TABLE t ADD UNIQUE (a)");
+    script(source, &format!("INSERT INTO t VALUES (2); {ddls}")).await?;
+    let failure = bench.spawn().await?.failure().await?;
+    ensure!(failure.report.raw_cause.contains("1062"), "{failure:#?}");
+    let run = bench.spawn().await?;
+    command(&run, "t", Copy).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_stop_before_the_comparison_ends_with_a_copy:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+);

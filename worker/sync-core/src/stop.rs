@@ -245,8 +245,9 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "for a CREATE TABLE, `binlog replace` it with one that names the charset; for an ALTER, give the source's structure \
-                 before it with `binlog-schema update` and resume. If the source's new key has replaced an old one, `binlog replace` the \
+                "for a CREATE TABLE without a charset, `binlog replace` it with one that names the charset; for an ALTER, or a CREATE \
+                 TABLE that may have found a shard, give the source's structure at that place \
+                 with `binlog-schema update` and resume. If the source's new key has replaced an old one, `binlog replace` the \
                  ALTER with three: RENAME INDEX of the old key, the new key with the source's name, and DROP KEY of the old key. If it \
                  has not, `binlog replace` the ALTER with itself. Use `binlog skip` if the target has the change already",
             ),

@@ -88,6 +88,11 @@ impl Lineage {
             || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), then.default_charset()))
     }
 
+    /// Whether today's table does not show all columns of `then` as they were.
+    pub(crate) fn redefines_columns_of(&self, then: &Table) -> bool {
+        self.last.is_none() || then.columns.iter().any(|column| !matches!(self.fate(column), ColumnFate::Kept(_)))
+    }
+
     /// The table without the columns that only the target has.
     pub(super) fn without_extra_columns(&self, target: &Table) -> Table {
         let mut table = target.clone();

@@ -112,6 +112,9 @@ impl Judge<'_> {
             return Err(refusal("it moves rows or names between tables"));
         }
         let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.structures.table(&table));
+        if is_new {
+            self.refuse_guess(&table)?;
+        }
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
             if let Some(structure) =

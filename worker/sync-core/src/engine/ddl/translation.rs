@@ -5,19 +5,23 @@ use dm_ddl::{
     statement::Body,
     translate::{Step, Subject},
 };
+use dm_model::TableName;
 
 use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
 use crate::{batch::DdlSession, engine::Error, structures::Doubt};
 
 impl Judge<'_> {
+    pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
+        match self.structures.doubt(table) {
+            Some(Doubt::Translation(why)) => Err(Error::DdlUndecided { table: table.clone(), why: why.clone() }),
+            Some(Doubt::Result) | None => Ok(()),
+        }
+    }
+
     /// The routed steps of the piece. The warnings of its translation are added to `warnings`.
     pub(super) fn translated(&self, piece: &Piece, warnings: &mut Vec<String>) -> Result<Vec<Part>, Error> {
         let table = piece.target();
-        if let Some(table) = &table
-            && let Some(Doubt::Translation(why)) = self.structures.doubt(table)
-        {
-            return Err(Error::DdlUndecided { table: table.clone(), why: why.clone() });
-        }
+        table.as_ref().map_or(Ok(()), |table| self.refuse_guess(table))?;
         let target = table.as_ref().map(|table| self.target_of(table)).transpose()?.flatten();
         let subject = Subject {
             before: table.as_ref().and_then(|table| self.structures.table(table)),

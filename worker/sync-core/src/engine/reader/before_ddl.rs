@@ -296,10 +296,28 @@ impl Reader {
         let defaults = self.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
         tracker.set_schema_defaults(&table.schema, defaults);
         tracker.apply(piece);
-        if tracker.table(table).is_some_and(|created| answer.lineage.contradicts(created)) {
+        let Some(created) = tracker.table(table) else { return Ok(()) };
+        if answer.lineage.contradicts(created) {
             self.structures.doubts.entry(table.clone()).or_insert(Doubt::Result);
+        } else if answer.lineage.redefines_columns_of(created) && self.may_be_older_shard(table, created)? {
+            let why = "the statement may have found a shard with the columns of the merged table, and a later one has \
+                       redefined them";
+            self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
         Ok(())
+    }
+
+    /// Whether the table may have existed with the columns of its merged target, which give rows another meaning.
+    fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
+        let merges = &self.config.merges;
+        let may_exist = !merges.is_listed
+            || self.structures.without_structure().any(|(name, it)| name == table && it == Existence::MayExist);
+        let target = self.catalog.target_of(&self.config, table).ok().flatten();
+        if !may_exist || !target.is_some_and(|it| merges.is_sharded || merges.targets.contains(&it)) {
+            return Ok(false);
+        }
+        let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
+        Ok(self.config.translator.structure(created).is_none_or(|own| !have_same_columns(&own, &merged)))
     }
 
     fn is_known_to_exist(&self, table: &TableName) -> bool {
@@ -341,4 +359,13 @@ impl Reader {
         let earlier = self.running_ddls.last_other_before(self.intake.current());
         self.structures.learn_before_ddl(name, structure, earlier);
     }
+}
+
+/// The columns that both tables have are in the same order, and have the same types.
+fn have_same_columns(one: &Table, other: &Table) -> bool {
+    let common = |of: &Table, with: &Table| -> Vec<_> {
+        let columns = of.columns.iter().filter(|it| with.column(&it.name).is_some());
+        columns.map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned)).collect()
+    };
+    common(one, other) == common(other, one)
 }
