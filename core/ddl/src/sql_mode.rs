@@ -12,6 +12,7 @@ impl SqlMode {
     pub const PIPES_AS_CONCAT: Self = Self(1 << 1);
     pub const ANSI_QUOTES: Self = Self(1 << 2);
     pub const IGNORE_SPACE: Self = Self(1 << 3);
+    pub const NO_AUTO_VALUE_ON_ZERO: Self = Self(1 << 19);
     pub const NO_BACKSLASH_ESCAPES: Self = Self(1 << 20);
     /// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
     pub const STRICT: Self = Self(0b11 << 21);

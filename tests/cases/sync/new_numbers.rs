@@ -2,7 +2,10 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::Server;
-use dm_worker::assignment::TableAction::{Copy, Resume};
+use dm_worker::{
+    assignment::TableAction::{Copy, Resume},
+    status::AwayState,
+};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -46,15 +49,12 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
         let run = bench.begin().await?;
         until_reason(&run, "p", "has numbered its rows").await?;
         run.abort().await;
-        script(target, "INSERT INTO u VALUES (-1, -1)").await?;
         let run = bench.begin().await?;
         until_reason(&run, "u", "has numbered its rows").await?;
         run.until("all tables are checked", |view| view.away.is_empty()).await.map(|()| run)
     };
     let writes = "INSERT INTO u VALUES (0, #); DELETE FROM u WHERE id = # - 3";
     let run = while_writing(source, writes, Box::pin(repair)).await?;
-    ensure!(target.number("SELECT COUNT(*) FROM app.u WHERE id = -1").await? == 1, "the repair has deleted a row");
-    script(target, "DELETE FROM u WHERE id = -1").await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(target.number("SELECT COUNT(*) FROM dm_meta.dm_table_check").await? == 0, "a check is left");
     run.drain().await
@@ -80,7 +80,8 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
         script(source, &format!("ALTER TABLE {table} {ADD_ID}")).await?;
         if table != "equal" {
             until_reason(&run, table, "60715").await?;
-            command(&run, "p", if table == "copied" { Copy } else { Resume }).await?;
+            run.until("it can be resumed", |view| view.away.iter().all(|it| it.state == AwayState::Suspended)).await?;
+            command(&run, table, if table == "copied" { Copy } else { Resume }).await?;
         }
         if table != "accepted" {
             bench.settle_same(&run, &["app"]).await?;
@@ -94,6 +95,42 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
 }
 
 on_pairs!(only_an_operator_lets_other_tables_be_copied_for_new_numbers:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+);
+
+async fn a_repair_removes_nothing_that_only_the_target_has(bench: Bench) -> Result<()> {
+    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    source.execute(&["CREATE DATABASE app"]).await?;
+    for (table, in_target, key, reason, n_rows) in [
+        (
+            "more_rows",
+            "INSERT INTO more_rows VALUES (7)",
+            "id",
+            "all 2 rows of the source were copied, the target has 3",
+            3,
+        ),
+        ("more_columns", "ALTER TABLE more_columns ADD own INT", "id", "columns of its own", 2),
+        ("long_key", "DO 0", "id, a", "more columns than the number", 2),
+    ] {
+        script(source, &format!("CREATE TABLE {table} (a INT)")).await?;
+        insert_in_two_sessions(source, table).await?;
+        bench.settle(&run).await?;
+        script(target, in_target).await?;
+        script(source, &format!("ALTER TABLE {table} ADD id INT AUTO_INCREMENT, ADD PRIMARY KEY ({key})")).await?;
+        run.until(reason, |view| {
+            view.away.iter().any(|it| it.state == AwayState::Suspended && it.reason.contains(reason))
+        })
+        .await?;
+        ensure!(target.number(&format!("SELECT COUNT(*) FROM app.{table}")).await? == n_rows, "{table}");
+        command(&run, table, Copy).await?;
+        bench.settle(&run).await?;
+    }
+    script(target, "ALTER TABLE more_columns DROP own").await?;
+    bench.same(&["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(a_repair_removes_nothing_that_only_the_target_has:
     mariadb_to_mariadb = (MariaDb, MariaDb, false),
 );
 

@@ -6,7 +6,10 @@ use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::{fence::SqlWrite, schema::TableEntry};
 use dm_rules::route::RouteTarget;
-use dm_sync_core::chunk::{copy::Copy, timeline::SnapshotPosition};
+use dm_sync_core::chunk::{
+    copy::{Copy, Verb},
+    timeline::SnapshotPosition,
+};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
@@ -45,6 +48,7 @@ pub trait TableSnapshot: Send {
 #[derive(Debug)]
 pub struct RowRequest {
     pub copy: Copy,
+    pub verb: Verb,
     pub needs_conditions: bool,
     /// Each one makes transactions a quarter as large.
     pub n_shrinks: u32,

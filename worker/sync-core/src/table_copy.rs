@@ -73,8 +73,17 @@ pub enum Method {
     Overwrite,
     /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
     Leave,
+    /// As `Overwrite`, for a table with a target of its own. A row also replaces those that have one of its other unique keys.
+    Repair,
     /// The source has dropped or renamed a table that was to be repaired. It goes on without a copy.
     Resume,
+}
+
+impl Method {
+    /// Whether the binlog has to bring the table's keys up to the snapshot.
+    pub fn replays(self) -> bool {
+        matches!(self, Self::Overwrite | Self::Repair)
+    }
 }
 
 /// What the servers say about a table before its copy.
@@ -143,16 +152,37 @@ impl DueTable {
         }
     }
 
-    /// Nobody has allowed it to delete rows, or to copy other tables.
+    /// Nobody has allowed it to delete other rows, or values that only the target has.
     fn method_of_repair(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
-        let obstacle = match found.source {
-            None if self.row.reason.rows == TargetRows::Replicated => return Ok(Method::Resume),
-            None => Some("the source has dropped or renamed it"),
-            Some(_) if found.has_family => Some("foreign keys or a DDL connect it with other tables"),
-            Some(_) if found.kind != TargetKind::Own => Some("other tables share its target"),
-            Some(now) => self.obstacle(config, now, found),
+        let Some(now) = found.source else {
+            let can_resume = self.row.reason.rows == TargetRows::Replicated;
+            return if can_resume {
+                Ok(Method::Resume)
+            } else {
+                Err(self.refusal("the source has dropped or renamed it"))
+            };
         };
-        obstacle.map_or(Ok(Method::Overwrite), |why| Err(self.refusal(why)))
+        let written = self.to_store(now);
+        let is_written = |name: &str| {
+            written.column(name).is_some_and(|(_, it)| !it.left_out)
+                || self.target.extracted.iter().any(|(it, _)| it.eq_ignore_ascii_case(name))
+        };
+        let key = now.identity().unwrap_or_default();
+        let obstacle = if found.kind != TargetKind::Own {
+            Some("other tables share its target")
+        } else if found
+            .target
+            .iter()
+            .flat_map(|it| &it.columns)
+            .any(|it| it.generated.is_none() && !is_written(&it.name))
+        {
+            Some("the target's table has columns of its own")
+        } else if key.len() > 1 && key.iter().any(|at| now.columns[*at].auto_increment) {
+            Some("its key has more columns than the number")
+        } else {
+            self.obstacle(config, now, found)
+        };
+        obstacle.map_or(Ok(Method::Repair), |why| Err(self.refusal(why)))
     }
 
     /// Why the binlog would not lead to exactly the snapshot's keys.
@@ -227,4 +257,9 @@ pub fn parents(config: &Config, child: &TableName, structure: &Table, kind: Targ
     let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
     let keys = structure.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
     keys.map(|key| Spelling::new(config).of_table(&key.parent(child))).filter(|it| is_replicated(config, it)).collect()
+}
+
+/// The state of a table that may have wrong numbers, until an operator decides.
+pub fn unrepaired(table: &TableName, why: impl Into<String>) -> TableState {
+    TableState::Refused(Box::new(Error::NoRepair { table: table.clone(), why: why.into() }.into()))
 }

@@ -146,11 +146,6 @@ impl TableStream {
         matches!(self.reason.state, TableState::Copy { .. })
     }
 
-    /// It has to be copied, but could also go on without that.
-    pub fn can_resume(&self) -> bool {
-        matches!(self.reason.state, TableState::Copy { can_resume: true, .. })
-    }
-
     pub fn is_to_repair(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { is_repair: true, .. })
     }

@@ -2,10 +2,12 @@
 //! has none of these numbers. InnoDB stores rows by their key. Without a key it stores them in the order of their INSERTs,
 //! which is not the order of their commits.
 
-use super::{Subject, Translator, rewrite::Rewrite, value_check::TypeClass};
+use dm_model::name::quote_identifier;
+
+use super::{Subject, Translator, doubt::StopsIf, rewrite::Rewrite, value_check::TypeClass};
 use crate::{
-    Piece,
-    table::{Column, Table},
+    Piece, SqlMode,
+    table::{Column, IndexKind, Table},
 };
 
 /// The numbers that an ALTER gives to the rows of the target, if it has the same rows as the source.
@@ -16,39 +18,58 @@ pub enum NewNumbers {
 }
 
 impl Translator {
-    /// `None` if the piece numbers no rows. Without the structure `before` it, only a new column counts.
+    /// `None` if the piece numbers no rows, or if its translation checks that. Without the structure `before` it, only a new
+    /// column counts.
     pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
         let after = before.and_then(|_| piece.structure_after(Subject { before, ..Subject::default() }));
         let rewrite = Rewrite::new(&self.servers, self.policy, piece, before, after.as_ref().map(|(table, _)| table));
-        // Only rows with 0 or NULL get a number, and a key allows one such row.
-        let is_key = |old: &Column| {
-            before.is_some_and(|it| it.identity().is_some_and(|key| matches!(key[..], [at] if it.columns[at] == *old)))
-        };
         let numbers_rows = piece.added_definitions().iter().any(|it| it.auto_increment)
-            || rewrite.kept_columns().any(|(old, new)| new.auto_increment && !old.auto_increment && !is_key(old));
-        let keeps_order = before.is_some_and(|table| rewrite.keeps_order(table));
-        numbers_rows.then_some(if keeps_order { NewNumbers::AsInSource } else { NewNumbers::MayDiffer })
+            || rewrite.new_counter().is_some_and(|old| !rewrite.is_key(old));
+        numbers_rows.then(|| if rewrite.keeps_order() { NewNumbers::AsInSource } else { NewNumbers::MayDiffer })
     }
 }
 
-impl Rewrite<'_> {
-    fn keeps_order(&self, before: &Table) -> bool {
+impl<'a> Rewrite<'a> {
+    /// A key that becomes AUTO_INCREMENT usually has no 0, and then keeps all its values. TiDB has no such ALTER.
+    pub(super) fn doubtful_zero(&self) -> Option<(String, StopsIf)> {
+        let old =
+            self.new_counter().filter(|it| self.is_key(it) && !self.keeps_order() && !self.servers.is_to_tidb())?;
+        let name = quote_identifier(&old.name);
+        let keeps_zero = self.sql_mode().contains(SqlMode::NO_AUTO_VALUE_ON_ZERO);
+        (!keeps_zero).then(|| (name.clone(), StopsIf::RowMatches(format!("{name} = 0"))))
+    }
+
+    /// The existing column that becomes AUTO_INCREMENT. Only its rows with 0 or NULL get a number.
+    fn new_counter(&self) -> Option<&'a Column> {
+        self.kept_columns().find(|(old, new)| new.auto_increment && !old.auto_increment).map(|(old, _)| old)
+    }
+
+    fn is_key(&self, column: &Column) -> bool {
+        self.before.is_some_and(|it| matches!(it.identity().as_deref(), Some([at]) if it.columns[*at] == *column))
+    }
+
+    /// A unique key may be a hash, some servers ignore DESC, and the binlog does not have the default engine of a session.
+    fn keeps_order(&self) -> bool {
+        let Some(before) = self.before else { return false };
         let sorts_alike = |column: &Column| match self.column_collation(self.before, column) {
             Some(own) if column.data_type.has_charset() => {
                 self.key_collation(self.before, column).unwrap_or_else(|| self.in_target(&own, None)) == own
             }
             _ => TypeClass::of(column) != TypeClass::Other || self.servers.is_to_mariadb(),
         };
-        before.engine.as_deref().is_none_or(|it| it.eq_ignore_ascii_case("InnoDB"))
-            && before.identity().is_some_and(|key| key.into_iter().all(|idx| sorts_alike(&before.columns[idx])))
+        let key =
+            before.indexes.iter().find(|it| it.kind == IndexKind::Primary && !it.parts.iter().any(|it| it.descending));
+        let columns = key.and_then(|key| before.index_columns(key));
+        before.engine.as_deref().is_some_and(|it| it.eq_ignore_ascii_case("InnoDB"))
+            && columns.is_some_and(|all| all.into_iter().all(|idx| sorts_alike(&before.columns[idx])))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{NewNumbers::*, *};
     use crate::{
-        ParseContext, SqlMode, pieces,
+        ParseContext, pieces,
         table::parse_create,
         translate::{Capabilities, CollationPolicy, Product, Servers},
     };
@@ -63,13 +84,14 @@ mod tests {
         let translator = Translator { servers, policy: CollationPolicy::Loose };
         let (add, modify) = ("ADD id INT AUTO_INCREMENT UNIQUE", "MODIFY a INT AUTO_INCREMENT");
         for (table, change, expected) in [
-            ("(a INT PRIMARY KEY)", add, Some(NewNumbers::AsInSource)),
-            ("(a INT NOT NULL UNIQUE)", add, Some(NewNumbers::AsInSource)),
-            ("(a INT UNIQUE)", add, Some(NewNumbers::MayDiffer)),
-            ("(a INT PRIMARY KEY) ENGINE=MyISAM", add, Some(NewNumbers::MayDiffer)),
-            ("(a CHAR(3) COLLATE utf8mb4_uca1400_ai_ci PRIMARY KEY)", add, Some(NewNumbers::MayDiffer)),
-            ("(a UUID PRIMARY KEY)", add, Some(NewNumbers::MayDiffer)),
-            ("(a INT, KEY (a))", modify, Some(NewNumbers::MayDiffer)),
+            ("(a INT PRIMARY KEY) ENGINE=InnoDB", add, Some(AsInSource)),
+            ("(a INT PRIMARY KEY)", add, Some(MayDiffer)),
+            ("(a INT PRIMARY KEY) ENGINE=MyISAM", add, Some(MayDiffer)),
+            ("(a INT, PRIMARY KEY (a DESC)) ENGINE=InnoDB", add, Some(MayDiffer)),
+            ("(a INT NOT NULL UNIQUE) ENGINE=InnoDB", add, Some(MayDiffer)),
+            ("(a CHAR(3) COLLATE utf8mb4_uca1400_ai_ci PRIMARY KEY) ENGINE=InnoDB", add, Some(MayDiffer)),
+            ("(a UUID PRIMARY KEY) ENGINE=InnoDB", add, Some(MayDiffer)),
+            ("(a INT, KEY (a)) ENGINE=InnoDB", modify, Some(MayDiffer)),
             ("(a INT PRIMARY KEY) ENGINE=MyISAM", modify, None),
             ("(a INT AUTO_INCREMENT, KEY (a))", modify, None),
             ("(a INT)", "ADD b INT", None),

@@ -72,7 +72,11 @@ impl TypeClass {
 impl Rewrite<'_> {
     pub(super) fn value_check(&self) -> Option<Doubt> {
         let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
-        let doubts = self.doubtful_defaults().chain(ignored).chain(self.doubtful_columns().unwrap_or_default());
+        let doubts = self
+            .doubtful_defaults()
+            .chain(ignored)
+            .chain(self.doubtful_zero())
+            .chain(self.doubtful_columns().unwrap_or_default());
         let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
         let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
         let page = "sql-statement-modify-column/#mysql-compatibility";
@@ -297,7 +301,7 @@ impl Rewrite<'_> {
         self.sql_mode().is_strict() && !self.piece.is_alter_ignore()
     }
 
-    fn sql_mode(&self) -> SqlMode {
+    pub(super) fn sql_mode(&self) -> SqlMode {
         self.piece.statement.source.context.sql_mode
     }
 }

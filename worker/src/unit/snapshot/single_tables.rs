@@ -8,7 +8,7 @@ use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::Purpose;
 use dm_rules::route::RouteTarget;
-use dm_sync_core::chunk::{copy::Verb, timeline::SnapshotPosition};
+use dm_sync_core::chunk::timeline::SnapshotPosition;
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -103,11 +103,10 @@ impl OpenedSnapshot {
     }
 
     async fn send_rows(&mut self, request: RowRequest) -> Result<(), Error> {
-        let RowRequest { copy, needs_conditions, n_shrinks, batches } = request;
+        let RowRequest { copy, verb, needs_conditions, n_shrinks, batches } = request;
         let Some(Some((entry, structure))) = self.tables.get(copy.mapping().source()) else { return Ok(()) };
         let (name, reader) = (&entry.name, &mut self.reader);
-        let table =
-            TableCopy { copy, identity: self.identities.get(name).cloned().unwrap_or_default(), verb: Verb::Insert };
+        let table = TableCopy { copy, identity: self.identities.get(name).cloned().unwrap_or_default(), verb };
         let statement_bytes = options::statement_bytes(&self.ownership.config);
         let chunks = source::split(reader, name, structure, entry, &self.options).await?;
         for (number, chunk) in (0_u32..).zip(&chunks) {

@@ -22,10 +22,10 @@ use dm_sync_core::{
     batch::StoredStructure,
     engine::Config,
     overlap_filter::Copied,
-    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents},
+    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, unrepaired},
     table_stream::{TableState, TableStream},
 };
-use mysql_async::Conn;
+use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::{Mutex, watch};
 use tracing::info;
 
@@ -56,7 +56,7 @@ pub(super) struct CopyJob {
 #[derive(Debug)]
 pub(super) enum CopyEnd {
     Complete,
-    /// Nothing was written, and the tables go on where they are.
+    /// Nothing was written, and the table goes on without its repair.
     Needless,
     /// These tables belong to the family, too.
     NeedsParents(Vec<TableName>),
@@ -85,10 +85,8 @@ impl CopyJob {
     pub(super) async fn run(self) -> Result<CopyEnd, EarlyEnd> {
         Box::pin(self.end_old_ddl()).await?;
         let mut plans = Box::pin(self.survey()).await?;
-        if let Some(gone) = plans.iter().find(|plan| plan.method == Method::Resume) {
-            let can_go_on = plans.iter().all(|it| it.method == Method::Resume || it.due.row.can_resume());
-            let why = "a DDL connects it with a table that has to be copied";
-            return if can_go_on { Ok(CopyEnd::Needless) } else { Err(failed(gone.due.refusal(why))) };
+        if plans.iter().any(|plan| plan.method == Method::Resume) {
+            return Ok(CopyEnd::Needless);
         }
         let family: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
         let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
@@ -123,9 +121,10 @@ impl CopyJob {
         let point = Box::pin(self.read_to_snapshot(plans, main, position)).await?;
         let mut complete = Vec::new();
         for plan in plans {
-            Box::pin(self.copy_table(plan, snapshot.as_mut(), &point)).await?;
+            let n_rows = Box::pin(self.copy_table(plan, snapshot.as_mut(), &point)).await?;
+            let state = self.state_after(plan, n_rows).await?;
             let (table, progress) = (plan.due.row.table.clone(), TableProgress::at(point.clone()));
-            let mut row = TableStream::new(table, progress, TableState::Ready, clock::wall());
+            let mut row = TableStream::new(table, progress, state, clock::wall());
             row.reason.partners.extend(family.first().cloned());
             complete.push(self.put(&row));
             complete.extend(self.put_structure(plan, &point));
@@ -137,6 +136,19 @@ impl CopyJob {
             self.remove_batches(plan, u64::MAX).await?;
         }
         Ok(())
+    }
+
+    /// A repair deletes no row that the source lacks, so an operator has to decide about them.
+    async fn state_after(&self, plan: &TableCopyPlan, n_rows: u64) -> Result<TableState, EarlyEnd> {
+        if plan.method != Method::Repair {
+            return Ok(TableState::Ready);
+        }
+        let (mut conn, sql) = (self.connect().await?, format!("SELECT COUNT(*) FROM {}", plan.due.target.table));
+        let counted = conn.query_first::<u64, _>(&sql).await;
+        let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
+        let _closed = conn.disconnect().await;
+        let why = format!("after all {n_rows} rows of the source were copied, the target has {n_there}");
+        Ok(if n_there == n_rows { TableState::Ready } else { unrepaired(&plan.due.row.table, why) })
     }
 
     /// A DDL of an earlier try must not take effect after the rows of this one.

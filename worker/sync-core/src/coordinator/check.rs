@@ -5,10 +5,17 @@
 use std::time::Duration;
 
 use dm_fence::{SequenceNumber, StreamId};
-use dm_model::{Location, Pauses, TableName, UnixMillis, error::Report};
+use dm_model::{
+    Location, Pauses, TableName, UnixMillis,
+    error::{Report, Retry},
+};
 
 use super::Coordinator;
-use crate::table_check::TablesToCheck;
+use crate::{
+    table_check::TablesToCheck,
+    table_copy::{Error, unrepaired},
+    table_stream::TableState,
+};
 
 /// A change that the target does not have yet looks like a difference, too. So one difference is not enough.
 const N_DIFFERENCES: u32 = 2;
@@ -20,8 +27,8 @@ pub enum CheckStep {
     Compare(Comparison),
     /// Remove the table from `dm_table_check`, and call [`Coordinator::end_check`].
     End(TableName, SequenceNumber),
-    /// Suspend the table, and mark it for a repair.
-    Repair(TableName),
+    /// Suspend the table with this state: for a repair, or for an operator.
+    Suspend(TableName, TableState),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,15 +118,6 @@ impl Coordinator {
         })
     }
 
-    /// The checks that an operator ends with `table resume`: those whose repair was refused, or that cannot compare.
-    pub fn checks_to_waive(&self, table: &TableName) -> TablesToCheck {
-        let mut meant = if self.without_refused_copy(table).is_some() { self.repairs_with(table) } else { Vec::new() };
-        if self.open_checks().any(|(it, _, error)| it == table && error.is_some()) {
-            meant.push(table.clone());
-        }
-        self.tables_to_check().into_iter().filter(|(it, _)| meant.contains(it)).collect()
-    }
-
     /// The table's row with this number is removed.
     pub fn end_check(&mut self, table: &TableName, ddl: SequenceNumber) {
         if self.checks.get(table).is_some_and(|check| check.ddl == ddl) {
@@ -138,9 +136,12 @@ impl Coordinator {
         for table in self.tables_to_check().into_keys() {
             let (target, version) = (self.target_of(&table), self.version_of(&table)?);
             let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
+            // Then an operator decides, and `table resume` accepts the numbers.
+            let state = self.rows.get(&table).map(|row| &row.reason.state);
+            let is_refused = matches!(state, Some(TableState::Refused(error)) if error.code == Error::NO_REPAIR);
             let check = self.checks.get_mut(&table)?;
             check.since.get_or_insert(now);
-            let Some(target) = target else { return Some(CheckStep::End(table, check.ddl)) };
+            let Some(target) = target.filter(|_| !is_refused) else { return Some(CheckStep::End(table, check.ddl)) };
             if !is_in_main || check.last.as_ref().is_some_and(|(compared, _)| *compared != version) {
                 *check = Check { since: check.since, ..Check::new(check.ddl) };
             }
@@ -153,7 +154,18 @@ impl Coordinator {
             match check.last.as_ref().map(|(_, result)| result) {
                 Some(CheckResult::Equal | CheckResult::NotInSource) => return Some(CheckStep::End(table, check.ddl)),
                 Some(CheckResult::Different) if check.n_differences >= N_DIFFERENCES => {
-                    return Some(CheckStep::Repair(table));
+                    let state = match self.family(std::slice::from_ref(&table)).len() {
+                        0 | 1 => TableState::Copy { can_resume: true, is_added: false, is_repair: true },
+                        _ => unrepaired(
+                            &table,
+                            "it differs from its source, and foreign keys connect it with other tables",
+                        ),
+                    };
+                    return Some(CheckStep::Suspend(table, state));
+                }
+                Some(CheckResult::Failed(error)) if error.retry == Retry::Never => {
+                    let state = unrepaired(&table, format!("it cannot be compared with its source: {error}"));
+                    return Some(CheckStep::Suspend(table, state));
                 }
                 _ if running.is_none() => return Some(CheckStep::Compare(Comparison { table, target, version })),
                 _ => {}

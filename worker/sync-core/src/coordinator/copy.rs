@@ -17,7 +17,7 @@ use crate::{
     catalog::is_reached_by_schema,
     engine::Reached,
     family::Families,
-    table_copy::{CopyOrder, DueTable, Error, TargetKind, give_up_binlog, parents},
+    table_copy::{CopyOrder, DueTable, Error, TargetKind, give_up_binlog, parents, unrepaired},
     table_stream::{TableState, TableStream, TargetRows, is_schema},
 };
 
@@ -34,6 +34,8 @@ pub enum CopyStep {
     Mark(Vec<TableName>),
     /// Copy this family.
     Start(Vec<TableName>),
+    /// Write this row: the table goes on without its repair, and is compared again.
+    Postpone(Box<TableStream>),
 }
 
 /// Why a table is not being copied.
@@ -103,13 +105,6 @@ impl TableStream {
         give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
     }
 
-    /// Only for a table that could go on.
-    pub fn mark_for_repair(&mut self) {
-        if self.reason.state == TableState::Ready {
-            self.reason.state = TableState::Copy { can_resume: true, is_added: false, is_repair: true };
-        }
-    }
-
     /// Rows without their values must not stay in a merged table unnoticed.
     fn can_give_up_copy(&self) -> bool {
         self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying)
@@ -160,8 +155,16 @@ impl Coordinator {
         if let Some(table) = family.iter().find(|table| self.target_of(table).is_none()) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
-        let mut others: Vec<TableName> =
-            family.iter().filter(|it| !self.rows.get(it).is_some_and(TableStream::is_to_copy)).cloned().collect();
+        let is_repair = |table: &&TableName| self.rows.get(table).is_some_and(TableStream::is_to_repair);
+        let is_asked_for =
+            |table: &TableName| self.rows.get(table).is_some_and(|it| it.is_to_copy() && !it.is_to_repair());
+        // A repair takes no other table along.
+        if let Some(table) = family.iter().find(is_repair).filter(|_| !family.iter().any(is_asked_for)) {
+            let must_wait = family.len() > 1 || self.schema_before_copy(&family).is_some();
+            let postponed = self.without_repair(table, None).filter(|_| must_wait).map(Box::new);
+            return Some(postponed.map_or_else(|| CopyStep::Start(vec![table.clone()]), CopyStep::Postpone));
+        }
+        let mut others: Vec<TableName> = family.iter().filter(|it| !is_asked_for(it)).cloned().collect();
         if self.schema_before_copy(&family).is_some() {
             others.retain(|table| self.is_before_its_drop(table));
         } else if others.is_empty() {
@@ -234,11 +237,15 @@ impl Coordinator {
         }
     }
 
-    /// The tables that wait for a repair, and would be copied together with this one. Its commands count for them, too.
-    pub fn repairs_with(&self, table: &TableName) -> Vec<TableName> {
-        let mut family = self.copy_family(table);
-        family.retain(|it| self.rows.get(it).is_some_and(TableStream::is_to_repair));
-        family
+    /// The row with which a table goes on, or waits for an operator after `error`. `None` if its repair has changed rows.
+    pub fn without_repair(&self, table: &TableName, error: Option<&Report>) -> Option<TableStream> {
+        let row = self.rows.get(table).filter(|row| row.is_to_repair() && row.reason.rows == TargetRows::Replicated)?;
+        let state = match error {
+            None => TableState::Ready,
+            Some(error) if error.code == Error::NO_REPAIR => TableState::Refused(Box::new(error.clone())),
+            Some(error) => unrepaired(table, error.to_string()),
+        };
+        Some(row.clone().with_state(state))
     }
 
     /// All tables of the family must be in the state `Copy`.
@@ -332,7 +339,10 @@ impl Coordinator {
     pub fn without_refused_copy(&self, table: &TableName) -> Option<Vec<TableStream>> {
         self.copies.get(table).filter(|attempts| attempts.needs_operator())?;
         let resumed = |member: &TableName| {
-            let row = self.rows.get(member).filter(|row| row.can_resume())?;
+            let row = self
+                .rows
+                .get(member)
+                .filter(|row| matches!(row.reason.state, TableState::Copy { can_resume: true, .. }))?;
             let mut row = row.clone().with_state(TableState::Ready);
             row.reason.is_paused &= member != table;
             Some(row)

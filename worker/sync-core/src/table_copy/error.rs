@@ -16,8 +16,8 @@ pub enum Error {
     #[error("{target} cannot be given the structure of {table}: {why}")]
     Structure { table: TableName, target: TableName, why: String },
     #[error(
-        "{table} has got a new AUTO_INCREMENT column, and was not equal to its source afterwards. Its rows may have other \
-         numbers in the target, and the task cannot replace them by itself: {why}"
+        "{table} has got a new AUTO_INCREMENT column, and its rows may have other numbers in the target than in the source. \
+         The task cannot put that right by itself: {why}"
     )]
     NoRepair { table: TableName, why: String },
     #[error("{0}")]
@@ -26,6 +26,7 @@ pub enum Error {
 
 impl Error {
     pub const ROWS: u32 = 60712;
+    pub const NO_REPAIR: u32 = 60715;
 }
 
 impl Coded for Error {
@@ -43,9 +44,9 @@ impl Coded for Error {
             }
             Self::NotNow(_) => (60714, "The copy begins again by itself."),
             Self::NoRepair { .. } => (
-                60715,
+                Self::NO_REPAIR,
                 "`table copy` deletes the table's rows in the target, and copies it with the tables that foreign keys connect \
-                 with it. If you know that the numbers are right, run `table resume`.",
+                 with it. If you accept the rows that the target has, run `table resume`.",
             ),
         };
         Code::new(number, Class::SyncUnit, Scope::Downstream, Level::High, workaround)

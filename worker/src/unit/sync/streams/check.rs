@@ -12,7 +12,7 @@ use dm_runtime::clock;
 use dm_sync_core::{
     coordinator::{CheckResult, CheckStep, Comparison, SourceAnswer},
     engine::Input,
-    table_stream::TableStream,
+    table_stream::{TableState, TableStream},
 };
 use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Equality, Scan};
 use tokio::task::JoinSet;
@@ -59,10 +59,16 @@ impl Streams {
                 self.begin_control().await?;
                 self.end_check(&table, ddl).await?;
             }
-            Some(CheckStep::Repair(table)) => {
-                warn!(%table, "the table may have other numbers than its source: its rows are copied again");
+            Some(CheckStep::Suspend(table, state)) => {
+                warn!(%table, ?state, "the table may have other numbers than its source");
                 self.begin_control().await?;
-                self.suspend(&[table], Vec::new(), TableStream::mark_for_repair).await?;
+                // A table that has reached a DDL in between keeps its reason, and is compared again later.
+                let change = |row: &mut TableStream| {
+                    if row.reason.state == TableState::Ready {
+                        row.reason.state = state.clone();
+                    }
+                };
+                self.suspend(&[table], Vec::new(), change).await?;
             }
             None => {}
         }

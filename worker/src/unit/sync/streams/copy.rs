@@ -15,7 +15,6 @@ use dm_sync_core::{
     batch::Metadata,
     coordinator::{CopyStep, CopyWait},
     engine::Config,
-    table_check::TablesToCheck,
     table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
 };
@@ -66,9 +65,7 @@ impl Streams {
             row.mark_for_copy();
             row.reason.is_paused = false;
         };
-        let mut tables = self.core.repairs_with(&table);
-        tables.push(table.clone());
-        self.suspend(&tables, done, change).await?;
+        self.suspend(std::slice::from_ref(&table), done, change).await?;
         self.core.forget_attempts(&table);
         Ok(())
     }
@@ -92,16 +89,11 @@ impl Streams {
 
     /// `table resume`.
     pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
-        let (mut rows, mut waived) = (Vec::new(), TablesToCheck::new());
+        let mut rows = Vec::new();
         if self.copy.as_ref().is_none_or(|copy| !copy.family.contains(table)) {
-            waived = self.core.checks_to_waive(table);
             rows =
                 self.core.without_refused_copy(table).unwrap_or_else(|| self.core.resumed(table).into_iter().collect());
             self.core.forget_attempts(table);
-        }
-        for (table, ddl) in waived {
-            warn!(%table, "an operator has accepted the table's numbers");
-            self.end_check(&table, ddl).await?;
         }
         self.commit(rows, done).await
     }
@@ -115,6 +107,7 @@ impl Streams {
         match self.core.copy_step(self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
+            Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
             Some(CopyStep::Start(family)) => match self.core.copy_order(&family) {
                 Ok(order) => self.start_copy(family, order).await?,
                 Err(error) => self.core.copy_failed(&family, &error, clock::wall()),
@@ -180,8 +173,8 @@ impl Streams {
                 }
             }
             Ok(CopyEnd::Needless) => {
-                let rows = family.iter().filter_map(|table| self.core.row(table).cloned());
-                self.commit(rows.map(|row| row.with_state(TableState::Ready)).collect(), Vec::new()).await?;
+                let rows = family.iter().filter_map(|table| self.core.without_repair(table, None)).collect();
+                self.commit(rows, Vec::new()).await?;
             }
             Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&family, shards, clock::wall()),
             Ok(CopyEnd::NeedsParents(parents)) => {
@@ -196,6 +189,9 @@ impl Streams {
             Err(error) => {
                 warn!(tables = ?family, %error, "the copy of tables has failed");
                 self.core.copy_failed(&family, &error, clock::wall());
+                let refused = family.iter().filter(|_| error.retry == Retry::Never);
+                let rows = refused.filter_map(|table| self.core.without_repair(table, Some(&error))).collect();
+                self.commit(rows, Vec::new()).await?;
             }
         }
         Ok(())

@@ -137,9 +137,7 @@ impl Streams {
         self.core.open_checks().map(|(table, since, error)| {
             let next = match error {
                 None => "it is compared with its source when replication has caught up".to_owned(),
-                Some(error) => {
-                    format!("the comparison with its source is tried again, unless `table resume` ends it: {error}")
-                }
+                Some(error) => format!("the comparison with its source has failed: {error}"),
             };
             AwayTable {
                 table: table.clone(),

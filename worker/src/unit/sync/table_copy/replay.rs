@@ -12,7 +12,7 @@ use dm_sync_core::{
     chunk::timeline::SnapshotPosition,
     coordinator::RefusalKind,
     engine::{BeforeCopy, Config, Start, StreamRole},
-    table_copy::{Error, Method},
+    table_copy::Error,
     table_stream::{TableState, TableStream, TargetRows},
 };
 use tokio::sync::mpsc;
@@ -49,7 +49,7 @@ impl CopyJob {
         let (mut start, mut tables, mut statements) = (main, Vec::new(), Vec::new());
         for plan in plans {
             let mut row = plan.due.row.clone();
-            if plan.method == Method::Overwrite {
+            if plan.method.replays() {
                 start = std::cmp::min_by_key(start, row.progress.start.clone(), |point| point.number);
                 row.reason.rows = TargetRows::Replaying;
                 statements.push(self.put(&row));
@@ -146,7 +146,7 @@ fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
     let why = format!("{} {}", report.message, report.raw_cause);
     let (tables, kind) = end.refused.unzip();
     let is_meant = |plan: &&TableCopyPlan| {
-        plan.method == Method::Overwrite && tables.as_ref().is_none_or(|it| it.contains(&plan.due.row.table))
+        plan.method.replays() && tables.as_ref().is_none_or(|it| it.contains(&plan.due.row.table))
     };
     match (plans.iter().find(is_meant), kind) {
         (None, _) => not_now(format!("the main stream has to pass this first: {why}")),

@@ -1,6 +1,6 @@
 //! Prepares one table's target, and writes the snapshot's rows.
 //!
-//! Every row is written by a plain INSERT, so a key that another shard has is an error and never a lost row.
+//! Rows are written by a plain INSERT, so a key that another shard has is an error and never a lost row. Only a repair uses REPLACE.
 
 use dm_ddl::table::Table;
 use dm_fence::{ReadPoint, TableProgress};
@@ -13,7 +13,7 @@ use dm_mysql::{
     fence::{SqlWrite, table_copy},
 };
 use dm_sync_core::{
-    chunk::copy::Copy,
+    chunk::copy::{Copy, Verb},
     literal::Dialect,
     mapping::Mapping,
     table_copy::{Error, Fit, Method, TargetKind, mark_condition},
@@ -34,12 +34,13 @@ const ROWS_PER_DELETE: u64 = 10_000;
 const INSERT_BITS: u32 = 16;
 
 impl CopyJob {
+    /// Returns the number of rows that it has written.
     pub(super) async fn copy_table(
         &self,
         plan: &TableCopyPlan,
         snapshot: &mut dyn TableSnapshot,
         point: &ReadPoint,
-    ) -> Result<(), EarlyEnd> {
+    ) -> Result<u64, EarlyEnd> {
         let (table, target) = (&plan.due.row.table, &plan.due.target);
         info!(%table, target = %target.table, method = ?plan.method, "copying a table");
         self.tell(format!("it removes old rows of {table} from the target"));
@@ -49,19 +50,20 @@ impl CopyJob {
         row.reason.rows = match plan.method {
             Method::Refill => TargetRows::Partial,
             Method::Insert => TargetRows::Inserted,
-            Method::Overwrite => TargetRows::Keys,
+            Method::Overwrite | Method::Repair => TargetRows::Keys,
             Method::Leave | Method::Resume => {
                 warn!(%table, "the table is gone from the source: the target keeps the rows that it has");
-                return Ok(());
+                return Ok(0);
             }
         };
         let Some(now) = plan.structure() else {
             self.write(&[self.put(&row)]).await?;
-            return if plan.kind == TargetKind::Own {
-                self.drop_target(plan).await
+            if plan.kind == TargetKind::Own {
+                self.drop_target(plan).await?;
             } else {
-                self.delete_rows(plan).await
-            };
+                self.delete_rows(plan).await?;
+            }
+            return Ok(0);
         };
         let mut there = snapshot.ensure_target(table, target).await?;
         if plan.kind != TargetKind::Own {
@@ -80,12 +82,13 @@ impl CopyJob {
         let copy = self.compile(plan, &now, &there)?;
         let request = RowRequest {
             copy,
-            needs_conditions: plan.method != Method::Refill,
+            verb: if plan.method == Method::Repair { Verb::Replace } else { Verb::Insert },
+            needs_conditions: matches!(plan.method, Method::Insert | Method::Overwrite),
             n_shrinks: self.order.n_refusals,
             batches,
         };
         let (read, written) = tokio::join!(snapshot.read(request), self.write_rows(plan, received));
-        written.and(read)
+        written.and_then(|n_rows| read.map(|()| n_rows))
     }
 
     fn compile(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<Copy, EarlyEnd> {
@@ -96,12 +99,12 @@ impl CopyJob {
         Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
     }
 
-    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<(), EarlyEnd> {
+    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<u64, EarlyEnd> {
         let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
         let mut n_copied = 0;
         loop {
             self.tell(format!("{n_copied} of about {} rows of {table} are copied", n_expected.max(n_copied)));
-            let Some(RowBatch { inserts, conditions, n_rows }) = batches.recv().await else { return Ok(()) };
+            let Some(RowBatch { inserts, conditions, n_rows }) = batches.recv().await else { return Ok(n_copied) };
             let first = self.writer.lock().await.row().row_version << INSERT_BITS;
             let mut statements = Vec::new();
             for (number, condition) in (first..).zip(&conditions) {
@@ -110,7 +113,7 @@ impl CopyJob {
                     Method::Insert => {
                         statements.push(table_copy::put_batch(&self.ownership.target, table, number, condition))
                     }
-                    Method::Refill | Method::Leave | Method::Resume => {}
+                    Method::Refill | Method::Repair | Method::Leave | Method::Resume => {}
                 }
             }
             statements.extend(inserts);
@@ -142,7 +145,7 @@ impl CopyJob {
         let target = &plan.due.target;
         let condition = match plan.kind {
             TargetKind::Unmarked => return Ok(()),
-            _ if plan.method == Method::Overwrite => return Ok(()),
+            _ if plan.method == Method::Repair => return Ok(()),
             TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
             TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
         };
@@ -161,7 +164,9 @@ impl CopyJob {
             match self.ddl(target, format!("ALTER TABLE {target} {change}")).await {
                 Ok(()) => {}
                 Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
-                Err(WriteRefusal::Data { .. }) if fit.is_plain(there) => return self.drop_target(plan).await,
+                Err(WriteRefusal::Data { .. }) if plan.method == Method::Refill && fit.is_plain(there) => {
+                    return self.drop_target(plan).await;
+                }
                 Err(WriteRefusal::Data { number, message }) => {
                     let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
                     return Err(failed(Error::Structure { table, target: target.clone(), why }));

@@ -69,7 +69,7 @@ impl CopyJob {
             };
             let method = due.method(config, found).map_err(failed)?;
             // With REPLACE another shard can take a key that this one still has.
-            if self.is_in_safe_mode && method == Method::Overwrite && kind != TargetKind::Own {
+            if self.is_in_safe_mode && method == Method::Overwrite {
                 return Err(not_now("a shard is not copied again while the task writes in safe mode"));
             }
             plans.push(TableCopyPlan { due, source, kind, method, void_batch });

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use dm_model::{BinlogPosition, error::Retry};
+use dm_fence::{ReadPoint, TableProgress};
+use dm_model::BinlogPosition;
 
 use super::*;
 use crate::{
     batch::{Metadata, StoredStructure},
-    engine::{
-        Error,
-        testbed::{Shape, config, structure},
-    },
+    engine::testbed::{Shape, config, structure},
+    table_stream::TableStream,
 };
 
 struct Bench {
@@ -21,6 +20,14 @@ struct Bench {
 
 fn table() -> TableName {
     TableName::new("s", "t")
+}
+
+fn repair() -> CheckStep {
+    CheckStep::Suspend(table(), TableState::Copy { can_resume: true, is_added: false, is_repair: true })
+}
+
+fn failed(retry: Retry) -> CheckResult {
+    CheckResult::Failed(Report::of(&Error::NotNow("no answer".to_owned()), retry))
 }
 
 impl Bench {
@@ -55,14 +62,13 @@ impl Bench {
 #[test]
 fn only_two_differences_lead_to_a_repair() {
     use CheckResult::{Different, Equal, NotInSource};
-    let failed = CheckResult::Failed(Report::of(&Error::TargetMissing { table: table() }, Retry::Never));
     let end = CheckStep::End(table(), SequenceNumber(1));
     for (results, expected) in [
         (vec![Equal], end.clone()),
         (vec![NotInSource], end.clone()),
         (vec![Different, Equal], end.clone()),
-        (vec![failed.clone(), failed, Equal], end),
-        (vec![Different, Different], CheckStep::Repair(table())),
+        (vec![failed(Retry::Backoff), failed(Retry::Backoff), Equal], end),
+        (vec![Different, Different], repair()),
     ] {
         let mut bench = Bench::new();
         results.iter().for_each(|result| bench.compare(result.clone()));
@@ -81,7 +87,7 @@ fn every_step_waits_for_the_main_stream() {
             bench.core.compared(&comparison, CheckResult::Different, UnixMillis(bench.now));
         }
     }
-    assert_eq!(bench.next(), Some(CheckStep::Repair(table())));
+    assert_eq!(bench.next(), Some(repair()));
 }
 
 #[test]
@@ -100,9 +106,11 @@ fn a_ddl_makes_earlier_results_void() {
 }
 
 #[test]
-fn an_operator_can_only_end_a_check_that_does_not_get_on() {
+fn a_comparison_that_cannot_succeed_is_left_to_an_operator() {
     let mut bench = Bench::new();
-    assert!(bench.core.checks_to_waive(&table()).is_empty());
-    bench.compare(CheckResult::Failed(Report::of(&Error::TargetMissing { table: table() }, Retry::Never)));
-    assert_eq!(bench.core.checks_to_waive(&table()), bench.core.tables_to_check());
+    bench.compare(failed(Retry::Never));
+    let Some(CheckStep::Suspend(_, state @ TableState::Refused(_))) = bench.next() else { panic!("it goes on") };
+    let row = TableStream::new(table(), TableProgress::at(ReadPoint::default()), state, UnixMillis(0));
+    bench.core.committed(Metadata { structures: Vec::new(), suspended: vec![row] });
+    assert_eq!(bench.next(), Some(CheckStep::End(table(), SequenceNumber(1))));
 }

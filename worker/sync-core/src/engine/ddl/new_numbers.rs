@@ -21,8 +21,9 @@ impl Reader {
         let renumbers = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
             config.translator.new_numbers(piece, structures.table(&table)).is_some_and(|numbers| {
+                let may_have_other_rows = config.filters_rows_of(&table) || !config.event_filter.is_empty();
                 // An online schema change tool numbers the rows while it copies them.
-                numbers == NewNumbers::MayDiffer || event.rewritten.is_some() || config.filters_rows_of(&table)
+                numbers == NewNumbers::MayDiffer || event.rewritten.is_some() || may_have_other_rows
             })
         };
         self.unchecked.follow(&decision.followed, ddl, renumbers)

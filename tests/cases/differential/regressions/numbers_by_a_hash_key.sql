@@ -1,0 +1,8 @@
+-- mariadb-10.11 to mysql-8.0
+CREATE DATABASE app
+USE app
+CREATE TABLE t (a INT NOT NULL, b INT NOT NULL, c INT, UNIQUE (a) USING HASH)
+INSERT INTO t VALUES (3,1,1),(2,2,2),(1,3,3)
+-- copy and follow
+-- compare
+ALTER TABLE t ADD id INT NOT NULL AUTO_INCREMENT PRIMARY KEY
