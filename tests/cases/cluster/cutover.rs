@@ -336,6 +336,35 @@ async fn the_application_moves_and_goes_back(place: &Place) -> Result<()> {
     Ok(())
 }
 
+/// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.
+async fn new_numbers_end_equal(place: &Place) -> Result<()> {
+    let on_both = async |script: &str| {
+        let statements = ["plain", "own"].map(|table| script.replace('#', &format!("numbers.{table}"))).join("; ");
+        place.maria.execute(&statements.split("; ").collect::<Vec<_>>()).await
+    };
+    place.maria.execute(&["CREATE DATABASE numbers"]).await?;
+    on_both("CREATE TABLE # (a INT) ENGINE=MyISAM; INSERT INTO # VALUES (1), (2); DELETE FROM # WHERE a = 1").await?;
+    place.migrate("numbers", &["maria"], "", "").await?;
+    place.target.execute(&["ALTER TABLE numbers.own ADD note INT"]).await?;
+    on_both("INSERT INTO # VALUES (9); ALTER TABLE # ADD id INT AUTO_INCREMENT PRIMARY KEY").await?;
+    wait::until("the suspended table", SOON, || async {
+        let status = place.cluster.dmctl().json(&["query-status", "numbers"]).await?.to_string();
+        Ok((status.contains("60715") && status.contains("Suspended")).then_some(()))
+    })
+    .await?;
+    place.cluster.dmctl().ok(&["table", "resume", "numbers", "numbers.own"]).await?;
+    let report = place.cutover("numbers --dry-run --skip numbers.own --accept-incomplete", &[]).await?;
+    ensure!(results(&report)[1] == "Equal", "{report}");
+    ensure!(place.target.number("SELECT id FROM numbers.own WHERE a = 9").await? == 2);
+    place.cluster.dmctl().ok(&["table", "copy", "numbers", "numbers.own"]).await?;
+    wait::until("the copy", SOON, || async {
+        Ok((place.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await? == 1).then_some(()))
+    })
+    .await?;
+    place.cutover("numbers --dry-run", &[]).await?;
+    place.stop("numbers").await
+}
+
 async fn all_cases(target: Version, n_masters: usize) -> Result<()> {
     let mut cases = Cases::begin("cutover");
     let place = &Place::start(target, n_masters).await?;
@@ -343,6 +372,9 @@ async fn all_cases(target: Version, n_masters: usize) -> Result<()> {
     cases.run("shards", Box::pin(shards_chunks_and_filters(place))).await;
     cases.run("writes in MariaDB", Box::pin(writes_and_lag_are_obstacles(place, "maria", &place.maria))).await;
     cases.run("writes in MySQL", Box::pin(writes_and_lag_are_obstacles(place, "mysql", &place.mysql))).await;
+    if target != Version::TIDB {
+        cases.run("new numbers", Box::pin(new_numbers_end_equal(place))).await;
+    }
     cases.run("move", Box::pin(the_application_moves_and_goes_back(place))).await;
     cases.end();
     Ok(())
