@@ -55,7 +55,12 @@ impl OtherSources {
         self.0.iter().map(|it| it.router.way_to(target, &it.allowed)).max().unwrap_or(Reachability::None)
     }
 
-    /// The same for a schema of the target.
+    /// See [`Router::names_table`].
+    pub fn name_table(&self, target: &TableName) -> bool {
+        self.0.iter().any(|it| it.router.names_table(target, &it.allowed))
+    }
+
+    /// How one of them can come to a schema of the target.
     pub fn way_to_schema(&self, target: &str) -> Reachability {
         self.0.iter().map(|it| it.router.way_to_schema(target, &it.allowed)).max().unwrap_or(Reachability::None)
     }
@@ -79,6 +84,7 @@ mod tests {
         let others = OtherSources::compile(sources, None).unwrap();
         assert_eq!(others.way_to(&TableName::new("shop", "t")), Reachability::SameName);
         assert_eq!(others.way_to(&TableName::new("crm", "t")), Reachability::Route);
+        assert!(!others.name_table(&TableName::new("crm", "t")));
         assert_eq!(others.way_to(&TableName::new("other", "t")), Reachability::None);
         assert_eq!(others.way_to_schema("crm"), Reachability::Route);
         assert_eq!(others.way_to_schema("elsewhere"), Reachability::None);

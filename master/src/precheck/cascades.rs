@@ -11,7 +11,7 @@ use dm_model::TableName;
 use dm_mysql::capabilities;
 use dm_rules::{
     OtherSources,
-    route::{Reachability, Router},
+    route::Router,
     shard_marks::{OtherWriters, ShardMarks},
 };
 
@@ -100,8 +100,7 @@ impl CascadeSource<'_> {
             }
             let keys = || structure.foreign_keys.iter().filter(|key| key.changes_rows());
             let (target, extracted) = &route;
-            let in_other_sources =
-                self.targets_of_others.contains(target) || self.others.way_to(target) == Reachability::Route;
+            let in_other_sources = self.targets_of_others.contains(target) || self.others.name_table(target);
             let in_other_sources = in_other_sources.then_some(self.others);
             if !marks.tell_apart(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
                 problems.push((name.clone(), MERGED));

@@ -36,9 +36,11 @@ impl Sharing {
         }
     }
 
-    /// Whether a cascade needs an answer, and none has come. As in the precheck, a route is enough for it.
+    /// Whether a cascade needs an answer, and none has come. As in the precheck, a route that names the table is enough
+    /// for it. One that only leads to its schema is not: the table would lose its cascades though nobody shares it.
     pub fn is_unknown(&self, others: &OtherSources, object: &TargetObject) -> bool {
-        way(others, object) == Reachability::SameName && !self.answers.contains_key(object)
+        let is_named = matches!(object, TargetObject::Table(table) if others.name_table(table));
+        way(others, object) != Reachability::None && !is_named && !self.answers.contains_key(object)
     }
 
     /// Whether a DDL needs an answer, and none has come.

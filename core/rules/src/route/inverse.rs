@@ -33,6 +33,15 @@ impl Router {
         }
     }
 
+    /// Whether a rule that names the target table may lead there. One that names only its schema leads to any table of it.
+    pub fn names_table(&self, target: &TableName, allowed: &BlockAllowList) -> bool {
+        let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));
+        let mut rules = by_table.chain(self.schema_rules.iter().map(|rule| (None, rule)));
+        rules.any(|(table, rule)| {
+            rule.target_table.is_some() && rule.may_name(target) && self.may_apply(table, rule, target, allowed)
+        })
+    }
+
     /// As [`way_to`](Self::way_to), for any table of the target schema, and for statements about the schema itself.
     pub fn way_to_schema(&self, target: &str, allowed: &BlockAllowList) -> Reachability {
         let mut rules = self.table_rules.iter().map(|(_, rule)| rule).chain(&self.schema_rules);
