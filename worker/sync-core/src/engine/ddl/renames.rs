@@ -59,12 +59,9 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
     vec![whole]
 }
 
-/// TiDB may give out a table's hidden row ids again if one statement renames a table twice and names several schemas. So it
-/// gets such pairs one by one.
+/// If one statement renames a table twice, TiDB leaves the foreign keys of its children with the first new name. Over several
+/// schemas it may also give out the table's hidden row ids again. So it gets such pairs one by one. That must not depend on
+/// what is known of children: a successor has to compute the same steps.
 fn confuses_tidb(parts: &[Part]) -> bool {
-    let renames_again =
-        |(at, part): (usize, &Part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first());
-    let mut schemas = parts.iter().flat_map(|part| &part.targets).map(|table| &table.schema);
-    let first = schemas.next();
-    parts.iter().enumerate().any(renames_again) && schemas.any(|schema| Some(schema) != first)
+    parts.iter().enumerate().any(|(at, part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first()))
 }
