@@ -116,6 +116,10 @@ pub enum Error {
     Unreadable { charset: &'static str },
     #[error("{table} is replicated and {filtered} is not: the statement moves rows or names between them")]
     HalfFiltered { table: TableName, filtered: TableName },
+    #[error(
+        "the full copy has read {table} before this exchange of rows and {later} after it, so {table} has to be copied again"
+    )]
+    HalfCopied { table: TableName, later: TableName },
     #[error("table {table} belongs to an online schema change tool, so the target does not have it")]
     OnlineDdl { table: TableName },
     #[error("cannot replicate the online schema change of {table}: {problem}")]
@@ -306,7 +310,7 @@ impl Coded for Error {
                 Level::High,
                 "use `binlog replace` with the statement as it was meant, or `binlog skip` where it need not be in the target",
             ),
-            Self::HalfFiltered { .. } => Code::new(
+            Self::HalfFiltered { .. } | Self::HalfCopied { .. } => Code::new(
                 60030,
                 SyncUnit,
                 Upstream,

@@ -5,7 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{ForeignKeyFate, Piece, StatementKind, Treatment, as_given, statement::Body, table::Table};
+use dm_ddl::{
+    ForeignKeyFate, Piece, StatementKind, Treatment, as_given,
+    statement::{Body, TableRole},
+    table::Table,
+};
 use dm_model::{KnownFault, TableName};
 
 use super::{DdlEvent, Part, existing::Existing};
@@ -121,6 +125,9 @@ impl Judge<'_> {
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
             let ignored = self.structures.ignored_drops();
             let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
+            if event.instead.is_none() {
+                self.check_exchange(&piece)?;
+            }
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
@@ -192,16 +199,33 @@ impl Judge<'_> {
     /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers
     /// to say nothing.
     pub(super) fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
-        if self.overlap.is_empty() {
-            return Ok(false);
-        }
         for table in changed_tables(piece) {
-            let Some(target) = self.target_of(&table)? else { continue };
-            let is_held = self.rank.map_err(Into::into).and_then(|rank| self.overlap.holds_ddl(&table, &target, rank));
-            if is_held.map_err(|source| Error::OverlapFilter { table, source })? {
+            if self.is_copied_later(table)? == Some(true) {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// If the copy has read one table before an EXCHANGE PARTITION and the other one after it, it has read some rows twice
+    /// and others never. Neither executing the statement nor leaving it out brings those.
+    fn check_exchange(&self, piece: &Piece) -> Result<(), Error> {
+        let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, name)| name);
+        let Some((own, partner)) = piece.target().zip(partner) else { return Ok(()) };
+        match (self.is_copied_later(own.clone())?, self.is_copied_later(partner.clone())?) {
+            (Some(true), Some(false)) => Err(Error::HalfCopied { table: partner, later: own }),
+            (Some(false), Some(true)) => Err(Error::HalfCopied { table: own, later: partner }),
+            _ => Ok(()),
+        }
+    }
+
+    /// `None` if nothing was copied, or the table is not replicated.
+    fn is_copied_later(&self, table: TableName) -> Result<Option<bool>, Error> {
+        if self.overlap.is_empty() {
+            return Ok(None);
+        }
+        let Some(target) = self.target_of(&table)? else { return Ok(None) };
+        let is_held = self.rank.map_err(Into::into).and_then(|rank| self.overlap.holds_ddl(&table, &target, rank));
+        is_held.map(Some).map_err(|source| Error::OverlapFilter { table, source })
     }
 }
