@@ -29,7 +29,8 @@ impl Reader {
             let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
             match lineage.outlives_first_piece(&key).or(said) {
                 Some(true) => self.structures.ignored_drops.push(name.to_owned()),
-                None if matters && !lineage.is_dropped => {
+                // Also if the table is dropped later: its cascades go on to its own children.
+                None if matters => {
                     let why = "the source has ignored its DROP CONSTRAINT if it has copied the table, and later statements hide \
                                that. If the foreign key is gone, `binlog replace` the ALTER with itself. If not, leave out that clause";
                     self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));

@@ -1,0 +1,17 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE parent (id INT PRIMARY KEY)
+CREATE TABLE child (id INT PRIMARY KEY, p INT, v INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE)
+CREATE TABLE grand (id INT PRIMARY KEY, c INT, CONSTRAINT g FOREIGN KEY (c) REFERENCES child (id) ON DELETE CASCADE)
+INSERT INTO parent VALUES (1), (2)
+INSERT INTO child VALUES (1,1,1), (2,2,2)
+INSERT INTO grand VALUES (1,1), (2,2)
+-- dump
+ALTER TABLE child DROP CONSTRAINT f, MODIFY v BIGINT
+DELETE FROM parent WHERE id = 1
+ALTER TABLE grand DROP FOREIGN KEY g
+DROP TABLE child
+-- follow from the dump or the beginning
+-- the task stops: 60640
+-- replace the DDL: ALTER TABLE app.child MODIFY v BIGINT
