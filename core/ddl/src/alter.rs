@@ -22,6 +22,15 @@ pub struct AlterTable {
 pub struct AlterClause {
     pub change: Change,
     pub(crate) run: Range<usize>,
+    /// The tokens of its IF EXISTS or IF NOT EXISTS.
+    pub(crate) guard: Option<Range<usize>>,
+}
+
+impl AlterClause {
+    /// Whether it says IF EXISTS or IF NOT EXISTS. MariaDB also logs such a clause if it has done nothing.
+    pub fn is_guarded(&self) -> bool {
+        self.guard.is_some()
+    }
 }
 
 /// Where an added or changed column goes.
@@ -173,6 +182,7 @@ impl Parser<'_> {
                 continue;
             }
             let start = self.at;
+            self.guard = None;
             let change = self.change()?;
             if self.at == start {
                 return self.expected("a clause of ALTER TABLE");
@@ -180,7 +190,7 @@ impl Parser<'_> {
             if change == Change::NotModelled {
                 self.not_modelled.push(start..self.at);
             }
-            clauses.push(AlterClause { change, run: start..self.at });
+            clauses.push(AlterClause { change, run: start..self.at, guard: self.guard.take() });
         }
         Ok(AlterTable { ignore, if_exists, clauses })
     }

@@ -58,7 +58,7 @@ impl Piece {
     /// `None` unless it is an ALTER or a CREATE INDEX with a known effect.
     fn effect_on(&self, before: &Table) -> Option<(Table, KeyChanges)> {
         let of_index = self.index_as_alter();
-        let changes: Vec<_> = of_index.as_ref().unwrap_or(self).alter_changes().collect();
+        let changes = of_index.as_ref().unwrap_or(self).changes_of(before);
         let setting = Setting { name: &self.target()?, flavor: self.statement.source.context.flavor, schema: None };
         before.altered_with_keys(&changes, setting).ok().filter(|_| !changes.is_empty())
     }

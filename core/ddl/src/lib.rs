@@ -11,6 +11,7 @@ pub mod error;
 pub mod event_kind;
 pub mod fold;
 mod foreign_key;
+mod guards;
 mod implicit_keys;
 pub mod index;
 pub mod lexer;

@@ -79,11 +79,13 @@ pub(crate) struct Parser<'a> {
     pub(crate) tables: Vec<TableRef>,
     /// Runs of tokens that were accepted without being understood.
     pub(crate) not_modelled: Vec<Range<usize>>,
+    /// The first IF EXISTS or IF NOT EXISTS of the clause that is being read.
+    pub(crate) guard: Option<Range<usize>>,
 }
 
 impl<'a> Parser<'a> {
     pub(crate) fn new(source: &'a TokenizedText) -> Self {
-        Self { source, at: 0, tables: Vec::new(), not_modelled: Vec::new() }
+        Self { source, at: 0, tables: Vec::new(), not_modelled: Vec::new(), guard: None }
     }
 
     pub(crate) fn token(&self, ahead: usize) -> Option<&'a Token> {
@@ -327,11 +329,19 @@ impl<'a> Parser<'a> {
     }
 
     pub(crate) fn if_exists(&mut self) -> bool {
-        self.take(&["IF", "EXISTS"])
+        self.take_guard(&["IF", "EXISTS"])
     }
 
     pub(crate) fn if_not_exists(&mut self) -> bool {
-        self.take(&["IF", "NOT", "EXISTS"])
+        self.take_guard(&["IF", "NOT", "EXISTS"])
+    }
+
+    fn take_guard(&mut self, words: &[&str]) -> bool {
+        let (start, is_there) = (self.at, self.take(words));
+        if is_there {
+            self.guard.get_or_insert(start..self.at);
+        }
+        is_there
     }
 
     /// The statement must end here; one semicolon is allowed.

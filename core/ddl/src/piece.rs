@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, ops::Range};
 use dm_model::name::quote_identifier;
 use dm_model::{KnownFault, TableName};
 
-use crate::alter::{Change, PartitionChange};
+use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::create_table::Element;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds};
@@ -149,8 +149,12 @@ impl Piece {
 
     /// What the clauses of an ALTER change; nothing for other statements.
     pub fn alter_changes(&self) -> impl Iterator<Item = &Change> {
-        let clauses = if let Body::AlterTable(alter) = &self.statement.body { alter.clauses.as_slice() } else { &[] };
-        clauses.iter().map(|clause| &clause.change)
+        self.clauses().iter().map(|clause| &clause.change)
+    }
+
+    /// Those of an ALTER; none for other statements.
+    pub fn clauses(&self) -> &[AlterClause] {
+        if let Body::AlterTable(alter) = &self.statement.body { &alter.clauses } else { &[] }
     }
 
     /// Whether it is an ALTER IGNORE TABLE.

@@ -1,5 +1,6 @@
 //! One statement per table: for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays whole,
-//! because its clauses may depend on each other; [`translate`](crate::translate) splits it for TiDB. Where the
+//! because its clauses may depend on each other; [`translate`](crate::translate) splits it for TiDB. Only
+//! MariaDB's own clauses about partitions become several statements. Where the
 //! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name gets its schema. A statement that is no
 //! DDL stays one piece with its own text.
 
@@ -18,6 +19,7 @@ use crate::statement::{Body, Database, Statement, StatementKind, TableRef, Table
 use crate::table::Table;
 
 mod names;
+mod partitions;
 #[cfg(test)]
 mod tests;
 
@@ -45,7 +47,9 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
         Body::AlterTable(alter) if KnownFault::SplitAlter.is_back() => {
             alter.clauses.iter().filter_map(|clause| split.alter_table_with(alter, &[clause])).collect()
         }
-        Body::AlterTable(alter) => split.alter_table(alter).into_iter().collect(),
+        Body::AlterTable(alter) => {
+            split.partitions_in_steps(alter).unwrap_or_else(|| split.alter_table(alter).into_iter().collect())
+        }
         Body::DropTable { .. } => split.names.iter().map(|name| format!("DROP TABLE IF EXISTS {name}")).collect(),
         Body::RenameTable { if_exists } => split
             .names

@@ -217,6 +217,27 @@ impl Statement {
         self.kind.treatment()
     }
 
+    /// Whether it may have done nothing, because its table was there already or was missing.
+    pub fn is_guarded(&self) -> bool {
+        match &self.body {
+            Body::Database(database) => database.guarded,
+            Body::CreateTable(create) => create.if_not_exists,
+            Body::AlterTable(alter) => alter.if_exists,
+            Body::DropTable { if_exists } | Body::RenameTable { if_exists } => *if_exists,
+            Body::TruncateTable | Body::CreateIndex { .. } | Body::DropIndex { .. } | Body::Head => false,
+        }
+    }
+
+    /// Under MariaDB's `sql_if_exists` an ALTER or a RENAME has an IF EXISTS that its text does not show.
+    pub fn imply_if_exists(&mut self) {
+        if let Body::AlterTable(AlterTable { if_exists, .. })
+        | Body::RenameTable { if_exists }
+        | Body::DropTable { if_exists } = &mut self.body
+        {
+            *if_exists = true;
+        }
+    }
+
     /// The first table that a SELECT reads, if its schema is written, too.
     pub fn queried_table(&self) -> Option<dm_model::TableName> {
         let mut parser = Parser::new(&self.source);

@@ -22,7 +22,7 @@ mod tests;
 
 pub(crate) use altered::Setting;
 pub use charset::{is_no_pad, max_bytes_per_char, of_collation};
-pub use checks::Checks;
+pub use checks::{Checks, check_names};
 pub use difference::AmbiguousColumns;
 pub(crate) use new_keys::{AddedForeignKey, KeyChanges};
 pub use normalize::{DefaultValue, plain_words};
@@ -47,6 +47,9 @@ pub struct Table {
     /// It is stored with the text of the structure, and in the masters' state. A table without checks has no bytes for it.
     #[serde(default, skip_serializing_if = "Checks::is_none")]
     pub checks: Checks,
+    /// The names of its checks, only for a table that was read from the target ([`check_names`]).
+    #[serde(skip)]
+    pub check_names: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

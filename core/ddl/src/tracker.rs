@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_model::TableName;
 
-use crate::alter::{AlterTable, Change};
+use crate::alter::Change;
 use crate::create_table::CreateTable;
 use crate::index::Constraint;
 use crate::piece::Piece;
@@ -173,14 +173,14 @@ impl Tracker {
                 Some(to) => self.rename(from, to),
                 None => Vec::new(),
             },
-            (Body::AlterTable(alter), Some(name)) => {
+            (Body::AlterTable(_), Some(name)) => {
                 if !piece.is_modelled() {
                     // A partition that becomes a table, or a table that becomes a partition.
                     for (_, partner) in piece.tables().filter(|(role, _)| *role == TableRole::ExchangePartner) {
                         self.remove(&partner);
                     }
                 }
-                self.alter(alter, name, &names, piece)
+                self.alter(name, &names, piece)
             }
             (Body::CreateIndex { or_replace, def }, Some(name)) => {
                 let replaced = Change::DropIndex { name: def.index.name.clone(), if_exists: true };
@@ -259,8 +259,8 @@ impl Tracker {
         }
     }
 
-    fn alter(&mut self, alter: &AlterTable, name: &TableName, names: &[TableName], piece: &Piece) -> Vec<TableName> {
-        let changes: Vec<&Change> = alter.clauses.iter().map(|clause| &clause.change).collect();
+    fn alter(&mut self, name: &TableName, names: &[TableName], piece: &Piece) -> Vec<TableName> {
+        let changes = self.table(name).map_or_else(|| piece.alter_changes().collect(), |table| piece.changes_of(table));
         let mut changed = self.change(name, &changes, piece);
         let new_name = changes.iter().rev().find_map(|change| match change {
             Change::RenameTable { to } => names.get(*to),

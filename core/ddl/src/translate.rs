@@ -20,7 +20,6 @@ mod duplicates;
 mod editor;
 mod expression;
 mod foreign_keys;
-mod guards;
 mod implicit_keys;
 mod key;
 mod key_collation;
@@ -330,20 +329,13 @@ impl Piece {
         self.target().unwrap_or_else(|| TableName::new("", ""))
     }
 
-    pub(crate) fn clauses(&self) -> &[crate::alter::AlterClause] {
-        match &self.statement.body {
-            Body::AlterTable(alter) => &alter.clauses,
-            _ => &[],
-        }
-    }
-
     /// The source's structure after a CREATE TABLE or an ALTER TABLE, if it can be computed.
     fn structure_after(&self, subject: Subject<'_>) -> Option<(Table, KeyChanges)> {
         let name = &self.table();
         if let Body::CreateTable(create) = &self.statement.body {
             return Table::of_create_with_keys(create, name).ok();
         }
-        let changes: Vec<_> = self.alter_changes().collect();
+        let changes = self.changes_of(subject.before?);
         let flavor = self.statement.source.context.flavor;
         subject.before?.altered_with_keys(&changes, crate::table::Setting { name, flavor, schema: subject.schema }).ok()
     }

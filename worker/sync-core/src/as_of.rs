@@ -13,7 +13,7 @@ use std::{
 use dm_ddl::{
     Piece, StatementKind,
     alter::{Change, PartitionChange},
-    statement::{Body, TableRole},
+    statement::TableRole,
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
     translate::{Servers, standard_name},
@@ -46,8 +46,25 @@ pub struct LaterStatement {
     pub(crate) sql: Arc<str>,
     /// `None`: it cannot be read.
     pub(crate) pieces: Option<Arc<[Piece]>>,
+    /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
+    pub(crate) is_guarded: bool,
     /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.
     pub renamed_table: Option<Arc<Table>>,
+}
+
+#[cfg(test)]
+impl LaterStatement {
+    /// A statement of a session in the schema `d`.
+    pub(crate) fn of_sql(sql: &str) -> Self {
+        let statement = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).ok();
+        Self {
+            end: BinlogPosition::default(),
+            sql: sql.into(),
+            pieces: statement.as_ref().map(|it| dm_ddl::split(it, "d").unwrap().into()),
+            is_guarded: statement.is_some_and(|it| it.is_guarded()),
+            renamed_table: None,
+        }
+    }
 }
 
 /// Where later statements take a table. While it stays the same, the table has not changed.
@@ -199,7 +216,7 @@ impl Since {
         let is_switched_off = KnownFault::NewestStructure.is_back() || KnownFault::TargetCharsets.is_back();
         let table = if is_switched_off { table } else { self.with_redefined_columns(table, known)? };
         let indexes = known.lineage.keys(&table, known.target);
-        Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, ..table })
+        Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
     }
 
     /// The columns in their order. Their signs and charsets may still be those of today or of the target.
@@ -217,10 +234,12 @@ impl Since {
         let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
         // It also shows the default charset before a conversion.
         let is_converted = pieces.iter().any(converts);
+        // And the name that a column had, where today's table passes a guard that the older one has not passed.
+        let may_rename = pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
         if let Some(now) = now.filter(|_| !known.needs_older_default())
             && (is_named
                 || matches!(self, Self::Unchanged)
-                || (is_same && !is_converted)
+                || (is_same && !is_converted && !may_rename)
                 || KnownFault::NewestStructure.is_back())
         {
             return Ok(now.clone());
@@ -237,7 +256,7 @@ impl Since {
         if let Ok(Some(target)) = target {
             return Ok(target);
         }
-        let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && !known.may_keep_dropped;
+        let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && known.drops_rows();
         if let Some(now) = now.filter(|now| is_dropped || (is_same && has_plain_members(now))) {
             return Ok(now.clone());
         }
@@ -352,11 +371,6 @@ pub(crate) fn has_word(sql: &str, name: &str) -> bool {
     sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
 }
 
-/// Whether the text has IF EXISTS or IF NOT EXISTS. Then the statement may have done nothing.
-fn has_guard(sql: &str) -> bool {
-    sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word.eq_ignore_ascii_case("EXISTS"))
-}
-
 fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
     match piece.database() {
         Some(schema) => {
@@ -368,12 +382,12 @@ fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
 
 /// EXCHANGE PARTITION works with tables of the same columns only.
 fn changes_columns(piece: &Piece) -> bool {
-    let is_exchange = |change: &Change| matches!(change, Change::Partition(PartitionChange::Exchange { .. }));
-    let exchanges = match &piece.statement().body {
-        Body::AlterTable(alter) => alter.clauses.iter().all(|clause| is_exchange(&clause.change)),
-        _ => false,
-    };
-    !piece.keeps_columns() && !exchanges
+    !piece.keeps_columns() && !exchanges(piece)
+}
+
+/// That clause stands alone in its statement.
+fn exchanges(piece: &Piece) -> bool {
+    piece.alter_changes().any(|change| matches!(change, Change::Partition(PartitionChange::Exchange { .. })))
 }
 
 fn drops(piece: &Piece) -> bool {

@@ -99,7 +99,7 @@ impl SourceStructure {
         let has_none = structure.foreign_keys.is_empty();
         match (self.foreign_keys.known(target), &self.foreign_keys) {
             (Some(keys), _) => structure.foreign_keys = keys.to_vec(),
-            (None, KeysThen::TableGone) if has_none => {}
+            (None, KeysThen::Hidden) if has_none => {}
             (None, _) => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
         Ok(Some(Arc::new(structure)))

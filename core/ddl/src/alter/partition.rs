@@ -45,6 +45,10 @@ impl Parser<'_> {
             "FIRST" | "LAST" if self.is_word(1, "PARTITION") => P::Other,
             _ => return Ok(None),
         };
+        if matches!(change, P::Add { .. } | P::Drop { .. }) {
+            self.at += 2;
+            let _is_guarded = self.if_exists() || self.if_not_exists();
+        }
         self.skip_to_end()?;
         Ok(Some(change))
     }

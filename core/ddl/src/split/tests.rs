@@ -182,3 +182,27 @@ fn rename_replaces_names_and_nothing_else() {
     let pieces = crate::pieces("create database d charset utf8", &ParseContext::default(), "").unwrap();
     assert_eq!(pieces[0].rename_database(&|d| format!("{d}2")), "create database IF NOT EXISTS `d2` charset utf8");
 }
+
+#[test]
+fn mariadbs_clauses_about_partitions_become_those_of_all_servers() {
+    check(
+        &[
+            "alter table t convert partition `p 0` to table o.x",
+            "alter table t convert table x to partition p values in (1, 2) without validation",
+            "alter table t drop partition if exists p, q",
+            "alter table t drop partition p, q",
+        ],
+        &expect![[r"
+            CREATE TABLE IF NOT EXISTS `o`.`x` LIKE `def`.`t`
+            ALTER TABLE `o`.`x` REMOVE PARTITIONING
+            ALTER TABLE `def`.`t` EXCHANGE PARTITION `p 0` WITH TABLE `o`.`x`
+            ALTER TABLE `def`.`t` DROP PARTITION `p 0`
+            ALTER TABLE `def`.`t` ADD PARTITION (partition p values in (1, 2))
+            ALTER TABLE `def`.`t` EXCHANGE PARTITION p WITH TABLE `def`.`x` WITHOUT VALIDATION
+            DROP TABLE IF EXISTS `def`.`x`
+            ALTER TABLE `def`.`t` DROP PARTITION IF EXISTS p
+            ALTER TABLE `def`.`t` DROP PARTITION IF EXISTS q
+            ALTER TABLE `def`.`t` drop partition p, q
+        "]],
+    );
+}

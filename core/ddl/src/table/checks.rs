@@ -6,6 +6,8 @@ use super::{DataType, Table};
 use crate::alter::Change;
 use crate::create_table::Element;
 use crate::index::Constraint;
+use crate::lexer::ParseContext;
+use crate::statement::{Body, parse};
 
 /// See the module. Each value includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]
@@ -15,6 +17,15 @@ pub enum Checks {
     /// `JSON_VALID` of LONGTEXT columns: that is how MariaDB shows its JSON type.
     Json,
     Any,
+}
+
+/// The names of the checks in the text of SHOW CREATE TABLE.
+pub fn check_names(sql: &str) -> Vec<String> {
+    let Ok(Body::CreateTable(create)) = parse(sql, &ParseContext::default()).map(|it| it.body) else {
+        return Vec::new();
+    };
+    let name = |element| if let Element::Constraint(Constraint::Check { name }) = element { name } else { None };
+    create.elements.into_iter().filter_map(name).collect()
 }
 
 impl Checks {

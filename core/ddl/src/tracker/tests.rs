@@ -233,7 +233,7 @@ fn what_does_not_fit_makes_a_table_stale() {
         "alter table t add a int",
         "alter table t drop x",
         "alter table t drop index x",
-        "alter table t drop foreign key if exists x",
+        "alter table t drop foreign key x",
         "alter table t add x int after y",
         "alter table t drop primary key",
         "alter table t add system versioning",
@@ -285,4 +285,14 @@ fn schema_defaults_fill_tables_without_a_charset() {
     run(&mut tracker, "drop database d");
     run(&mut tracker, "create table t (a char(3))");
     assert_eq!(tracker.table(&name("t")).unwrap().column_charset(0), None);
+}
+
+#[test]
+fn a_guard_that_finds_nothing_leaves_the_table_known() {
+    let idle = [
+        "alter table t rename column if exists gone to a",
+        "alter table t alter column if exists gone set default 1",
+        "alter table t rename key if exists gone to kb, drop foreign key if exists gone",
+    ];
+    check(T, &idle, T);
 }

@@ -203,6 +203,18 @@ impl<'a> Rewrite<'a> {
                     self.editor.replace(run, text.unwrap_or_default());
                 }
             }
+            // A statement of its own that finds nothing to drop is no error.
+            Change::DropConstraint { name } if clause.is_guarded() && !servers.is_to_mariadb() => {
+                self.editor.remove(run);
+                let kinds =
+                    [("FOREIGN KEY", self.before.is_none()), ("CONSTRAINT", !servers.target_lacks(Feature::Check))];
+                let possible = kinds.into_iter().filter(|(_, is_possible)| *is_possible);
+                out.earlier.extend(possible.map(|(kind, _)| format!("DROP {kind} {}", quote_identifier(name))));
+                // There DROP CONSTRAINT does not find a unique key.
+                let needs_index =
+                    self.before.is_none() && (servers.is_to_tidb() || servers.target_lacks(Feature::Check));
+                out.earlier.extend(needs_index.then(|| format!("DROP INDEX {}", quote_identifier(name))));
+            }
             Change::DropConstraint { name } => self.drop_constraint(name, run, out),
             Change::Check => self.change_check(run),
             // MySQL takes the last conversion. TiDB overlooks one to the collation that the table had.

@@ -68,6 +68,8 @@ impl StatusVars<'_> {
     pub const FLAG_NOT_AUTOCOMMIT: u32 = 0x8_0000;
     pub const FLAG_NO_FOREIGN_KEY_CHECKS: u32 = 0x400_0000;
     pub const FLAG_RELAXED_UNIQUE_CHECKS: u32 = 0x800_0000;
+    /// `sql_if_exists` of MariaDB.
+    pub const FLAG_IF_EXISTS: u32 = 0x1000_0000;
     /// `explicit_defaults_for_timestamp` of MariaDB.
     pub const FLAG_EXPLICIT_TIMESTAMP: u32 = 0x100_0000;
 

@@ -157,12 +157,12 @@ async fn with_later_statements(
 }
 
 async fn of_target(reader: &mut StructureReader, table: TableName) -> StructureAnswer {
-    let structure = match reader.read(&table).await {
-        Ok(Some(structure)) => refuse_engine(&table, &structure)
-            .map(|()| Some(structure))
-            .map_err(|error| Report::of(&error, Retry::Never)),
-        other => other,
+    let with_checks = |text: String| {
+        let structure = parse(&table, &text)?;
+        refuse_engine(&table, &structure).map_err(|error| Report::of(&error, Retry::Never))?;
+        Ok(Table { check_names: dm_ddl::table::check_names(&text), ..structure })
     };
+    let structure = reader.read_text(&table).await.and_then(|text| text.map(with_checks).transpose());
     StructureAnswer { side: ServerSide::Target, table, structure, later: Vec::new() }
 }
 
@@ -178,13 +178,16 @@ impl StructureReader {
     }
 
     pub(super) async fn read(&mut self, table: &TableName) -> Result<Option<Table>, Report> {
+        self.read_text(table).await?.map(|text| parse(table, &text)).transpose()
+    }
+
+    async fn read_text(&mut self, table: &TableName) -> Result<Option<String>, Report> {
         let mut tries = 0;
         let mut pauses = PAUSES;
         loop {
             tries += 1;
             match self.show(table).await {
-                Ok(None) => return Ok(None),
-                Ok(Some(text)) => return parse(table, &text).map(Some),
+                Ok(text) => return Ok(text),
                 Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {
                     self.conn = None;
                     tokio::time::sleep(pauses.after_failure()).await;

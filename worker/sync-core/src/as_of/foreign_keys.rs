@@ -13,7 +13,7 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 
-use super::{LaterStatement, drops, has_guard, lineage::Lineage};
+use super::{LaterStatement, drops, lineage::Lineage};
 use crate::changed_tables::changed_tables;
 
 /// The foreign keys of a table at an earlier position.
@@ -32,7 +32,7 @@ pub(crate) enum KeysThen {
     },
     /// The source does not show the keys any more: the table was dropped later, it may have lost them, or nothing tells
     /// whether they have followed a later rename.
-    TableGone,
+    Hidden,
 }
 
 /// A name that a statement drops, if it may be that of a foreign key.
@@ -49,11 +49,11 @@ impl KeysThen {
         let lineage = Lineage::of(table, now, later);
         let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
-        let mut then = renamed.or(now).map_or(Self::TableGone, |last| Self::Known(last.foreign_keys.clone()));
+        let mut then = renamed.or(now).map_or(Self::Hidden, |last| Self::Known(last.foreign_keys.clone()));
         // The names of keys that were dropped after this point, and not added before that.
         let mut dropped = Vec::new();
         let with_guard =
-            |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(has_guard(&it.sql)));
+            |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded));
         let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
         for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
             // A key keeps the name of a parent that is dropped. So it may not have followed this rename.
@@ -62,7 +62,7 @@ impl KeysThen {
                 && keys.iter().any(|key| key.parent(&name) == to)
                 && was_dropped(&to)
             {
-                then = Self::TableGone;
+                then = Self::Hidden;
             }
             then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
                 Some(former) => {
@@ -101,12 +101,18 @@ impl KeysThen {
             Self::Known(keys) => Some(keys),
             Self::MayBeDropped { kept, doubtful } => {
                 let rules_out = |target: &Table, key: &ForeignKey| {
-                    let has_no_key = !key.columns.is_empty() && !target.indexes.iter().any(|it| key.is_served_by(it));
-                    has_no_key || key.name.as_deref().is_some_and(|name| target.key_of_constraint(name).is_some())
+                    let has_no_key = !target.indexes.iter().any(|it| key.columns.is_empty() || key.is_served_by(it));
+                    // MariaDB gives no check the name of a foreign key, and MySQL could not drop it by that name.
+                    let is_check = |name: &str| {
+                        target.foreign_key(name).is_none()
+                            && target.check_names.iter().any(|it| it.eq_ignore_ascii_case(name))
+                    };
+                    has_no_key
+                        || key.name.as_deref().is_some_and(|it| target.key_of_constraint(it).is_some() || is_check(it))
                 };
                 target.is_none_or(|target| doubtful.iter().all(|key| rules_out(target, key))).then_some(kept)
             }
-            Self::Dropped { .. } | Self::TableGone => None,
+            Self::Dropped { .. } | Self::Hidden => None,
         }
     }
 
@@ -115,7 +121,7 @@ impl KeysThen {
         let n_kept = match self {
             Self::Known(kept) | Self::MayBeDropped { kept, .. } => kept.len(),
             Self::Dropped { n_kept } => *n_kept,
-            Self::TableGone => 0,
+            Self::Hidden => 0,
         };
         target.foreign_keys.len() >= n_kept.max(1)
     }
@@ -124,7 +130,7 @@ impl KeysThen {
         !matches!(self, Self::Known(_))
     }
 
-    /// `is_guarded`: see [`has_guard`].
+    /// `is_guarded`: see [`LaterStatement::is_guarded`].
     fn before<'a>(
         self,
         table: &TableName,
@@ -144,7 +150,7 @@ impl KeysThen {
         } else if is_own && (drops(piece) || piece.renamed_to().is_some()) {
             // The later statements are about another table.
             dropped.clear();
-            Self::TableGone.before_change(table, piece, dropped)
+            Self::Hidden.before_change(table, piece, dropped)
         } else {
             self.before_change(table, piece, dropped)
         }
@@ -154,7 +160,7 @@ impl KeysThen {
     fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
         let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
         // With IF NOT EXISTS the key may have been there.
-        let is_certain = is_own && !has_guard(piece.text());
+        let is_certain = is_own && !piece.is_guarded();
         let mut gone = Vec::new();
         if is_certain {
             let is_new = |key: &ForeignKey, gone: &DroppedName<'_>| {
@@ -179,15 +185,15 @@ impl KeysThen {
                 }
                 let renamed = keys.clone();
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
-                let may_not_be_renamed = keys != renamed && has_guard(piece.text());
+                let may_not_be_renamed = keys != renamed && piece.is_guarded();
                 // A key that is dropped later has not been lost.
                 let may_be_lost = keys.is_empty()
                     && dropped.iter().all(|it| !it.is_foreign_key)
                     && piece.may_lose_foreign_keys()
                     && is_own;
-                if may_be_lost || may_not_be_renamed { Self::TableGone } else { Self::Known(keys) }
+                if may_be_lost || may_not_be_renamed { Self::Hidden } else { Self::Known(keys) }
             }
-            Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::TableGone => self,
+            Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::Hidden => self,
         };
         for key in added.into_iter().filter(|key| is_own && key.if_not_exists) {
             dropped.extend(key.name.as_deref().map(|name| DroppedName {
@@ -210,7 +216,7 @@ impl Lineage {
         for (at, piece) in self.pieces.iter().enumerate() {
             let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
             let is_it = |other: &str| other.eq_ignore_ascii_case(name);
-            let is_certain = at == 0 || !has_guard(piece.text());
+            let is_certain = at == 0 || !piece.is_guarded();
             if at > 0 && dropped_names(piece).any(|it| is_it(it.name)) {
                 return (is_certain && rivals.is_empty()).then_some(true);
             }
@@ -254,7 +260,7 @@ fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
         let number = name.rsplit_once("_chk_").map(|it| it.1).or(name.strip_prefix("CONSTRAINT_"));
         number.is_some_and(|it| it.parse::<u32>().is_ok())
     };
-    let is_certain = !has_guard(piece.text());
+    let is_certain = !piece.is_guarded();
     piece.alter_changes().filter_map(move |change| match change {
         Change::DropForeignKey { name } => Some(DroppedName { name, is_foreign_key: is_certain, columns: &[] }),
         Change::DropConstraint { name } if !is_check(name) && !name.eq_ignore_ascii_case("PRIMARY") => {
@@ -316,18 +322,12 @@ fn undo_renames(child: &TableName, key: &mut ForeignKey, piece: &Piece) {
 
 #[cfg(test)]
 mod tests {
-    use dm_ddl::{ParseContext, SqlMode, table::parse_create};
-    use dm_model::BinlogPosition;
+    use dm_ddl::{SqlMode, table::parse_create};
 
     use super::*;
 
     fn child(key: &str) -> Table {
         parse_create(&format!("CREATE TABLE c (a INT, CONSTRAINT f FOREIGN KEY {key})"), SqlMode::default()).unwrap().2
-    }
-
-    fn statement(sql: &str) -> LaterStatement {
-        let pieces = Some(dm_ddl::pieces(sql, &ParseContext::default(), "d").unwrap().into());
-        LaterStatement { end: BinlogPosition::default(), sql: sql.into(), renamed_table: None, pieces }
     }
 
     #[test]
@@ -344,7 +344,7 @@ mod tests {
             ("ALTER TABLE c DROP FOREIGN KEY f; ALTER TABLE c ENGINE=MyISAM", "MyISAM", 0, None),
             ("DROP TABLE c; CREATE TABLE c (a INT)", "MyISAM", 0, None),
         ] {
-            let statements: Vec<_> = later.split("; ").map(statement).collect();
+            let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
             let foreign_keys = vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_keys_today];
             let now = Table { engine: Some(engine.to_owned()), foreign_keys, ..Table::default() };
             let lineage = Lineage::of(&TableName::new("d", "c"), Some(&now), &statements);
@@ -399,10 +399,10 @@ mod tests {
                 "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY g",
                 KeysThen::Dropped { n_kept: 0 },
             ),
-            ("RENAME TABLE c TO old, new TO c", KeysThen::TableGone),
+            ("RENAME TABLE c TO old, new TO c", KeysThen::Hidden),
             ("CREATE TABLE c (a INT); ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Known(Vec::new())),
         ] {
-            let statements: Vec<_> = later.split("; ").map(statement).collect();
+            let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
             let now = child("(a) REFERENCES p (id)");
             assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements), expected, "{later}");
         }
@@ -427,7 +427,7 @@ mod tests {
             ("RENAME TABLE c TO d; DROP TABLE d".to_owned(), "", None),
         ] {
             let all = ["ALTER TABLE c DROP CONSTRAINT c_ibfk_1, FORCE"].into_iter().chain(later.split_terminator("; "));
-            let statements: Vec<_> = all.map(statement).collect();
+            let statements: Vec<_> = all.map(LaterStatement::of_sql).collect();
             let lineage = Lineage::of(&TableName::new("d", "c"), Some(&table(today)), &statements);
             assert_eq!(lineage.outlives_first_piece(&table("c_ibfk_1").foreign_keys[0]), expected, "{later}");
         }
@@ -436,15 +436,18 @@ mod tests {
     #[test]
     fn the_target_shows_what_a_drop_constraint_removes() {
         let table = |keys| parse_create(&format!("CREATE TABLE c (a INT {keys})"), SqlMode::default()).unwrap().2;
-        let later = [statement("ALTER TABLE c DROP CONSTRAINT g")];
+        let later = [LaterStatement::of_sql("ALTER TABLE c DROP CONSTRAINT g")];
         let then = KeysThen::of(&TableName::new("d", "c"), Some(&table("")), &later);
         for (keys, is_known, is_shown) in [
-            ("", false, false),
+            ("", true, false),
+            (", KEY (a), CONSTRAINT g CHECK (a > 0)", true, false),
+            (", KEY (a), CONSTRAINT h CHECK (a > 0)", false, false),
             (", KEY g (a)", false, false),
             (", UNIQUE g (a)", true, false),
             (", UNIQUE g (a), CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id)", false, true),
         ] {
-            let target = table(keys);
+            let check_names = dm_ddl::table::check_names(&format!("CREATE TABLE c (a INT {keys})"));
+            let target = Table { check_names, ..table(keys) };
             assert_eq!(
                 (then.known(Some(&target)).is_some(), then.may_be_those_of(&target)),
                 (is_known, is_shown),
@@ -464,7 +467,7 @@ mod tests {
         let keys = |sql| parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2;
         let key = "FOREIGN KEY (a) REFERENCES p (id)";
         let (then, now) = (keys(key.to_owned()), keys(format!("{key}, {key}")));
-        let later = [statement(&format!("ALTER TABLE c ADD {key}"))];
+        let later = [LaterStatement::of_sql(&format!("ALTER TABLE c ADD {key}"))];
         assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &later), KeysThen::Known(then.foreign_keys));
     }
 
@@ -472,7 +475,8 @@ mod tests {
     fn a_renamed_table_shows_its_keys_under_its_last_name() {
         let later = ["RENAME TABLE c TO o.n", "ALTER TABLE o.n ADD CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)"];
         let last = child("(a) REFERENCES d.p (id), CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)");
-        let statements = later.map(|sql| LaterStatement { renamed_table: Some(last.clone().into()), ..statement(sql) });
+        let statements =
+            later.map(|sql| LaterStatement { renamed_table: Some(last.clone().into()), ..LaterStatement::of_sql(sql) });
         let then = KeysThen::of(&TableName::new("d", "c"), None, &statements);
         assert_eq!(then, KeysThen::Known(child("(a) REFERENCES p (id)").foreign_keys));
     }

@@ -110,7 +110,7 @@ impl Lineage {
         }
         let mut keys = self.last.as_deref().unwrap_or(then).indexes.clone();
         let of_target = |name: &str| target?.index(name).cloned();
-        for piece in self.pieces.iter().rev().filter(|_| self.last.is_some()) {
+        for piece in self.without_idle_clauses(then, target).iter().rev().filter(|_| self.last.is_some()) {
             let mut dropped = Vec::new();
             match &piece.statement().body {
                 Body::CreateIndex { def, or_replace } => {
@@ -137,6 +137,8 @@ impl Lineage {
                     *name = old.to_owned();
                 }
             }
+            // A guard may have found no key of that name, and the target may show a later one.
+            dropped.retain(|old| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(&old.name)));
             keys.extend(dropped);
         }
         let is_dropped = |name| then.column(name).is_some_and(|(_, column)| self.fate(column) == ColumnFate::Dropped);

@@ -41,6 +41,24 @@ impl Lineage {
         (has_foreign_keys && self.n_wrong_keys(variants) == Some(0)).then_some(guess.indexes)
     }
 
+    /// The later pieces as far as they have done something, which the columns of the place and the target's keys tell.
+    /// Undoing an ADD PRIMARY KEY IF NOT EXISTS that has found one would leave the table without its key.
+    pub(super) fn without_idle_clauses(&self, then: &Table, target: Option<&Table>) -> Vec<Piece> {
+        let (mut table, mut pieces) =
+            (Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() }, Vec::new());
+        for piece in &self.pieces {
+            let mut effective = Some(piece.clone());
+            if piece.is_guarded() {
+                let alter = piece.index_as_alter().unwrap_or_else(|| piece.clone());
+                effective = alter.without_guards(Some(&table)).unwrap_or(effective);
+            }
+            // A piece that does not fit the target's keys says nothing about the other ones.
+            table = after(table.clone(), piece).unwrap_or(table);
+            pieces.extend(effective);
+        }
+        pieces
+    }
+
     /// How many keys differ from today's after the later statements, at best. `None` if these fit none of the tables.
     /// `variants`: those for the first statement.
     fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
@@ -91,8 +109,8 @@ fn n_other_keys(one: &Table, other: &Table) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use dm_ddl::{ParseContext, SqlMode, pieces, table::parse_create};
-    use dm_model::{BinlogPosition, TableName};
+    use dm_ddl::{SqlMode, table::parse_create};
+    use dm_model::TableName;
 
     use super::*;
     use crate::as_of::LaterStatement;
@@ -101,16 +119,11 @@ mod tests {
         parse_create(&format!("CREATE TABLE t (p INT, q INT, {keys})"), SqlMode::default()).unwrap().2
     }
 
-    fn statement(sql: &str) -> LaterStatement {
-        let pieces = Some(pieces(sql, &ParseContext::default(), "d").unwrap().into());
-        LaterStatement { end: BinlogPosition::default(), sql: sql.into(), renamed_table: None, pieces }
-    }
-
     #[test]
     fn a_foreign_key_has_its_key_also_if_the_later_statements_cannot_be_followed() {
         let [target, today] =
             ["KEY p (p)", "UNIQUE p (p)"].map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
-        let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(statement);
+        let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(LaterStatement::of_sql);
         let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later);
         assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
     }
@@ -119,7 +132,7 @@ mod tests {
     fn the_key_of_a_later_foreign_key_is_undone_also_if_that_is_gone_again() {
         let (target, today) = (table("KEY q (q)"), table("KEY q (q), KEY p (p)"));
         let later = ["ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)", "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1"];
-        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later.map(statement));
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later.map(LaterStatement::of_sql));
         assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
     }
 
@@ -136,11 +149,27 @@ mod tests {
             ("DROP TABLE t", None, Some(false)),
             ("RENAME TABLE t TO old; DROP TABLE old", None, None),
         ] {
-            let statements: Vec<_> = [ADD].into_iter().chain(later.split_terminator("; ")).map(statement).collect();
+            let statements: Vec<_> =
+                [ADD].into_iter().chain(later.split_terminator("; ")).map(LaterStatement::of_sql).collect();
             let lineage = Lineage::of(&TableName::new("d", "t"), today.map(table).as_ref(), &statements);
             let variants = table("KEY p (p)").variants_before(&lineage.pieces[0]);
             assert!(lead_apart(&variants, &lineage.pieces[0]));
             assert_eq!(lineage.likeliest(&variants).map(|it| it.indexes[0].implicit), is_implicit, "{later}");
+        }
+    }
+
+    #[test]
+    fn a_guard_that_has_found_nothing_to_do_is_not_undone() {
+        for (clause, then, today) in [
+            ("ADD PRIMARY KEY IF NOT EXISTS (q)", "PRIMARY KEY (p)", "PRIMARY KEY (p)"),
+            ("ADD UNIQUE IF NOT EXISTS u (q)", "UNIQUE u (p)", "UNIQUE u (p)"),
+            ("ADD UNIQUE IF NOT EXISTS u (q)", "KEY (p)", "KEY (p), UNIQUE u (q)"),
+            ("RENAME COLUMN IF EXISTS gone TO p", "UNIQUE u (p)", "UNIQUE u (p)"),
+            ("RENAME KEY IF EXISTS gone TO u", "UNIQUE u (p)", "UNIQUE u (p)"),
+        ] {
+            let (then, later) = (table(then), [LaterStatement::of_sql(&format!("ALTER TABLE t {clause}"))]);
+            let lineage = Lineage::of(&TableName::new("d", "t"), Some(&table(today)), &later);
+            assert_eq!(lineage.keys(&table(today), Some(&then)), then.indexes, "{clause}");
         }
     }
 }

@@ -16,7 +16,7 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 
-use super::{LaterStatement, drops, has_guard, has_word};
+use super::{LaterStatement, changed_tables, drops, exchanges, has_word};
 
 /// See the module.
 #[derive(Debug)]
@@ -27,7 +27,8 @@ pub(crate) struct Lineage {
     pub(super) pieces: Vec<Piece>,
     /// What the source has today under the last name.
     pub(super) last: Option<Arc<Table>>,
-    /// It is dropped under its first name. The old table of an online schema change is not: its rows live on.
+    /// It is dropped under its first name. The old table of an online schema change is not, nor one that has exchanged
+    /// a partition: their rows live on.
     pub(crate) is_dropped: bool,
     /// No table had the name at the place.
     pub(crate) is_created_later: bool,
@@ -56,6 +57,7 @@ impl Lineage {
             is_created_later: false,
             may_be_created_later: false,
         };
+        let mut has_exchanged = false;
         for statement in later {
             if statement.pieces.is_none() && has_word(&statement.sql, &lineage.last_name.table) {
                 return lineage;
@@ -64,15 +66,16 @@ impl Lineage {
                 let name = &lineage.last_name;
                 let is_own = piece.target().as_ref() == Some(name);
                 if drops(piece) && (is_own || piece.database() == Some(&name.schema)) {
-                    return Self { is_dropped: name == table, ..lineage };
+                    return Self { is_dropped: name == table && !has_exchanged, ..lineage };
                 }
-                // Each piece says IF NOT EXISTS, so the statement's own text decides.
+                has_exchanged |= exchanges(piece) && changed_tables(piece).contains(name);
+                // Each piece says IF NOT EXISTS, so the statement decides.
                 let makes = if is_own {
                     piece.kind() == StatementKind::CreateTable
                 } else {
                     piece.renamed_to().as_ref() == Some(name)
                 };
-                if makes && !has_guard(&statement.sql) {
+                if makes && !statement.is_guarded {
                     return Self { is_created_later: true, ..lineage };
                 }
                 lineage.may_be_created_later |= makes && lineage.pieces.is_empty();
@@ -120,7 +123,7 @@ impl Lineage {
         // A table cannot leave InnoDB while it has a key. So if some are missing, the first ones are.
         let drops = |change: &Change| matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. });
         let may_lack =
-            |piece: &Piece| piece.alter_changes().any(drops) || (piece.adds_foreign_key() && has_guard(piece.text()));
+            |piece: &Piece| piece.alter_changes().any(drops) || (piece.adds_foreign_key() && piece.is_guarded());
         // A column's REFERENCES is no key in every server.
         let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
         let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);

@@ -2,11 +2,10 @@ use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, EventType, Header, Tables};
 use dm_ddl::{
-    ParseContext, SqlMode, pieces,
+    SqlMode,
     table::parse_create,
     translate::{Capabilities, CollationPolicy, Product, Translator},
 };
-use dm_model::BinlogPosition;
 
 use super::*;
 
@@ -73,13 +72,7 @@ fn structure(columns: &str) -> Table {
 }
 
 fn later(changes: &[&str]) -> Vec<LaterStatement> {
-    let statement = |sql: &&str| LaterStatement {
-        end: BinlogPosition::new("b.000001", 4),
-        sql: (*sql).into(),
-        renamed_table: None,
-        pieces: pieces(sql, &ParseContext::default(), "d").ok().map(Into::into),
-    };
-    changes.iter().map(statement).collect()
+    changes.iter().copied().map(LaterStatement::of_sql).collect()
 }
 
 fn since(changes: &[&str]) -> Since {
@@ -579,5 +572,26 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
         let known =
             TableFacts { table: &name, rows: None, lineage, now, target, servers, collations, may_keep_dropped: false };
         assert_eq!(Since::of(&name, &later).structure(known).unwrap().checks, checks, "{changes:?}");
+    }
+}
+
+#[test]
+fn the_target_shows_whether_a_guard_has_found_its_column() {
+    let (map, now) = (map(&[INT, INT]), "a INT, b INT");
+    for change in ["ALTER TABLE t RENAME COLUMN IF EXISTS old TO a", "ALTER TABLE t CHANGE IF EXISTS old a INT"] {
+        assert_eq!(read(&[change], &map, now, Some(now)).as_deref(), Ok("a b"), "{change}");
+        assert_eq!(read(&[change], &map, now, Some("old INT, b INT")).as_deref(), Ok("old b"), "{change}");
+    }
+}
+
+#[test]
+fn rows_that_are_exchanged_do_not_go_with_their_table() {
+    for (changes, is_dropped) in [
+        (&["DROP TABLE t"][..], true),
+        (&["ALTER TABLE u EXCHANGE PARTITION p WITH TABLE t", "DROP TABLE t"], false),
+        (&["ALTER TABLE t CONVERT PARTITION p TO TABLE u", "DROP TABLE t"], false),
+        (&["ALTER TABLE u CONVERT TABLE t TO PARTITION p VALUES IN (1)"], false),
+    ] {
+        assert_eq!(Lineage::of(&TableName::new("d", "t"), None, &later(changes)).is_dropped, is_dropped, "{changes:?}");
     }
 }

@@ -13,7 +13,7 @@ use dm_ddl::{
     table::{Column, DataType, IndexOn, Table},
 };
 
-use super::{Evidence, Since, TableFacts, has_guard, has_members};
+use super::{Evidence, Since, TableFacts, has_members};
 
 impl Since {
     /// `None` where the changes cannot be undone, or do not lead back to what the source has now.
@@ -52,7 +52,7 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
                 }
             }
             Change::AddConstraint(constraint) => undo_constraint(table, constraint),
-            Change::RenameColumn { from, to } if !has_guard(piece.text()) => renamed.push((from, to)),
+            Change::RenameColumn { from, to } if !clause.is_guarded() => renamed.push((from, to)),
             Change::ModifyColumn { def, place: ColumnPosition::Same, if_exists: false }
                 if is_told(&def.column, known) => {}
             Change::ChangeColumn { old, def, place: ColumnPosition::Same, if_exists: false }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, EventType, Header, table_map::TableMap};
-use dm_ddl::{StatementKind, Treatment, split};
+use dm_ddl::{Statement, StatementKind, Treatment, split};
 use dm_model::{BinlogPosition, TableName};
 
 use super::{Config, reader::Text};
@@ -18,14 +18,16 @@ use crate::{
 
 /// `None` for statements that change no table.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
-    let pieces = match text.parse(&text.sql, config) {
+    let parsed = text.parse(&text.sql, config);
+    let is_guarded = parsed.as_ref().is_ok_and(Statement::is_guarded);
+    let pieces = match parsed {
         Ok(statement) if statement.treatment() != Treatment::Ddl => return None,
         Ok(statement) => split(&statement, &text.schema),
         Err(error) => Err(error),
     };
     let rule = text.session.timestamps;
     let pieces = pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
-    Some(LaterStatement { end, sql: text.sql.as_str().into(), pieces: pieces.ok(), renamed_table: None })
+    Some(LaterStatement { end, sql: text.sql.as_str().into(), pieces: pieces.ok(), is_guarded, renamed_table: None })
 }
 
 /// A statement that cannot be read shows nothing, so its tables count as they are now.

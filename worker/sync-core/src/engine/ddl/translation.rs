@@ -2,6 +2,7 @@
 
 use dm_ddl::{
     Piece, SqlMode,
+    alter::Change,
     statement::Body,
     translate::{Step, Subject},
 };
@@ -9,6 +10,9 @@ use dm_model::TableName;
 
 use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
 use crate::{batch::DdlSession, engine::Error, structures::Doubt};
+
+/// What servers answer to a DROP CONSTRAINT that finds nothing.
+const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 
 impl Judge<'_> {
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
@@ -49,10 +53,19 @@ impl Judge<'_> {
                 // If the column was renamed already, the check of its values fails as the ALTER does.
                 part.ignorable = ignorable(piece);
             }
+            if matches!(step.piece.clauses(), [only] if may_find_no_constraint(piece, &only.change)) {
+                part.ignorable = NO_CONSTRAINT;
+            }
             Ok(part)
         };
         translation.steps.into_iter().map(part).collect()
     }
+}
+
+/// Whether the source has said IF EXISTS in this DROP CONSTRAINT. No structure shows whether there was such a check.
+fn may_find_no_constraint(piece: &Piece, change: &Change) -> bool {
+    matches!(change, Change::DropConstraint { .. })
+        && piece.clauses().iter().any(|it| it.is_guarded() && it.change == *change)
 }
 
 /// The session in which the target executes the DDL. ALTER IGNORE cuts values as a session without strict mode does.

@@ -43,7 +43,7 @@ impl Reader {
             return None;
         }
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
-        // Only OR REPLACE puts a piece before those that need something.
+        // The last piece needs all that the earlier ones need.
         let mut pieces = event.pieces(statement).ok()?;
         if let Err(blocked) = self.learn_missing_tables(&pieces) {
             return Some(blocked);
@@ -52,6 +52,8 @@ impl Reader {
         if statement.kind == StatementKind::RenameTable {
             return self.learn_renamed_children(&pieces).err();
         }
+        // That of a table that becomes a partition.
+        pieces.retain(|piece| statement.kind != StatementKind::AlterTable || piece.kind() != StatementKind::DropTable);
         let piece = pieces.pop()?;
         let table = piece.target().filter(|table| self.is_replicated_from_here(table))?;
         let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);

@@ -171,7 +171,7 @@ impl Reader {
         target: Option<&Table>,
     ) -> Result<Arc<Table>, RunError> {
         // The keys of a later table with this name say nothing of a dropped one.
-        let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::TableGone;
+        let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::Hidden;
         let had_keys = self.foreign_keys.children.contains(&routed.source) && !is_other_table;
         let foreign_keys = match (answer.foreign_keys.known(target), target) {
             (Some(keys), _) => keys.to_vec(),

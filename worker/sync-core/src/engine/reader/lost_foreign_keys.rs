@@ -36,7 +36,7 @@ impl Reader {
                 }
                 // A key that is dropped later has not been lost.
                 KeysThen::Dropped { .. } if *name == new_name => {}
-                KeysThen::Known(_) | KeysThen::Dropped { .. } | KeysThen::MayBeDropped { .. } | KeysThen::TableGone => {
+                KeysThen::Known(_) | KeysThen::Dropped { .. } | KeysThen::MayBeDropped { .. } | KeysThen::Hidden => {
                     is_open |= has_cascades
                 }
             }

@@ -74,8 +74,6 @@ fn gets_name_later(table: &TableName, later: &[LaterStatement]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use dm_ddl::ParseContext;
-    use dm_model::BinlogPosition;
     use dm_rules::route::{Router, Rule};
 
     use super::*;
@@ -98,11 +96,6 @@ mod tests {
             target_table: to.table,
             ..Rule::default()
         }
-    }
-
-    fn statement(sql: &str) -> LaterStatement {
-        let pieces = Some(dm_ddl::pieces(sql, &ParseContext::default(), "d").unwrap().into());
-        LaterStatement { end: BinlogPosition::default(), sql: sql.into(), renamed_table: None, pieces }
     }
 
     #[test]
@@ -138,7 +131,7 @@ mod tests {
                 views: Views::new(today.split_whitespace().map(|table| (name(table), false))),
                 ..config(Shape::MariaDb)
             };
-            let statements: Vec<_> = later.split_terminator("; ").map(statement).collect();
+            let statements: Vec<_> = later.split_terminator("; ").map(LaterStatement::of_sql).collect();
             let found = source_of(&name(parent), [].iter(), &statements, &config);
             assert_eq!(found, expected.map(name), "{routes}; {today}; {later}; {parent}");
         }

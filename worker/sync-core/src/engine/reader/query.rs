@@ -33,6 +33,8 @@ pub(in crate::engine) struct Text {
     pub(in crate::engine) charsets: CharsetDefaults,
     /// Schemas that the statement changes, if the source lists them.
     updated_schemas: Vec<String>,
+    /// The session had MariaDB's `sql_if_exists`.
+    implies_if_exists: bool,
 }
 
 /// A DDL event, or another statement for which an operator has set a rule.
@@ -233,13 +235,27 @@ impl Text {
         let updated = status.updated_schemas.iter().flatten();
         let updated_schemas = updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
         let schema = Spelling::new(config).of(query.schema);
-        Self { sql, unreadable, schema, context, session, charsets: charsets(config, status), updated_schemas }
+        let implies_if_exists =
+            config.flavor == Flavor::MariaDb && status.flags2.is_some_and(|it| it & StatusVars::FLAG_IF_EXISTS != 0);
+        Self {
+            sql,
+            unreadable,
+            schema,
+            context,
+            session,
+            charsets: charsets(config, status),
+            updated_schemas,
+            implies_if_exists,
+        }
     }
 
     /// Parses a statement of the event's session. Table names in it are spelled as in rows events.
     pub(in crate::engine) fn parse(&self, sql: &str, config: &Config) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse(sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
+        if self.implies_if_exists && sql == self.sql {
+            statement.imply_if_exists();
+        }
         Ok(statement)
     }
 

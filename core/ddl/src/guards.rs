@@ -1,4 +1,4 @@
-//! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated for targets that lack them.
+//! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated against the table before it.
 
 use crate::alter::{AlterClause, Change};
 use crate::create_table::Element;
@@ -7,11 +7,35 @@ use crate::index::Constraint;
 use crate::lexer::Span;
 use crate::piece::Piece;
 use crate::statement::{Body, parse};
-use crate::table::Table;
+use crate::table::{ForeignKey, Table};
 
 impl Piece {
+    /// Whether the piece, or a clause of it, may have done nothing. A CREATE or DROP does not tell: its piece always has a guard.
+    pub fn is_guarded(&self) -> bool {
+        self.may_find_no_table()
+            || self.clauses().iter().any(AlterClause::is_guarded)
+            || matches!(&self.statement.body, Body::CreateIndex { def, .. } if def.if_not_exists)
+    }
+
+    /// What the clauses of an ALTER change in this table: without those whose guard has found nothing to do.
+    pub fn changes_of<'a>(&'a self, before: &Table) -> Vec<&'a Change> {
+        let is_idle = |clause: &AlterClause| match &clause.change {
+            _ if !clause.is_guarded() => false,
+            // A foreign key that the source has named may be known under the target's name.
+            Change::DropForeignKey { .. } if before.foreign_keys.iter().any(ForeignKey::may_have_other_name) => false,
+            // MariaDB adds some keys of a column that it has found.
+            Change::AddColumn { .. } | Change::AddList { .. } => false,
+            change => !takes_effect(change, before),
+        };
+        self.clauses().iter().filter(|clause| !is_idle(clause)).map(|clause| &clause.change).collect()
+    }
+
     /// An ALTER without IF EXISTS and IF NOT EXISTS in its clauses: clauses that did nothing in the source are left out.
-    pub(super) fn without_guards(&self, before: Option<&Table>) -> Result<Option<Self>, Error> {
+    /// Only a DROP CONSTRAINT that may mean a check keeps its guard. `None`: nothing is left of it.
+    ///
+    /// # Errors
+    /// As [`parse`]; it does not fail for a statement that was parsed before.
+    pub fn without_guards(&self, before: Option<&Table>) -> Result<Option<Self>, Error> {
         let Body::AlterTable(alter) = &self.statement.body else { return Ok(Some(self.clone())) };
         if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) || dm_model::KnownFault::GuardsKept.is_back()
         {
@@ -23,7 +47,12 @@ impl Piece {
         let kept: Vec<&AlterClause> = alter.clauses.iter().filter(did_something).collect();
         let Some(rest) = self.with_clauses(&kept)? else { return Ok(None) };
         let Body::AlterTable(alter) = &rest.statement.body else { return Ok(Some(rest)) };
-        let guards = alter.clauses.iter().filter_map(|clause| rest.guard(clause));
+        // The names of checks are not known, so only the target can find that there is none.
+        let may_drop_check = |clause: &&AlterClause| {
+            matches!(&clause.change, Change::DropConstraint { name }
+                if before.is_none_or(|it| it.foreign_key(name).is_none() && it.key_of_constraint(name).is_none()))
+        };
+        let guards = alter.clauses.iter().filter(|it| !may_drop_check(it)).filter_map(|clause| rest.guard(clause));
         let mut edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
         let listed = alter.clauses.iter().flat_map(|clause| match &clause.change {
             Change::AddList { if_not_exists: true, elements } => elements.as_slice(),
@@ -36,10 +65,14 @@ impl Piece {
     }
 
     fn guard(&self, clause: &AlterClause) -> Option<Span> {
-        let source = &self.statement.source;
-        let tokens = source.lexed.tokens.get(clause.run.clone())?;
-        let find = |word: &str| tokens.iter().find(|token| source.raw(token).eq_ignore_ascii_case(word));
-        Some(Span { start: find("IF")?.span.start, end: find("EXISTS")?.span.end }).filter(|it| it.start < it.end)
+        let tokens = self.statement.source.lexed.tokens.get(clause.guard.clone()?)?;
+        Some(Span { start: tokens.first()?.span.start, end: tokens.last()?.span.end })
+    }
+}
+
+impl ForeignKey {
+    fn may_have_other_name(&self) -> bool {
+        self.name.as_deref().is_none_or(|name| name.contains("_ibfk_"))
     }
 }
 

@@ -1,0 +1,49 @@
+//! Says MariaDB's own clauses about partitions by those that all servers have, and that are followed like any other DDL.
+
+use super::{Split, head};
+use crate::alter::{AlterClause, AlterTable, Change, PartitionChange};
+
+impl Split<'_> {
+    /// The statements that do the same as the ALTER. `None` if it has no such clause.
+    pub(super) fn partitions_in_steps(&self, alter: &AlterTable) -> Option<Vec<String>> {
+        let [clause] = super::what(alter)[..] else { return None };
+        match &clause.change {
+            // One missing partition must not keep the others from being dropped.
+            Change::Partition(PartitionChange::Drop { n_partitions: 2.. }) => {
+                let (head, names) = (head(alter, self.names.first()?), clause.guard.as_ref()?.end..clause.run.end);
+                Some(names.step_by(2).map(|at| format!("{head} DROP PARTITION IF EXISTS {}", self.word(at))).collect())
+            }
+            Change::NotModelled if !alter.if_exists => self.conversion(clause),
+            _ => None,
+        }
+    }
+
+    /// `CONVERT PARTITION p TO TABLE x` and `CONVERT TABLE x TO PARTITION p VALUES …`.
+    fn conversion(&self, clause: &AlterClause) -> Option<Vec<String>> {
+        let [table, other] = self.names.as_slice() else { return None };
+        let (start, end) = (clause.run.start, clause.run.end);
+        let is = |at: usize, word: &str| self.word(at).eq_ignore_ascii_case(word);
+        let exchange = |at| format!("ALTER TABLE {table} EXCHANGE PARTITION {} WITH TABLE {other}", self.word(at));
+        if is(start + 1, "PARTITION") {
+            return Some(vec![
+                format!("CREATE TABLE IF NOT EXISTS {other} LIKE {table}"),
+                format!("ALTER TABLE {other} REMOVE PARTITIONING"),
+                exchange(start + 2),
+                format!("ALTER TABLE {table} DROP PARTITION {}", self.word(start + 2)),
+            ]);
+        }
+        let partition = (start + 3..end).find(|at| is(*at, "TO") && is(at + 1, "PARTITION"))? + 1;
+        let end = if is(end - 1, "VALIDATION") { end - 2 } else { end };
+        let unchecked = if end < clause.run.end && is(end, "WITHOUT") { " WITHOUT VALIDATION" } else { "" };
+        Some(vec![
+            format!("ALTER TABLE {table} ADD PARTITION ({})", self.slice(&(partition..end))),
+            exchange(partition + 1) + unchecked,
+            format!("DROP TABLE IF EXISTS {other}"),
+        ])
+    }
+
+    fn word(&self, at: usize) -> &str {
+        let source = &self.statement.source;
+        source.lexed.tokens.get(at).map_or("", |token| source.raw(token))
+    }
+}
