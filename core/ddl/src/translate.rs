@@ -8,6 +8,7 @@
 mod added_columns;
 mod alter;
 mod capabilities;
+mod check_names;
 mod collation;
 mod column;
 mod conversion;
@@ -213,7 +214,7 @@ impl Translator {
             // In MySQL and MariaDB, another table of the schema may have a foreign key with this name.
             Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
         };
-        Ok(Translation { steps, warnings: rewrite.warnings })
+        Ok(Translation { steps: self.with_unnamed_checks(steps), warnings: rewrite.warnings })
     }
 
     /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
@@ -264,7 +265,7 @@ impl Translator {
         let step = |(text, n_fallbacks): &(String, u32)| {
             piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
         };
-        let changes = texts.iter().map(step).collect::<Result<Vec<_>, _>>()?;
+        let changes = self.with_unnamed_checks(texts.iter().map(step).collect::<Result<_, _>>()?);
         // An operator's statements have no fallback.
         let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
         let advice = if rewrite.has_own_results() {

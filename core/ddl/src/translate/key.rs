@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use dm_model::name::quote_identifier;
+use dm_model::{Flavor, name::quote_identifier};
 
 use super::capabilities::Feature;
 use super::expression::{functions, mentions};
@@ -17,6 +17,8 @@ use crate::table::{Index, IndexKind, IndexOn, IndexPart, Table, print};
 const MAX_KEY_BYTES: u32 = 3072;
 /// No number or time takes more in a key.
 const MAX_SCALAR_BYTES: u32 = 32;
+/// Older ones take a CHECK and forget it, so their rows need not pass it.
+const FIRST_MYSQL_WITH_CHECKS: u32 = 80_016;
 /// Beside most JSON functions, TiDB allows only these in keys.
 const TIDB_KEY_FUNCTIONS: [&str; 4] = ["lower", "upper", "md5", "reverse"];
 
@@ -39,7 +41,11 @@ impl<'a> Rewrite<'a> {
 
     pub(super) fn check(&mut self, run: Range<usize>) -> Result<(), Refusal> {
         let has_enforced = self.servers.is_to_mariadb() && self.editor.is(run.end - 1, &["ENFORCED"]);
-        if self.servers.target_lacks(Feature::Check) {
+        let context = &self.piece.statement.source.context;
+        if context.flavor == Flavor::MySql && context.version.is_some_and(|version| version < FIRST_MYSQL_WITH_CHECKS) {
+            self.warn("CHECK constraints are left out, because the source has ignored them");
+            self.editor.remove(run);
+        } else if self.servers.target_lacks(Feature::Check) {
             let setting = if self.servers.is_to_tidb() { " (`tidb_enable_check_constraint` is off)" } else { "" };
             self.warn(format!("CHECK constraints are left out, because the target ignores them{setting}"));
             self.editor.remove(run);

@@ -13,6 +13,9 @@ use tracing::{info, warn};
 use super::{error::Error, source};
 use crate::unit::{ownership::Ownership, target::refuse_engine};
 
+/// MySQL and TiDB allow the name of a check only once in a schema.
+const CHECK_NAME_IN_USE: u16 = 3822;
+
 /// Creates the target schemas of these source schemas.
 pub(super) async fn ensure_schemas(
     from: &mut Conn,
@@ -85,9 +88,17 @@ pub(super) async fn ensure_table(
     let mut found = schema::create_table(to, &target.table).await?;
     if found.is_none() {
         let to_name = |name: &TableName| if name == table { target.table.clone() } else { target_of(ownership, name) };
-        let text = translated(ownership, create_sql, table)?.rename(&to_name);
+        let create = translated(ownership, create_sql, table)?;
         let failed = |source| Error::CreateTable { table: table.clone(), target: target.table.clone(), source };
-        run(to, &text).await.map_err(failed)?;
+        match (run(to, &create.rename(&to_name)).await, create.without_check_names()) {
+            (Err(dm_mysql::Error::Execute { source: mysql_async::Error::Server(error), .. }), Some(unnamed))
+                if error.code == CHECK_NAME_IN_USE =>
+            {
+                warn!(%table, "another table has the name of a check: the target names the checks of this one");
+                run(to, &unnamed.rename(&to_name)).await.map_err(failed)?;
+            }
+            (outcome, _) => outcome.map_err(failed)?,
+        }
         info!(%table, target = %target.table, "target table created");
         crate::fail_point::pass("target-table");
         found = schema::create_table(to, &target.table).await?;
