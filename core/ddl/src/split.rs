@@ -19,6 +19,7 @@ use crate::statement::{Body, Database, Statement, StatementKind, TableRef, Table
 use crate::table::Table;
 
 mod names;
+mod oracle_types;
 mod partitions;
 #[cfg(test)]
 mod tests;
@@ -174,6 +175,7 @@ impl Split<'_> {
     /// Replacements of all table names, and others, in text order.
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
+        edits.extend(oracle_types::edits(self.statement));
         for (place, name) in self.statement.tables.iter().zip(&self.names) {
             if !edits.iter().any(|(span, _)| *span == place.span) {
                 edits.push((place.span, name.to_string()));

@@ -12,14 +12,18 @@ impl SqlMode {
     pub const PIPES_AS_CONCAT: Self = Self(1 << 1);
     pub const ANSI_QUOTES: Self = Self(1 << 2);
     pub const IGNORE_SPACE: Self = Self(1 << 3);
+    pub const ORACLE: Self = Self(1 << 9);
     pub const NO_AUTO_VALUE_ON_ZERO: Self = Self(1 << 19);
     pub const NO_BACKSLASH_ESCAPES: Self = Self(1 << 20);
     /// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
     pub const STRICT: Self = Self(0b11 << 21);
     pub const NO_ZERO_IN_DATE: Self = Self(1 << 23);
     pub const ALLOW_INVALID_DATES: Self = Self(1 << 25);
+    pub const PAD_CHAR_TO_FULL_LENGTH: Self = Self(1 << 31);
     /// Only in MySQL.
     pub const TIME_TRUNCATE_FRACTIONAL: Self = Self(1 << 32);
+    /// Only in MariaDB.
+    pub const EMPTY_STRING_IS_NULL: Self = Self(1 << 32);
     /// Only in MariaDB.
     pub const TIME_ROUND_FRACTIONAL: Self = Self(1 << 34);
 

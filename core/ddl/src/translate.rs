@@ -143,7 +143,16 @@ impl Translator {
     /// As [`needs_structure`](Self::needs_structure), without the keys.
     pub fn needs_structure_for_rows(&self, piece: &Piece, target: &Table) -> bool {
         let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
-        self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
+        let is_padded = |old: &str, new: &Column| {
+            target.column(old).is_some_and(|(_, old)| rewrite.padded_in_source(old, new).is_some())
+        };
+        let pads = |change: &Change| match change {
+            Change::ModifyColumn { def, .. } => is_padded(&def.column.name, &def.column),
+            Change::ChangeColumn { old, def, .. } => is_padded(old, &def.column),
+            _ => false,
+        };
+        piece.alter_changes().any(pads)
+            || self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
     }
 
     /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.

@@ -206,3 +206,11 @@ fn mariadbs_clauses_about_partitions_become_those_of_all_servers() {
         "]],
     );
 }
+
+#[test]
+fn the_types_of_oracle_mode_are_written_out() {
+    let context =
+        ParseContext { flavor: dm_model::Flavor::MariaDb, sql_mode: SqlMode::ORACLE, ..ParseContext::default() };
+    let text = texts_in("alter table t add date date, modify b blob, add (c blob(9), d date)", &context);
+    assert_eq!(text, "ALTER TABLE `def`.`t` add date DATETIME, modify b LONGBLOB, add (c blob(9), d DATETIME)\n");
+}

@@ -90,8 +90,15 @@ impl Rewrite<'_> {
 
     /// New columns whose default, such as `UUID()`, gives every row a value that only the source knows.
     fn doubtful_defaults(&self) -> impl Iterator<Item = (String, StopsIf)> {
-        let is_doubtful =
-            |column: &&Column| column.default.as_deref().is_some_and(is_volatile) || self.is_doubtful_member(column);
+        // The target's session never has this mode.
+        let makes_null =
+            self.servers.source.product == Product::MariaDb && self.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL);
+        let is_unknown = move |default: &str| {
+            is_volatile(default) || (makes_null && ["''", "\"\""].iter().any(|it| default.contains(it)))
+        };
+        let is_doubtful = move |column: &&Column| {
+            column.default.as_deref().is_some_and(is_unknown) || self.is_doubtful_member(column)
+        };
         let added = self.piece.added_definitions().into_iter();
         added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }
@@ -103,6 +110,7 @@ impl Rewrite<'_> {
             // These have their own check.
             let mut conditions =
                 if self.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
+            conditions.extend(self.padded_in_source(old, new));
             conditions.extend(self.doubtful_members(old, new));
             conditions.extend(self.kept_by_substitute(old, new));
             // The target may lack a column that an operator's statement has added.
@@ -181,6 +189,15 @@ impl Rewrite<'_> {
             }),
             _ => EqualValues::None,
         }
+    }
+
+    /// With this mode the spaces that fill a CHAR become a part of the value. The target's session never has it.
+    pub(super) fn padded_in_source(&self, old: &Column, new: &Column) -> Option<String> {
+        let DataType::Char { n_chars } = old.data_type else { return None };
+        let keeps_spaces = matches!(TypeClass::of(new), TypeClass::Text | TypeClass::Bytes | TypeClass::Json)
+            && !matches!(new.data_type, DataType::Char { .. });
+        (keeps_spaces && self.sql_mode().contains(SqlMode::PAD_CHAR_TO_FULL_LENGTH))
+            .then(|| format!("CHAR_LENGTH({}) < {n_chars}", quote_identifier(&old.name)))
     }
 
     /// Here even the versions of MySQL disagree.

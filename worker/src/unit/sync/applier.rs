@@ -612,7 +612,7 @@ fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -
 
 /// The modes that MySQL and MariaDB have in common and that change how a DDL is read.
 fn sql_mode_text(bits: u64) -> String {
-    const MODES: [(u64, &str); 12] = [
+    const MODES: [(u64, &str); 13] = [
         (1, "REAL_AS_FLOAT"),
         (1 << 1, "PIPES_AS_CONCAT"),
         (1 << 2, "ANSI_QUOTES"),
@@ -624,6 +624,7 @@ fn sql_mode_text(bits: u64) -> String {
         (1 << 22, "STRICT_ALL_TABLES"),
         (1 << 25, "ALLOW_INVALID_DATES"),
         (1 << 26, "ERROR_FOR_DIVISION_BY_ZERO"),
+        (1 << 29, "HIGH_NOT_PRECEDENCE"),
         (1 << 30, "NO_ENGINE_SUBSTITUTION"),
     ];
     let set: Vec<&str> = MODES.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| *name).collect();

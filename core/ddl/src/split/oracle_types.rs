@@ -1,0 +1,48 @@
+//! With `sql_mode=ORACLE`, MariaDB gives two names of types another meaning. A piece says the types that were meant.
+
+use dm_model::Flavor;
+
+use crate::alter::Change;
+use crate::column::ColumnDef;
+use crate::create_table::Element;
+use crate::lexer::Span;
+use crate::sql_mode::SqlMode;
+use crate::statement::{Body, Statement};
+
+/// The replacements, in text order.
+pub(super) fn edits(statement: &Statement) -> Vec<(Span, String)> {
+    let source = &statement.source;
+    if source.context.flavor != Flavor::MariaDb || !source.context.sql_mode.contains(SqlMode::ORACLE) {
+        return Vec::new();
+    }
+    let edit = |def: &ColumnDef| {
+        let [word] = source.lexed.tokens.get(def.type_run.clone())? else { return None };
+        let meanings = [("DATE", "DATETIME"), ("BLOB", "LONGBLOB")];
+        let (_, meant) = meanings.iter().find(|(said, _)| source.raw(word).eq_ignore_ascii_case(said))?;
+        Some((word.span, (*meant).to_owned()))
+    };
+    columns(&statement.body).into_iter().filter_map(edit).collect()
+}
+
+fn columns(body: &Body) -> Vec<&ColumnDef> {
+    fn of_element(element: &Element) -> Option<&ColumnDef> {
+        if let Element::Column(def) = element { Some(def) } else { None }
+    }
+    let mut found = Vec::new();
+    if let Body::CreateTable(create) = body {
+        found.extend(create.elements.iter().filter_map(of_element));
+    } else if let Body::AlterTable(alter) = body {
+        for clause in &alter.clauses {
+            match &clause.change {
+                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                    found.push(def);
+                }
+                Change::AddList { elements, .. } => {
+                    found.extend(elements.iter().filter_map(|it| of_element(&it.element)))
+                }
+                _ => {}
+            }
+        }
+    }
+    found
+}

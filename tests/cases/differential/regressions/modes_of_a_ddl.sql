@@ -1,0 +1,17 @@
+-- mariadb-10.11 to mariadb-10.11
+CREATE DATABASE app
+USE app
+CREATE TABLE t (id INT PRIMARY KEY, c INT)
+INSERT INTO t VALUES (1, 7), (2, 0)
+-- copy and follow
+-- compare
+SET sql_mode = 'HIGH_NOT_PRECEDENCE'
+ALTER TABLE t ADD n INT DEFAULT (NOT c BETWEEN 1 AND 5)
+SET sql_mode = 'ORACLE'
+ALTER TABLE t ADD d DATE DEFAULT '2020-01-01 10:00:00'
+CREATE TABLE u (d DATE, b BLOB)
+INSERT INTO u VALUES ('2020-01-01 10:00:00', REPEAT('x', 70000))
+-- compare
+SET sql_mode = 'EMPTY_STRING_IS_NULL'
+ALTER TABLE t ADD e VARCHAR(5) DEFAULT ''
+-- the task stops: 60501
