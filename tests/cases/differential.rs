@@ -10,12 +10,22 @@ mod application;
 mod column;
 #[path = "differential/compare.rs"]
 mod compare;
+#[path = "differential/constraints.rs"]
+mod constraints;
 #[path = "differential/ddl.rs"]
 mod ddl;
 #[path = "differential/family.rs"]
 mod family;
+#[path = "differential/family_ddl.rs"]
+mod family_ddl;
+#[path = "differential/guards.rs"]
+mod guards;
+#[path = "differential/hidden_keys.rs"]
+mod hidden_keys;
 #[path = "differential/history.rs"]
 mod history;
+#[path = "differential/keys.rs"]
+mod keys;
 #[path = "differential/layout.rs"]
 mod layout;
 #[path = "differential/partitions.rs"]
@@ -26,6 +36,8 @@ mod play;
 mod random;
 #[path = "differential/regressions.rs"]
 mod regressions;
+#[path = "differential/settings.rs"]
+mod settings;
 #[path = "differential/shards.rs"]
 mod shards;
 #[path = "differential/sql_file.rs"]

@@ -1,4 +1,4 @@
-//! Whether the target holds what the task's sources hold: tables, columns, rows and the parents of foreign keys, each
+//! Whether the target holds what the task's sources hold: tables, columns, rows and [keys], each
 //! under the name that the routes give it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use dm_model::TableName;
 use dm_tests::{Pair, contents};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::task::Task;
+use super::{keys, task::Task};
 
 /// Scripts make this table to look like the target of another migration.
 const PROGRESS: &str = "dm_applier_progress";
@@ -27,11 +27,7 @@ pub(crate) async fn same(pair: &Pair, task: &Task) -> Result<()> {
     ensure!(wanted == found, "the target lacks {:?}, and has also {:?}", only(&wanted, &found), only(&found, &wanted));
     for (target, shards) in &merged {
         contents::same_table((&mut from, shards), (&mut to, target)).await?;
-    }
-    let found = parents(&mut to, &here).await?;
-    for (child, parent) in parents(&mut from, &there).await? {
-        let key = (task.target_of(&child), task.target_of(&parent));
-        ensure!(found.contains(&key), "{} has no foreign key to {}; the target has {found:?}", key.0, key.1);
+        keys::same((&mut from, &shards[0]), (&mut to, target), task).await?;
     }
     from.disconnect().await?;
     Ok(to.disconnect().await?)
@@ -49,14 +45,4 @@ pub(crate) async fn tables(conn: &mut Conn, schemas: &str) -> Result<BTreeSet<Ta
     );
     let names: Vec<(String, String)> = conn.query(sql).await?;
     Ok(names.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect())
-}
-
-/// Child and parent of each foreign key.
-async fn parents(conn: &mut Conn, schemas: &str) -> Result<Vec<(TableName, TableName)>> {
-    let sql = format!(
-        "SELECT DISTINCT table_schema, table_name, referenced_table_schema, referenced_table_name \
-         FROM information_schema.key_column_usage WHERE table_schema IN ({schemas}) AND referenced_table_name IS NOT NULL"
-    );
-    let keys: Vec<(String, String, String, String)> = conn.query(sql).await?;
-    Ok(keys.into_iter().map(|(a, b, c, d)| (TableName::new(a, b), TableName::new(c, d))).collect())
 }

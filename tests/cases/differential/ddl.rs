@@ -5,7 +5,7 @@ use rand::{Rng as _, seq::index::sample};
 
 use super::{
     column::{self, Class, pick},
-    partitions,
+    constraints, guards, partitions, settings,
     world::{Column, World},
 };
 
@@ -37,21 +37,30 @@ pub(crate) const KINDS: &[(&str, Make)] = &[
     ("create_like", create_like),
     ("create_select", create_select),
     ("create_or_replace", create_or_replace),
-    ("guarded", guarded),
+    ("guarded_create", guards::create),
+    ("guarded_columns", guards::columns),
+    ("guarded_keys", guards::keys),
+    ("guarded_tables", guards::tables),
+    ("constraint", constraints::add_or_drop),
+    ("session_numbers", settings::numbers),
+    ("session_default", settings::computed_default),
+    ("session_timestamps", settings::timestamps),
+    ("session_engine", settings::engine),
     ("drop_schema", drop_schema),
     ("partition", partition),
     ("remove_partition", partitions::remove),
     ("exchange_partition", partitions::exchange),
+    ("convert_partition", partitions::convert),
     ("temporary_table", temporary_table),
     ("view", view),
 ];
 
-fn table(world: &mut World) -> Option<(usize, String)> {
+pub(super) fn table(world: &mut World) -> Option<(usize, String)> {
     let at = world.some_table();
     Some((at, world.tables.get(at)?.name.clone()))
 }
 
-fn place(world: &mut World, at: usize) -> String {
+pub(super) fn place(world: &mut World, at: usize) -> String {
     match world.dice.random_range(0..3) {
         0 => " FIRST".to_owned(),
         1 => world.some_column(at).map_or_else(String::new, |column| format!(" AFTER {}", column.name)),
@@ -101,7 +110,7 @@ fn add_generated(world: &mut World) -> Option<Vec<String>> {
 }
 
 /// A column that is not part of any key.
-fn free_column(world: &mut World, at: usize) -> Option<Column> {
+pub(super) fn free_column(world: &mut World, at: usize) -> Option<Column> {
     world.some_column(at).filter(|column| column.name.starts_with('c'))
 }
 
@@ -198,13 +207,17 @@ fn charset_of_schema(world: &mut World) -> Option<Vec<String>> {
 fn add_index(world: &mut World) -> Option<Vec<String>> {
     let (at, name) = table(world)?;
     let (column, index) = (world.some_column(at).filter(|it| it.class != Class::Geometry)?, world.name("i"));
-    let length = if matches!(column.class, Class::Text | Class::Binary) { "(5)" } else { "" };
     let kind = pick(&mut world.dice, &["KEY", "KEY", "UNIQUE KEY"]);
     world.tables[at].indexes.push(index.clone());
     Some(vec![match world.dice.random_range(0..2) {
-        0 => format!("ALTER TABLE {name} ADD {kind} {index} ({}{length})", column.name),
-        _ => format!("CREATE INDEX {index} ON {name} ({}{length})", column.name),
+        0 => format!("ALTER TABLE {name} ADD {kind} {index} ({})", key_part(&column)),
+        _ => format!("CREATE INDEX {index} ON {name} ({})", key_part(&column)),
     }])
+}
+
+pub(super) fn key_part(column: &Column) -> String {
+    let length = if matches!(column.class, Class::Text | Class::Binary) { "(5)" } else { "" };
+    format!("{}{length}", column.name)
 }
 
 fn drop_index(world: &mut World) -> Option<Vec<String>> {
@@ -275,16 +288,6 @@ fn create_or_replace(world: &mut World) -> Option<Vec<String>> {
     };
     statements.extend(world.insert(world.tables.len() - 1));
     Some(statements)
-}
-
-/// Only MariaDB has these clauses. Two of them do nothing.
-fn guarded(world: &mut World) -> Option<Vec<String>> {
-    let (at, name) = table(world).filter(|_| world.servers.source.kind == ServerKind::MariaDb)?;
-    let (old, (definition, column)) = (world.some_column(at)?.name, world.new_column());
-    world.tables[at].columns.push(column);
-    Some(vec![format!(
-        "ALTER TABLE {name} ADD IF NOT EXISTS {old} INT, DROP IF EXISTS none, ADD IF NOT EXISTS {definition}"
-    )])
 }
 
 fn drop_table(world: &mut World) -> Option<Vec<String>> {

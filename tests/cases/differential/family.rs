@@ -2,12 +2,11 @@
 //! children and deleted keys come again.
 
 use dm_model::TableName;
-use dm_tests::Version;
 use rand::{Rng as _, rngs::StdRng};
 
 use super::column::pick;
 
-const N_TABLES: usize = 4;
+pub(super) const N_TABLES: usize = 4;
 const N_KEYS: u32 = 9;
 const RULES: &[&str] = &["CASCADE", "CASCADE", "CASCADE", "CASCADE", "SET NULL", "SET NULL", "RESTRICT"];
 /// A type, and the text of a value around its digit.
@@ -24,9 +23,11 @@ const KEY_TYPES: &[(&str, [&str; 2])] = &[
 /// Each table has the keys `(id)` and `(part, id)`. Its columns `(a)` and `(b_part, b)` refer to them.
 #[derive(Debug)]
 pub(crate) struct Family {
-    key_type: (&'static str, [&'static str; 2]),
+    pub(super) key_type: (&'static str, [&'static str; 2]),
     /// The present names of each table and of its `id`.
-    names: Vec<(String, String)>,
+    pub(super) names: Vec<(String, String)>,
+    /// The end of the names of each table's constraints, which begin with `a`, `b` and `k`.
+    pub(super) labels: [String; N_TABLES],
     schemas: &'static [&'static str],
     /// All that were ever given.
     pub(crate) table_names: Vec<TableName>,
@@ -37,22 +38,14 @@ impl Family {
     /// The family, and the statements that create and fill it.
     pub(crate) fn new(dice: &mut StdRng, schemas: &'static [&'static str]) -> (Self, Vec<String>) {
         let key_type = pick(dice, KEY_TYPES);
-        let mut family = Self { key_type, names: Vec::new(), schemas, table_names: Vec::new(), n_names: 0 };
-        let key = key_type.0;
+        let labels = std::array::from_fn(|table| table.to_string());
+        let mut family = Self { key_type, labels, names: Vec::new(), schemas, table_names: Vec::new(), n_names: 0 };
         let mut statements: Vec<String> = schemas.iter().map(|schema| format!("CREATE DATABASE {schema}")).collect();
         statements.push(format!("USE {}", schemas[0]));
         for table in 0..N_TABLES {
             let name = family.table_name(dice, &format!("f{table}"));
             family.names.push((name.clone(), "id".to_owned()));
-            let [a, b] = [0; 2].map(|_| dice.random_range(0..=table));
-            statements.push(format!(
-                "CREATE TABLE {name} (id {key} PRIMARY KEY, part INT, a {key}, b_part INT, b {key}, \
-                 at DATETIME(6) DEFAULT '2001-01-01' ON UPDATE CURRENT_TIMESTAMP(6), UNIQUE KEY (part, id), KEY (a), \
-                 {}, CONSTRAINT b{table} FOREIGN KEY (b_part, b) REFERENCES {} (part, id) {})",
-                family.key_a(dice, table, a),
-                family.names[b].0,
-                rules(dice)
-            ));
+            statements.push(format!("CREATE TABLE {name} {}", family.definition(dice, table)));
             statements.extend((0..3).map(|_| family.insert(dice, table)));
         }
         (family, statements)
@@ -75,47 +68,40 @@ impl Family {
         }
     }
 
-    /// Renames a table or its key, or gives it another parent, perhaps one of its own children.
-    pub(crate) fn ddl(&mut self, dice: &mut StdRng, source: Version) -> Vec<String> {
-        let [table, parent] = [0; 2].map(|_| dice.random_range(0..N_TABLES));
-        let (name, id) = self.names[table].clone();
+    /// A name that was not used before.
+    pub(super) fn name(&mut self) -> String {
         self.n_names += 1;
-        let new = format!("n{}", self.n_names);
-        // MySQL 5.7 has no DROP CONSTRAINT.
-        let kind =
-            if self.n_names.is_multiple_of(2) || source == Version::MYSQL_5_7 { "FOREIGN KEY" } else { "CONSTRAINT" };
-        match dice.random_range(0..4) {
-            0 => {
-                self.names[table].0 = self.table_name(dice, &new);
-                vec![format!("RENAME TABLE {name} TO {}", self.names[table].0)]
-            }
-            1 => {
-                self.names[table].1.clone_from(&new);
-                vec![format!("ALTER TABLE {name} CHANGE {id} {new} {} NOT NULL", self.key_type.0)]
-            }
-            2 => vec![format!("ALTER TABLE {name} ADD {new} INT")],
-            _ => vec![
-                format!("ALTER TABLE {name} DROP {kind} a{table}"),
-                "SET foreign_key_checks = 0".to_owned(),
-                format!("ALTER TABLE {name} ADD {}", self.key_a(dice, table, parent)),
-                "SET foreign_key_checks = 1".to_owned(),
-            ],
-        }
+        format!("n{}", self.n_names)
+    }
+
+    /// What stands behind the name in a CREATE TABLE. The parents are the table itself or older ones.
+    pub(super) fn definition(&self, dice: &mut StdRng, table: usize) -> String {
+        let (key, id, label) = (self.key_type.0, &self.names[table].1, &self.labels[table]);
+        let [a, b] = [0; 2].map(|_| dice.random_range(0..=table));
+        let (parent, parent_id) = &self.names[b];
+        format!(
+            "({id} {key} PRIMARY KEY, part INT, a {key}, b_part INT, b {key}, v INT, \
+             at DATETIME(6) DEFAULT '2001-01-01' ON UPDATE CURRENT_TIMESTAMP(6), UNIQUE KEY (part, {id}), KEY (a), \
+             CONSTRAINT k{label} CHECK (v > 0), {}, \
+             CONSTRAINT b{label} FOREIGN KEY (b_part, b) REFERENCES {parent} (part, {parent_id}) {})",
+            self.key_a(dice, table, a),
+            rules(dice)
+        )
     }
 
     /// With two schemas all names say theirs: a parent without one is looked for beside its child.
-    fn table_name(&mut self, dice: &mut StdRng, name: &str) -> String {
+    pub(super) fn table_name(&mut self, dice: &mut StdRng, name: &str) -> String {
         let schema = pick(dice, self.schemas);
         self.table_names.push(TableName::new(schema, name));
         if self.schemas.len() == 1 { name.to_owned() } else { format!("{schema}.{name}") }
     }
 
-    fn key_a(&self, dice: &mut StdRng, table: usize, parent: usize) -> String {
+    pub(super) fn key_a(&self, dice: &mut StdRng, table: usize, parent: usize) -> String {
         let (parent, id) = &self.names[parent];
-        format!("CONSTRAINT a{table} FOREIGN KEY (a) REFERENCES {parent} ({id}) {}", rules(dice))
+        format!("CONSTRAINT a{} FOREIGN KEY (a) REFERENCES {parent} ({id}) {}", self.labels[table], rules(dice))
     }
 
-    fn insert(&self, dice: &mut StdRng, table: usize) -> String {
+    pub(super) fn insert(&self, dice: &mut StdRng, table: usize) -> String {
         let row = |_| {
             let [a, b] = [0.7, 0.4].map(|p| if dice.random_bool(p) { self.value(dice) } else { "NULL".to_owned() });
             format!("({}, 1, {a}, 1, {b})", self.value(dice))

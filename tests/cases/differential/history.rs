@@ -4,13 +4,14 @@
 use std::fmt;
 
 use anyhow::{Context as _, Result};
-use dm_tests::Version;
+use dm_tests::{ServerKind, Version};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::{
     column::pick,
     ddl,
     family::Family,
+    family_ddl,
     layout::Layout,
     shards::Shards,
     step::{Start, Step},
@@ -85,6 +86,7 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     world.may_drop_schemas = dumps_at.is_none() || layout == Layout::Plain;
 
     let mut first = vec!["SET sql_mode = 'ALLOW_INVALID_DATES'".to_owned()];
+    first.extend(two_phases(&mut world.dice, world.servers.source));
     for (schemas, n_tables) in layout.schemas().iter().zip([3, 2]).rev() {
         first.extend(world.add_source(schemas, n_tables));
     }
@@ -134,7 +136,7 @@ fn of_family(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Ste
     let sql = |text: &str| Step::Sql(text.to_owned());
     let layout = Layout::new(dice, switches).min(Layout::Routed);
     let (mut family, statements) = Family::new(dice, layout.schemas()[0]);
-    let mut steps: Vec<Step> = statements.into_iter().map(Step::Sql).collect();
+    let mut steps: Vec<Step> = two_phases(dice, source).into_iter().chain(statements).map(Step::Sql).collect();
     let start = if dice.random_bool(0.5) { Start::Copy } else { Start::Follow };
     if start == Start::Follow && dice.random_bool(0.7) {
         steps.push(Step::Dump);
@@ -146,7 +148,7 @@ fn of_family(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Ste
             0..3 if n > starts_at => steps.push(Step::Kill),
             3..5 if n > starts_at => steps.push(Step::Move),
             5..10 if n > starts_at => steps.push(Step::Compare),
-            10..18 => steps.extend(family.ddl(dice, source).into_iter().map(Step::Sql)),
+            10..22 => steps.extend(family_ddl::any(&mut family, dice, source).into_iter().map(Step::Sql)),
             _ => {
                 steps.push(sql("BEGIN"));
                 steps.extend((0..dice.random_range(1..4)).flat_map(|_| family.rows(dice)).map(Step::Sql));
@@ -156,6 +158,11 @@ fn of_family(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Ste
     }
     steps.splice(0..0, layout.rules(dice, &family.table_names));
     steps
+}
+
+/// MariaDB then logs an ALTER twice: when it begins, and when it ends or fails.
+fn two_phases(dice: &mut StdRng, source: Version) -> Option<String> {
+    (source.kind == ServerKind::MariaDb && dice.random_bool(0.3)).then(|| "SET binlog_alter_two_phase = ON".to_owned())
 }
 
 fn row(world: &mut World) -> Option<Step> {

@@ -1,5 +1,6 @@
 //! DDL that removes or moves the rows of a partition. The binlog has no rows for it.
 
+use dm_tests::ServerKind;
 use rand::Rng as _;
 
 use super::{
@@ -47,6 +48,7 @@ pub(super) fn remove(world: &mut World) -> Option<Vec<String>> {
             "TRUNCATE PARTITION ALL",
             "DROP PARTITION p1",
             "DROP PARTITION p2",
+            "DROP PARTITION IF EXISTS p1, p9",
         ],
     );
     statements.push(format!("ALTER TABLE {} {clause}", world.tables[at].name));
@@ -66,5 +68,27 @@ pub(super) fn exchange(world: &mut World) -> Option<Vec<String>> {
     statements.push(format!("DELETE FROM {other} WHERE NOT ({fits})"));
     statements.push(format!("ALTER TABLE {name} EXCHANGE PARTITION p0 WITH TABLE {other}"));
     statements.extend([at, aside].into_iter().filter_map(|at| world.change(at)));
+    Some(statements)
+}
+
+/// MariaDB makes a table of a partition, and perhaps a partition of that table again.
+pub(super) fn convert(world: &mut World) -> Option<Vec<String>> {
+    if world.servers.source.kind != ServerKind::MariaDb {
+        return None;
+    }
+    let (at, mut statements) = partitioned(world);
+    let (table, other) = (world.tables[at].clone(), world.table_name());
+    let (name, is_range) = (table.name.clone(), table.first_partition? == WAYS[0].1);
+    let (values, fits) = if is_range { ("LESS THAN MAXVALUE", "id >= 15") } else { ("IN (2)", "ABS(id % 3) = 2") };
+    world.tables.push(Table { name: other.clone(), first_partition: None, ..table });
+    let aside = world.tables.len() - 1;
+    statements.push(format!("ALTER TABLE {name} CONVERT PARTITION p2 TO TABLE {other}"));
+    statements.extend([at, aside].into_iter().filter_map(|at| world.insert(at)));
+    if world.dice.random_bool(0.5) {
+        world.tables.pop();
+        statements.push(format!("DELETE FROM {other} WHERE NOT ({fits})"));
+        statements.push(format!("ALTER TABLE {name} CONVERT TABLE {other} TO PARTITION p2 VALUES {values}"));
+        statements.extend(world.change(at));
+    }
     Some(statements)
 }

@@ -10,7 +10,7 @@ use super::{
     history::History,
     play::{Outcome, play},
     step::Step,
-    switches::{Switches, may_refuse, needs_rebuild},
+    switches::{Switches, may_be_orphan, may_refuse, needs_rebuild},
     world::Servers,
 };
 
@@ -121,6 +121,8 @@ impl Tally {
             && let Some(why) = may_refuse(error, &history)
         {
             println!("seed {seed} is refused: {why}");
+        } else if matches!(&outcome, Outcome::Differs(difference) if may_be_orphan(difference, &history)) {
+            println!("seed {seed} ends early: MySQL 5.7 may have kept one row without its parent");
         } else {
             self.failures.push(seed.to_string());
             println!("seed {seed}: {outcome:#?}");

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version};
 
-use super::{ddl, history::History, step::Step, undecided, world::Servers};
+use super::{ddl, hidden_keys, history::History, step::Step, undecided, world::Servers};
 
 /// The name of histories about foreign keys, beside those of [`ddl::KINDS`].
 pub(crate) const FOREIGN_KEYS: &str = "foreign_keys";
@@ -36,6 +36,11 @@ const REFUSED: &[(&str, Between, &str)] = &[
         "TiDB has no foreign key between CHAR and VARCHAR, and the task does not leave it out yet",
     ),
     ("TiDB cannot add AUTO_INCREMENT", |servers| servers.target == Version::TIDB, "it has no such ALTER"),
+    (
+        "with its default expression",
+        |servers| [Version::TIDB, Version::MYSQL_5_7].contains(&servers.target),
+        "the target cannot add a column whose default is an expression",
+    ),
 ];
 
 /// `DM_WITHOUT=truncate,view` leaves kinds out, `DM_ONLY=…` leaves all others out.
@@ -92,10 +97,27 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
         let is_doubtful = columns.any(|it| may_be_converted(it, history) || may_lose_characters(it, error, history));
         return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
     }
-    if let Some(why) = undecided::why(error, history) {
+    if let Some(why) = undecided::why(error, history).or_else(|| hidden_keys::why(error, history)) {
         return Some(why);
     }
     REFUSED.iter().find(|(text, between, _)| error.contains(text) && between(history.servers)).map(|(.., why)| *why)
+}
+
+/// Whether the difference may be a row that MySQL 5.7 has kept without its parent (docs/operations/foreign-keys.md). It does
+/// that in a table with two foreign keys to itself, the first with SET NULL and the second with CASCADE.
+pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
+    let has_both_keys = |sql: &str| {
+        let Some((table, _)) = sql.strip_prefix("CREATE TABLE ").and_then(|rest| rest.split_once(' ')) else {
+            return false;
+        };
+        let to_itself = format!(" REFERENCES {table} ");
+        let rules = sql.split(&to_itself).skip(1).filter_map(|rest| Some(rest.split_once(" ON DELETE ")?.1));
+        matches!(rules.collect::<Vec<_>>()[..], [first, second] if first.starts_with("SET NULL") && second.starts_with("CASCADE"))
+    };
+    history.servers.source == Version::MYSQL_5_7
+        && difference.matches("\n source: 1 ").count() == 1
+        && difference.lines().count() == 2
+        && undecided::statements(&history.steps).into_iter().any(has_both_keys)
 }
 
 fn has_other_engine(history: &History) -> bool {
@@ -127,10 +149,11 @@ fn may_lose_characters(column: &str, error: &str, history: &History) -> bool {
     let mut before = all[..at].iter().rev();
     let mode = before.clone().find(|sql| sql.starts_with("SET sql_mode = '"));
     let data_type = before.find_map(|sql| undecided::type_of(sql, column));
+    let is_json_text = history.servers.source.kind == ServerKind::MariaDb;
     history.servers.target == Version::TIDB
         && !["utf8mb4", "utf16", "utf32", "gb18030"].iter().any(|whole| charset.starts_with(whole))
         && mode.is_some_and(|mode| !mode.contains("STRICT") && !mode.contains("TRADITIONAL"))
-        && data_type.is_some_and(|it| it.ends_with("CHAR") || it.ends_with("TEXT"))
+        && data_type.is_some_and(|it| it.ends_with("CHAR") || it.ends_with("TEXT") || (it == "JSON" && is_json_text))
 }
 
 /// Whether the history does something to this column on which its servers may disagree (docs/operations/translation.md).
@@ -138,9 +161,11 @@ fn may_be_converted(column: &str, history: &History) -> bool {
     let Servers { source, target } = history.servers;
     let says = |words: &str| history.steps.iter().any(|step| matches!(step, Step::Sql(sql) if sql.contains(words)));
     let had_type = |name: &str| says(&format!(" {column} {name}")) || says(&format!("({column} {name}"));
-    let is_redefined = says(&format!(" MODIFY {column} ")) || says(&format!(" CHANGE {column} "));
+    let verbs = ["MODIFY", "CHANGE", "MODIFY IF EXISTS", "CHANGE IF EXISTS"];
+    let is_redefined = verbs.iter().any(|verb| says(&format!(" {verb} {column} ")));
     let has_converted_members = (had_type("ENUM") || had_type("SET")) && says(" CONVERT TO ");
     match (source.kind, target.kind) {
+        _ if is_redefined && had_type("CHAR(") && says("PAD_CHAR_TO_FULL_LENGTH") => true,
         (ServerKind::MariaDb, ServerKind::MariaDb) => false,
         (ServerKind::MySql, ServerKind::MySql) if target != Version::TIDB => {
             has_converted_members || (is_redefined && had_type("DATETIME"))

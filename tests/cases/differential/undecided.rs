@@ -40,10 +40,12 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         let is_same = looks_new(column) || (rest.starts_with("charset") && says(" CONVERT TO "));
         return is_same.then_some("a column was redefined, and the target's column may be the old or the new one");
     }
-    let is_replaced = ["MODIFY", "CHANGE", "DROP COLUMN"].iter().any(|verb| {
-        let clause = format!(" {verb} {column}");
-        says(&format!("{clause} ")) || says(&format!("{clause},")) || after.iter().any(|sql| sql.ends_with(&clause))
-    });
+    let is_replaced = ["MODIFY", "CHANGE", "DROP COLUMN"]
+        .iter()
+        .flat_map(|verb| [format!(" {verb} {column}"), format!(" {verb} IF EXISTS {column}")])
+        .any(|clause| {
+            says(&format!("{clause} ")) || says(&format!("{clause},")) || after.iter().any(|sql| sql.ends_with(&clause))
+        });
     // The source does not show the charsets of a table that it has dropped.
     let is_dropped = !error.contains("fits its rows")
         || after.iter().any(|sql| sql.starts_with("RENAME") || sql.contains(" RENAME TO "));

@@ -43,6 +43,10 @@ pub(crate) struct Table {
     pub(crate) name: String,
     pub(crate) columns: Vec<Column>,
     pub(crate) indexes: Vec<String>,
+    /// The names of its checks and of some unique keys.
+    pub(crate) constraints: Vec<String>,
+    /// What stood behind the name in its CREATE TABLE.
+    pub(crate) first_definition: Option<String>,
     pub(crate) has_primary_key: bool,
     /// The condition for the rows of its partition `p0`, if it was made with partitions.
     pub(crate) first_partition: Option<&'static str>,
@@ -50,7 +54,15 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(name: String, columns: Vec<Column>) -> Self {
-        Self { name, columns, indexes: Vec::new(), has_primary_key: true, first_partition: None }
+        Self {
+            name,
+            columns,
+            indexes: Vec::new(),
+            constraints: Vec::new(),
+            first_definition: None,
+            has_primary_key: true,
+            first_partition: None,
+        }
     }
 }
 
@@ -198,9 +210,15 @@ impl World {
         if !keys.is_empty() {
             parts.push(keys.to_owned());
         }
-        let options = self.table_charset();
-        self.tables.push(table);
-        format!("CREATE TABLE {name} ({}){options}", parts.join(", "))
+        if keys.is_empty() && self.dice.random_bool(0.5) {
+            let check = self.name("k");
+            parts.push(format!("CONSTRAINT {check} CHECK (a <> 11)"));
+            table.constraints.push(check);
+        }
+        let definition = format!("({}){}", parts.join(", "), self.table_charset());
+        let create = format!("CREATE TABLE {name} {definition}");
+        self.tables.push(Table { first_definition: Some(definition), ..table });
+        create
     }
 
     /// ` DEFAULT CHARACTER SET …`, or an empty text. Then the schema's character set applies.
