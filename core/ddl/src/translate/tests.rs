@@ -84,6 +84,8 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
         ("(e ENUM('a')) CHARSET latin1", "CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin", false),
         ("(s VARCHAR(9), d DATE) CHARSET latin1", "MODIFY s VARCHAR(255) COMMENT 'x'", false),
         ("(s VARCHAR(9), d DATE) CHARSET latin1", "MODIFY s VARCHAR(256)", true),
+        ("(a INT(5) ZEROFILL)", "MODIFY a TEXT", true),
+        ("(a INT(5))", "MODIFY a TEXT", false),
         ("(a TIME(3))", "CHANGE a b TIME", true),
         ("(a TIME)", "CHANGE a b TIME(3)", false),
         ("(a INT, d DATE)", "MODIFY a BIGINT", true),

@@ -149,6 +149,8 @@ impl Rewrite<'_> {
         let text = |test: &str| EqualValues::Where(format!("CONVERT({name} USING utf8mb4) {test}"));
         let has_digits = |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
         match (TypeClass::of(old), TypeClass::of(new)) {
+            // TiDB leaves the zeros out.
+            (Integer | Decimal | Float, Text | Bytes) if old.zerofill && self.servers.is_to_tidb() => EqualValues::None,
             (Integer, Integer | Decimal | Float | Bit | Text | Bytes | Enum | Json)
             | (Decimal, Integer | Decimal | Float | Text | Bytes)
             | (Float, Decimal | Float)
