@@ -14,6 +14,7 @@ mod changed_tables;
 pub mod chunk;
 pub mod config;
 pub mod coordinator;
+mod ddl_findings;
 mod ddl_scope;
 pub mod ddl_session;
 pub mod engine;

@@ -10,8 +10,8 @@ use std::{
 };
 
 use dm_ddl::{
-    ForeignKeyFate, Piece,
-    table::{ForeignKey, SchemaDefaults, Table},
+    Piece,
+    table::{SchemaDefaults, Table},
     tracker::Tracker,
 };
 use dm_fence::{Existence, SequenceNumber};
@@ -26,6 +26,7 @@ use crate::{
     batch::StoredStructure,
     changed_tables::FreedNames,
     config::Config,
+    ddl_findings::DdlFindings,
     table_stream::is_schema,
     tool_table::ToolTable,
 };
@@ -54,23 +55,6 @@ pub struct SourceStructure {
     pub(crate) lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub(crate) change_of_schema: Option<String>,
-}
-
-/// What is not known about the table of the DDL that is being read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Doubt {
-    /// The DDL can be executed, but does not show the table's structure.
-    Result,
-    /// Its translation would be a guess, for this reason.
-    Translation(String),
-}
-
-/// What became of the foreign keys of the DDL that is being read, if the binlog does not name its table's engine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UnnamedEngine {
-    pub(crate) keys: ForeignKeyFate,
-    /// The table lives on, but only the source's default engine tells.
-    pub(crate) is_guess: bool,
 }
 
 impl SourceStructure {
@@ -154,16 +138,7 @@ pub struct Structures {
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceStructure>>,
     asked: BTreeSet<TableName>,
-    pub(crate) doubts: BTreeMap<TableName, Doubt>,
-    pub(crate) unnamed_engine: Option<UnnamedEngine>,
-    /// The foreign keys of tables after the DDL that is being read, where the source shows them and the statement does not.
-    pub(crate) foreign_keys_after: BTreeMap<TableName, Vec<ForeignKey>>,
-    /// The foreign keys that the source has kept, although the DDL that is being read drops them.
-    pub(crate) ignored_drops: Vec<String>,
-    /// The tables that the IF EXISTS of the DDL that is being read has not found.
-    pub(crate) missing_tables: Vec<TableName>,
-    /// The DDL for which nothing has to be looked up any more.
-    pub(crate) looked_up_for: Option<SequenceNumber>,
+    pub(crate) found: DdlFindings,
     /// Stored structures that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
     /// The last transaction for which stored structures were taken.
@@ -199,20 +174,8 @@ impl Trial<'_> {
         self.structures.schema_defaults(schema)
     }
 
-    pub(crate) fn doubt(&self, table: &TableName) -> Option<&Doubt> {
-        self.structures.doubts.get(table)
-    }
-
-    pub(crate) fn ignored_drops(&self) -> &[String] {
-        &self.structures.ignored_drops
-    }
-
-    pub(crate) fn is_missing(&self, table: &TableName) -> bool {
-        self.structures.missing_tables.contains(table)
-    }
-
-    pub(crate) fn unnamed_engine(&self) -> Option<UnnamedEngine> {
-        self.structures.unnamed_engine
+    pub(crate) fn found(&self) -> &DdlFindings {
+        &self.structures.found
     }
 
     pub fn table(&self, table: &TableName) -> Option<&Table> {
@@ -259,12 +222,7 @@ impl Structures {
             tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
             asked: BTreeSet::new(),
-            doubts: BTreeMap::new(),
-            unnamed_engine: None,
-            foreign_keys_after: BTreeMap::new(),
-            ignored_drops: Vec::new(),
-            missing_tables: Vec::new(),
-            looked_up_for: None,
+            found: DdlFindings::default(),
             later: BTreeMap::new(),
             taken_for: None,
             taken: Vec::new(),
@@ -318,11 +276,11 @@ impl Structures {
         let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
         let old_defaults = defaults(&self.tracker);
         let mut changed = self.tracker.apply(piece);
-        for (table, foreign_keys) in std::mem::take(&mut self.foreign_keys_after) {
+        for (table, foreign_keys) in std::mem::take(&mut self.found.foreign_keys_after) {
             let Some(structure) = self.tracker.table(&table).cloned() else { continue };
             self.tracker.put(table, Table { foreign_keys, ..structure });
         }
-        for table in changed.iter().filter(|table| self.doubts.contains_key(table)) {
+        for table in changed.iter().filter(|table| self.found.doubts.contains_key(table)) {
             self.tracker.remove(table);
         }
         let new_defaults = defaults(&self.tracker);

@@ -325,7 +325,7 @@ impl Reader {
         }
         self.backlog = Backlog::new(self.config.flavor);
         self.blocked_on = None;
-        self.structures.looked_up_for = None;
+        self.structures.found.complete_for = None;
         self.tables.clear();
         self.intake.rewind();
         self.xa = None;

@@ -116,14 +116,16 @@ impl Judge<'_> {
         self.structures.include(named.iter().cloned());
         let (n_before, mut renames) = (decision.parts.len(), Vec::new());
         for piece in pieces {
-            if piece.may_find_no_table() && piece.target().is_some_and(|table| self.structures.is_missing(&table)) {
+            if piece.may_find_no_table()
+                && piece.target().is_some_and(|table| self.structures.found().missing_tables.contains(&table))
+            {
                 continue;
             }
             let before = piece.target().and_then(|table| self.structures.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
-            let unnamed = self.structures.unnamed_engine().map_or(ForeignKeyFate::Kept, |engine| engine.keys);
+            let unnamed = self.structures.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
-            let ignored = self.structures.ignored_drops();
+            let ignored = &self.structures.found().ignored_drops;
             let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
             if event.instead.is_none() {
                 self.check_exchange(&piece)?;
@@ -162,7 +164,9 @@ impl Judge<'_> {
             self.structures.follow(&written_out);
             decision.followed.push(written_out);
         }
-        if let Some(engine) = self.structures.unnamed_engine().filter(|it| it.is_guess && decision.shards.is_empty()) {
+        if let Some(engine) =
+            self.structures.found().unnamed_engine.filter(|it| it.is_guess && decision.shards.is_empty())
+        {
             let done = if engine.keys == ForeignKeyFate::Kept { "created" } else { "left out" };
             decision.warnings.extend(named.last().map(|table| {
                 format!("{table}: the source does not show any more which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")

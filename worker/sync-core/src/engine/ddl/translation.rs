@@ -9,14 +9,14 @@ use dm_ddl::{
 use dm_model::TableName;
 
 use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
-use crate::{batch::DdlSession, engine::Error, structures::Doubt};
+use crate::{batch::DdlSession, ddl_findings::Doubt, engine::Error};
 
 /// What servers answer to a DROP CONSTRAINT that finds nothing.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 
 impl Judge<'_> {
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
-        match self.structures.doubt(table) {
+        match self.structures.found().doubts.get(table) {
             Some(Doubt::Translation(why)) => Err(Error::DdlUndecided { table: table.clone(), why: why.clone() }),
             Some(Doubt::Result) | None => Ok(()),
         }

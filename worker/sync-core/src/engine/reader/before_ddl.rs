@@ -23,7 +23,8 @@ use crate::{
         lineage::{inherits_charset, names_charset},
     },
     catalog::Route,
-    structures::{Doubt, FOREIGN_KEYS_CHANGED, SourceStructure, UnnamedEngine},
+    ddl_findings::{DdlFindings, Doubt, UnnamedEngine},
+    structures::{FOREIGN_KEYS_CHANGED, SourceStructure},
 };
 
 impl Reader {
@@ -31,14 +32,10 @@ impl Reader {
     pub(in crate::engine) fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
         let transaction = self.intake.current();
         // The DDL may wait for something else afterwards, also for another answer about its table. That one must stay.
-        if self.structures.looked_up_for == Some(transaction) {
+        if self.structures.found.complete_for == Some(transaction) {
             return None;
         }
-        self.structures.doubts.clear();
-        self.structures.unnamed_engine = None;
-        self.structures.foreign_keys_after.clear();
-        self.structures.ignored_drops.clear();
-        self.structures.missing_tables.clear();
+        self.structures.found = DdlFindings::default();
         if self.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
@@ -48,7 +45,7 @@ impl Reader {
         if let Err(blocked) = self.learn_missing_tables(&pieces) {
             return Some(blocked);
         }
-        pieces.retain(|piece| piece.target().is_none_or(|it| !self.structures.missing_tables.contains(&it)));
+        pieces.retain(|piece| piece.target().is_none_or(|it| !self.structures.found.missing_tables.contains(&it)));
         if statement.kind == StatementKind::RenameTable {
             return self.learn_renamed_children(&pieces).err();
         }
@@ -81,7 +78,7 @@ impl Reader {
             learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
         }
         if learned.is_ok() {
-            self.structures.looked_up_for = Some(transaction);
+            self.structures.found.complete_for = Some(transaction);
             // The answers are about this place, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
                 self.structures.forget_answer(asked);
@@ -107,7 +104,7 @@ impl Reader {
         for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
             let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
             if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
-                self.structures.missing_tables.push(table);
+                self.structures.found.missing_tables.push(table);
             }
         }
         Ok(())
@@ -142,7 +139,7 @@ impl Reader {
         match found {
             Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
             Err(why) if target.is_some_and(|target| needs(&self.config.translator, piece, &target)) => {
-                self.structures.doubts.insert(table.clone(), Doubt::Translation(why));
+                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             Ok(None) | Err(_) => {}
         }
@@ -164,7 +161,7 @@ impl Reader {
             None if has_open_names => {
                 let why = "it adds a key without a name, and the source does not show any more whether that has replaced the \
                            key of a foreign key";
-                self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
             }
             None => {}
         }
@@ -190,7 +187,7 @@ impl Reader {
             }
             new_names.extend(piece.renamed_to());
         }
-        self.structures.looked_up_for = Some(transaction);
+        self.structures.found.complete_for = Some(transaction);
         pieces.iter().filter_map(Piece::target).for_each(|table| self.structures.forget_answer(&table));
         Ok(())
     }
@@ -224,7 +221,7 @@ impl Reader {
             (Some(defaults), None) => self.keep_for_ddl(schema, Arc::new(defaults.clone())),
             (Some(_), Some(change)) => {
                 let why = format!("it uses the default charset of its schema, which was changed later ({change})");
-                self.structures.doubts.insert(table.clone(), Doubt::Translation(why));
+                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             // The table is dropped with its schema.
             (None, _) => {}
@@ -260,7 +257,7 @@ impl Reader {
             let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
             let why = format!("it names no charset, and the default of its schema was changed later ({change})");
             let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
-            self.structures.doubts.insert(table.clone(), doubt);
+            self.structures.found.doubts.insert(table.clone(), doubt);
         }
         Ok(())
     }
@@ -276,7 +273,7 @@ impl Reader {
             if is_new { (self.after_event(), n_keys) } else { (self.stream.transaction_location(), 0) };
         let lineage = &self.answer_from(table, from)?.lineage;
         let shown = lineage.foreign_keys(n_keys);
-        self.structures.unnamed_engine =
+        self.structures.found.unnamed_engine =
             Some(UnnamedEngine { keys: shown.unwrap_or(by_default), is_guess: shown.is_none() && !lineage.is_dropped });
         Ok(())
     }
@@ -287,7 +284,7 @@ impl Reader {
             return Ok(());
         }
         if self.may_exist_already(table)? {
-            self.structures.doubts.insert(table.clone(), Doubt::Result);
+            self.structures.found.doubts.insert(table.clone(), Doubt::Result);
             return Ok(());
         }
         let answer = self.answer_from(table, self.after_event())?;
@@ -300,11 +297,11 @@ impl Reader {
         tracker.apply(piece);
         let Some(created) = tracker.table(table) else { return Ok(()) };
         if answer.lineage.contradicts(created) {
-            self.structures.doubts.entry(table.clone()).or_insert(Doubt::Result);
+            self.structures.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
         } else if answer.lineage.redefines_columns_of(created) && self.may_be_older_shard(table, created)? {
             let why = "the statement may have found a shard with the columns of the merged table, and a later one has \
                        redefined them";
-            self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
         Ok(())
     }

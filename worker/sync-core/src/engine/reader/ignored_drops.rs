@@ -7,7 +7,7 @@ use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
 
 use super::{Blocked, DdlEvent, Reader};
-use crate::{as_of::has_word, structures::Doubt};
+use crate::{as_of::has_word, ddl_findings::Doubt};
 
 impl Reader {
     pub(super) fn learn_ignored_drops(
@@ -28,12 +28,12 @@ impl Reader {
             // Only a setting of the session can make this clause alone copy the table.
             let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
             match lineage.outlives_first_piece(&key).or(said) {
-                Some(true) => self.structures.ignored_drops.push(name.to_owned()),
+                Some(true) => self.structures.found.ignored_drops.push(name.to_owned()),
                 // Also if the table is dropped later: its cascades go on to its own children.
                 None if matters => {
                     let why = "the source has ignored its DROP CONSTRAINT if it has copied the table, and later statements hide \
                                that. If the foreign key is gone, `binlog replace` the ALTER with itself. If not, leave out that clause";
-                    self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                    self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
                 }
                 Some(false) | None => {}
             }

@@ -9,7 +9,7 @@ use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
 
 use super::{Blocked, Need, Reader, Spelling};
-use crate::{as_of::foreign_keys::KeysThen, structures::Doubt};
+use crate::{as_of::foreign_keys::KeysThen, ddl_findings::Doubt};
 
 impl Reader {
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
@@ -44,9 +44,9 @@ impl Reader {
         if is_open && self.config.cascades {
             let why = "the source has lost the foreign keys from and to this table if it has copied it, and later statements hide \
                        that. If it has kept them, `binlog replace` the ALTER with itself. If not, remove them with `binlog-schema update`";
-            self.structures.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
-        self.structures.foreign_keys_after = found;
+        self.structures.found.foreign_keys_after = found;
         at_risk.keys().chain(&unknown).chain([&new_name]).for_each(|asked| self.structures.forget_answer(asked));
         Ok(())
     }
