@@ -98,7 +98,13 @@ fn add_automatic_key(world: &mut World) -> Option<Vec<String>> {
     world.tables[at].has_primary_key = true;
     let place = place(world, at);
     world.tables[at].columns.push(Column { name: key.clone(), class: Class::Integer, is_generated: true });
-    Some(vec![format!("ALTER TABLE {name} ADD {key} INT NOT NULL AUTO_INCREMENT{place}, ADD PRIMARY KEY ({key})")])
+    Some(vec![
+        // The source deletes the last of two equal rows, and the target the first. Then their orders differ.
+        format!("INSERT INTO {name} (a) VALUES (71), (72), (71)"),
+        "SET @n = 0".to_owned(),
+        format!("DELETE FROM {name} WHERE a = 71 ORDER BY @n := @n - 1 LIMIT 1"),
+        format!("ALTER TABLE {name} ADD {key} INT NOT NULL AUTO_INCREMENT{place}, ADD PRIMARY KEY ({key})"),
+    ])
 }
 
 fn add_generated(world: &mut World) -> Option<Vec<String>> {

@@ -89,11 +89,6 @@ pub(crate) fn may_refuse(error: &str, history: &History) -> Option<&'static str>
     if let Some((_, rest)) = error.split_once("be trusted to compute the same values for ") {
         let (columns, _) = rest.split_once(" as the source")?;
         let mut columns = columns.split(" or ").map(|column| column.trim_matches('`'));
-        if error.contains("AUTO_INCREMENT") && has_other_engine(history) {
-            return Some(
-                "the target stores the rows of another engine in another order, and would give them other numbers",
-            );
-        }
         let is_doubtful = columns.any(|it| may_be_converted(it, history) || may_lose_characters(it, error, history));
         return is_doubtful.then_some("an ALTER converts values for which the two servers may have different rules");
     }
@@ -118,15 +113,6 @@ pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
         && difference.matches("\n source: 1 ").count() == 1
         && difference.lines().count() == 2
         && undecided::statements(&history.steps).into_iter().any(has_both_keys)
-}
-
-fn has_other_engine(history: &History) -> bool {
-    let names_one = |sql: &str| {
-        ["MYISAM", "ARIA", "MEMORY"]
-            .iter()
-            .any(|it| sql.to_uppercase().split(|c: char| !c.is_alphanumeric()).any(|word| word == *it))
-    };
-    undecided::statements(&history.steps).into_iter().any(names_one)
 }
 
 /// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with the command that the error offers.

@@ -72,6 +72,22 @@ pub(super) fn is_volatile(expression: &str) -> bool {
     functions(expression).iter().any(|name| VOLATILE.contains(&name.as_str()))
 }
 
+/// Whether its value depends on `default_week_format` or `block_encryption_mode`, which the binlog does not have.
+pub(super) fn needs_unlogged_setting(expression: &str) -> bool {
+    let tokens = tokens(expression);
+    let has_mode = |call: &[(TokenKind, String)]| {
+        let mut depth = 0;
+        let mut own = call.iter().map(|(_, text)| text.as_str()).filter(|text| {
+            depth += i32::from(*text == "(") - i32::from(*text == ")");
+            depth == 0 || (depth == 1 && *text == ",")
+        });
+        own.next() == Some(",")
+    };
+    let is_week = |at: &usize| tokens[at - 1] == (TokenKind::Word, "week".to_owned()) && tokens[*at].1 == "(";
+    (1..tokens.len()).filter(is_week).any(|at| !has_mode(&tokens[at..]))
+        || functions(expression).iter().any(|name| name.starts_with("aes_"))
+}
+
 /// Whether a name or a keyword is in the text, outside of strings.
 pub(super) fn mentions(text: &str, name: &str) -> bool {
     let name = name.to_lowercase();

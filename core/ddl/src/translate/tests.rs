@@ -103,6 +103,20 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
 }
 
 #[test]
+fn a_default_that_needs_a_setting_outside_the_binlog_is_doubtful() {
+    for (default, expected) in [
+        ("(WEEK(d))", true),
+        ("(CONCAT(WEEK(IF(a, d, e)), 'x'))", true),
+        ("(AES_ENCRYPT(s, 'k'))", true),
+        ("(WEEK(DATE(d), 3))", false),
+        ("(d + INTERVAL 1 WEEK)", false),
+        ("'week(d)'", false),
+    ] {
+        assert_eq!(expression::needs_unlogged_setting(default), expected, "{default}");
+    }
+}
+
+#[test]
 fn the_partitioning_of_an_earlier_alter_counts() {
     let mut tracker = crate::tracker::Tracker::new(true);
     for (sql, tail) in [

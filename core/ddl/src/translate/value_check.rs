@@ -15,7 +15,12 @@ pub(super) use self::members::has_equal_members;
 use super::capabilities::{Product, Servers};
 use super::collation::charset_of;
 use super::doubt::{Doubt, StopsIf};
-use super::{column::is_bytes, expression::is_volatile, refusal::Unsupported, rewrite::Rewrite};
+use super::{
+    column::is_bytes,
+    expression::{is_volatile, needs_unlogged_setting},
+    refusal::Unsupported,
+    rewrite::Rewrite,
+};
 use crate::SqlMode;
 use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::index::Constraint;
@@ -94,7 +99,9 @@ impl Rewrite<'_> {
         let makes_null =
             self.servers.source.product == Product::MariaDb && self.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL);
         let is_unknown = move |default: &str| {
-            is_volatile(default) || (makes_null && ["''", "\"\""].iter().any(|it| default.contains(it)))
+            is_volatile(default)
+                || needs_unlogged_setting(default)
+                || (makes_null && ["''", "\"\""].iter().any(|it| default.contains(it)))
         };
         let is_doubtful = move |column: &&Column| {
             column.default.as_deref().is_some_and(is_unknown) || self.is_doubtful_member(column)
