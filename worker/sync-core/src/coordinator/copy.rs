@@ -105,9 +105,10 @@ impl TableStream {
         give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
     }
 
-    /// Rows without their values must not stay in a merged table unnoticed.
+    /// Rows without their values must not stay in a merged table unnoticed. A table that is repaired is not merged.
     fn can_give_up_copy(&self) -> bool {
-        self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying)
+        self.is_to_repair()
+            || (self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))
     }
 }
 

@@ -135,9 +135,14 @@ fn a_family_is_copied_when_all_its_tables_are_marked() {
 fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
     let (table, main) =
         (name("m1"), Reached { low_watermark: SequenceNumber(5), location: Location::default(), src_ts: None });
-    for (rows, is_given_up) in [(TargetRows::Partial, true), (TargetRows::Keys, false), (TargetRows::Replaying, false)]
-    {
-        let mut copied = row("m1", TO_COPY, &[]);
+    let repair = TableState::Copy { can_resume: false, is_added: false, is_repair: true };
+    for (state, rows, is_given_up) in [
+        (TO_COPY, TargetRows::Partial, true),
+        (TO_COPY, TargetRows::Keys, false),
+        (TO_COPY, TargetRows::Replaying, false),
+        (repair, TargetRows::Keys, true),
+    ] {
+        let mut copied = row("m1", state, &[]);
         copied.reason.rows = rows;
         let mut schema = row("", TableState::Ready, &["m1"]);
         schema.progress = TableProgress::at(ReadPoint { number: SequenceNumber(3), ..ReadPoint::default() });
