@@ -80,12 +80,6 @@ application: setup
 	DM_APPLICATION='$(abspath $(or $(FOLDER),$(error say FOLDER=…)))' DM_PAIR='$(PAIR)' DM_HISTORY_SEED=$(HISTORY_SEED) \
 		cargo test --locked -p dm-tests --test differential an_application -- --nocapture
 
-# Puts known faults back, one at a time, and demands that a test on real servers finds each. FAULTS='NoOrder' tries some. docs/proofs.md.
-.PHONY: mutants
-mutants: setup
-	cargo build --locked --profile test --workspace --bins --tests
-	@sh tests/mutants.sh $(FAULTS)
-
 # Tasks read through a binlog file of more than 4 GiB, and resume at its end. Needs 10 GB in TMPDIR.
 .PHONY: large-binlog
 large-binlog: setup

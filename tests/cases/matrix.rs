@@ -11,10 +11,10 @@ mod cell;
 mod config;
 #[path = "matrix/environment.rs"]
 mod environment;
+#[path = "matrix/fence_rules.rs"]
+mod fence_rules;
 #[path = "matrix/load.rs"]
 mod load;
-#[path = "matrix/mutants.rs"]
-mod mutants;
 #[path = "matrix/run.rs"]
 mod run;
 #[path = "matrix/worker_process.rs"]
@@ -27,7 +27,6 @@ use std::{
 };
 
 use cell::{Action, Cell};
-use dm_mysql::fail_point::FenceMutant;
 use dm_tests::ServerKind;
 use environment::{Servers, Stream};
 
@@ -57,7 +56,6 @@ fn every_point_is_in_the_matrix() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
-    let _turn = turn().await;
     let begun = Instant::now();
     let wanted = std::env::var("DM_MATRIX").unwrap_or_default();
     let seed = number("DM_SEED", SEED);
@@ -105,27 +103,6 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
         failed.len(),
         failed.join("\n")
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_proof_notices_every_rule_that_is_switched_off() {
-    let _turn = turn().await;
-    let servers = Servers::start().await.expect("start the servers");
-    let stream = Stream::start(servers).await.expect("start a master");
-    let only = std::env::var("DM_MUTANTS").unwrap_or_default();
-    let mut failed = Vec::new();
-    for mutant in FenceMutant::ALL.into_iter().filter(|mutant| mutant.as_str().contains(&only)) {
-        if let Err(error) = mutants::is_caught(&stream, mutant).await {
-            failed.push(format!("{}: {error:#}", mutant.as_str()));
-        }
-    }
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
-}
-
-/// The tests of this file run one after the other, because each starts servers and masters.
-async fn turn() -> tokio::sync::MutexGuard<'static, ()> {
-    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    TURN.lock().await
 }
 
 /// A line for each fail point in each situation: number of cells, number of times it was reached, failures, seconds.

@@ -1,6 +1,6 @@
 //! Makes a binlog file very large with one transaction. Events have only 32 bits for their offset.
 //!
-//! `DM_BINLOG_MB` (40) sets the size. `make large-binlog` and `make mutants` use more than 4 GiB.
+//! `DM_BINLOG_MB` (40) sets the size. `make large-binlog` uses more than 4 GiB.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::BinlogPosition;

@@ -25,8 +25,6 @@ pub mod config_text;
 pub mod contents;
 pub mod gate;
 pub mod http;
-#[cfg(debug_assertions)]
-mod known_fault;
 pub mod large_binlog;
 pub mod mount;
 pub mod pair;

@@ -56,8 +56,6 @@ impl Server {
     /// Starts a new server with an empty data folder and waits until it answers: of a kind, in the version that most tests run on,
     /// or of a version.
     pub async fn start(version: impl Into<Version>, options: ServerOptions) -> Result<Self> {
-        #[cfg(debug_assertions)]
-        crate::known_fault::put_back()?;
         let version = version.into();
         let instance = Instance::create(version, options, None).await?;
         Ok(Self { version, instance })

@@ -1,6 +1,6 @@
 //! The fail points of this crate. [`dm_mysql::fail_point`] explains how they work.
 
-pub use dm_mysql::fail_point::{FenceMutant, is_mutant, pass};
+pub use dm_mysql::fail_point::pass;
 
 /// In the order in which a subtask passes them.
 pub const POINTS: [&str; 16] = [

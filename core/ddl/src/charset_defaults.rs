@@ -48,7 +48,7 @@ impl Piece {
         }
         edits.extend(self.missing_default(defaults, schema));
         edits.extend(schema.into_iter().flat_map(|schema| self.named_default(schema)));
-        if edits.is_empty() || dm_model::KnownFault::TargetDefaults.is_back() {
+        if edits.is_empty() {
             return Ok(self.clone());
         }
         edits.sort_by_key(|(span, _)| span.start);

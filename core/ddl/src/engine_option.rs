@@ -4,7 +4,7 @@
 //! part of them. So MyISAM, Aria, MEMORY and similar engines become InnoDB, and options that only they have are
 //! removed.
 
-use dm_model::{KnownFault, name::quote_identifier};
+use dm_model::name::quote_identifier;
 
 use crate::{
     lexer::{Span, Token, TokenKind},
@@ -53,7 +53,7 @@ impl Piece {
                 edits.push((Span { start: token.span.start, end: value.span.end }, NOTHING.to_owned()));
             }
         }
-        if !is_replaced || KnownFault::EngineKept.is_back() {
+        if !is_replaced {
             return Vec::new();
         }
         edits.extend(self.key_of_automatic_column());

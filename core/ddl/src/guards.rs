@@ -37,8 +37,7 @@ impl Piece {
     /// As [`parse`]; it does not fail for a statement that was parsed before.
     pub fn without_guards(&self, before: Option<&Table>) -> Result<Option<Self>, Error> {
         let Body::AlterTable(alter) = &self.statement.body else { return Ok(Some(self.clone())) };
-        if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) || dm_model::KnownFault::GuardsKept.is_back()
-        {
+        if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) {
             return Ok(Some(self.clone()));
         }
         let did_something = |clause: &&AlterClause| {

@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
+use dm_model::TableName;
 use dm_model::name::quote_identifier;
-use dm_model::{KnownFault, TableName};
 
 use crate::alter::{AlterClause, Change, PartitionChange};
 use crate::create_table::Element;
@@ -176,7 +176,6 @@ impl Piece {
             .tables
             .iter()
             .zip(self.tables())
-            .filter(|(_, (role, _))| *role != TableRole::ForeignKeyParent || !KnownFault::ParentsNotRouted.is_back())
             .map(|(place, (_, name))| (place.span, to(&name).to_string()))
             .collect();
         edits.extend(self.engine_edits());

@@ -6,8 +6,8 @@
 
 use std::ops::Range;
 
+use dm_model::TableName;
 use dm_model::name::quote_identifier;
-use dm_model::{KnownFault, TableName};
 
 use crate::alter::{AlterClause, AlterTable, Change};
 use crate::create_table::CreateTable;
@@ -45,9 +45,6 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
     let texts = match &statement.body {
         Body::Database(database) => split.database(database, default_schema)?,
         Body::CreateTable(create) => split.create_table(create),
-        Body::AlterTable(alter) if KnownFault::SplitAlter.is_back() => {
-            alter.clauses.iter().filter_map(|clause| split.alter_table_with(alter, &[clause])).collect()
-        }
         Body::AlterTable(alter) => {
             split.partitions_in_steps(alter).unwrap_or_else(|| split.alter_table(alter).into_iter().collect())
         }
@@ -71,12 +68,7 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
 pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Error> {
     let names = qualify(statement, default_schema)?;
     let split = Split { statement, names };
-    let text = match &statement.body {
-        Body::AlterTable(alter) if KnownFault::ReplacementSplit.is_back() => {
-            split.alter_table_with(alter, &Vec::from_iter(alter.clauses.first())).unwrap_or_default()
-        }
-        _ => split.whole(&[]),
-    };
+    let text = split.whole(&[]);
     Ok(Piece { statement: parse(&text, &statement.source.context)? })
 }
 

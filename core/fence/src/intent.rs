@@ -5,7 +5,7 @@
 //! once no connection holds the intent's user lock. If neither the structure nor the table ids give an answer, the
 //! subtask stops: repeating a swap of tables, or omitting one, would lose data.
 
-use dm_model::{BinlogPosition, Epoch, KnownFault, TableName};
+use dm_model::{BinlogPosition, Epoch, TableName};
 use serde::{Deserialize, Serialize};
 
 use crate::{committed_above::SequenceNumber, stream::StreamId};
@@ -160,7 +160,6 @@ pub fn judge_sent(intent: &Intent, now: &Observed) -> TableEvidence {
     match intent.effect {
         DdlEffect::Structure if is_changed => TableEvidence::Done,
         DdlEffect::Structure | DdlEffect::Repeatable => TableEvidence::Again,
-        DdlEffect::Identity if KnownFault::SwapRepeated.is_back() => TableEvidence::Again,
         DdlEffect::Identity => match (&intent.before.table_ids, &now.table_ids) {
             (Some(before), Some(now)) if before == now => TableEvidence::Again,
             (Some(_), Some(_)) => TableEvidence::Done,

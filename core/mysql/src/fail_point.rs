@@ -1,7 +1,7 @@
 //! Named fail points: places between two effects at which a test ends or freezes the process.
 //!
-//! This module has the names of this crate's points, the configured actions, and the mutants that switch off a rule of
-//! the fence. Without the cargo feature `fail-points`, every call is empty and compiled away. With it, nothing happens
+//! This module has the names of this crate's points and the configured actions.
+//! Without the cargo feature `fail-points`, every call is empty and compiled away. With it, nothing happens
 //! until `arm` is called, which no product binary does: environment variables alone have no effect. An invalid value in
 //! the environment ends the process that calls `arm`.
 
@@ -45,34 +45,8 @@ pub const POINTS: [&str; 30] = [
     "close",
 ];
 
-/// A rule of the fence that a test switches off to show that its checks detect the consequences.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FenceMutant {
-    /// Transactions are committed whatever the fence's answer is.
-    NoFenceCheck,
-    /// A new owner starts after the smallest watermark and skips nothing.
-    ResumeWithoutCommittedAbove,
-    /// A COMMIT that was not answered counts as not executed.
-    UnknownCommitIsFailure,
-}
-
-impl FenceMutant {
-    pub const ALL: [Self; 3] = [Self::NoFenceCheck, Self::ResumeWithoutCommittedAbove, Self::UnknownCommitIsFailure];
-
-    /// As `DM_MUTANT` names it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::NoFenceCheck => "no-fence-check",
-            Self::ResumeWithoutCommittedAbove => "resume-anew",
-            Self::UnknownCommitIsFailure => "unknown-commit-is-failure",
-        }
-    }
-}
-
 #[cfg(not(feature = "fail-points"))]
 mod inert {
-    use super::FenceMutant;
-
     /// A fail point.
     #[inline(always)]
     pub fn pass(_point: &str) {}
@@ -82,17 +56,11 @@ mod inert {
     pub fn sent<F: Future>(_point: &str, future: F) -> F {
         future
     }
-
-    /// Whether the rule is switched off.
-    #[inline(always)]
-    pub fn is_mutant(_mutant: FenceMutant) -> bool {
-        false
-    }
 }
 #[cfg(not(feature = "fail-points"))]
-pub use inert::{is_mutant, pass, sent};
+pub use inert::{pass, sent};
 
 #[cfg(feature = "fail-points")]
 mod armed;
 #[cfg(feature = "fail-points")]
-pub use armed::{ArmError, arm, is_mutant, pass, sent};
+pub use armed::{ArmError, arm, pass, sent};

@@ -8,7 +8,7 @@ mod skip;
 
 use std::time::Duration;
 
-use dm_model::{KnownFault, gtid::mariadb};
+use dm_model::gtid::mariadb;
 use mysql_async::DriverError;
 use mysql_common::{
     packets::{ComRegisterSlave, Sid, binlog_request::BinlogRequest},
@@ -117,9 +117,7 @@ impl Replica {
         self.packets.read().await?;
         // The request has 32 bits for the offset, but a large transaction can make a file longer than that.
         let skip = match begin {
-            DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) && !KnownFault::OffsetCut.is_back() => {
-                Some(Skip::to(*offset))
-            }
+            DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) => Some(Skip::to(*offset)),
             DumpStart::Position { .. } | DumpStart::Gtids(_) => None,
         };
         let request = match begin {

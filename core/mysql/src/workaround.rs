@@ -4,12 +4,12 @@
 //! The server's own message is shown beside it and names the table, column or privilege.
 //! `None`: there is no advice beyond the server's message.
 
-use dm_model::{KnownFault, error::Code};
+use dm_model::error::Code;
 
 /// The code with the advice for the server's error number, if there is one: it is more specific than the advice for the
 /// code.
 pub fn specific(code: Code, number: Option<u16>) -> Code {
-    match number.and_then(of).filter(|_| !KnownFault::SameAdvice.is_back()) {
+    match number.and_then(of) {
         Some(workaround) => Code { workaround, ..code },
         None => code,
     }

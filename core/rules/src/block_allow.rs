@@ -73,8 +73,7 @@ impl BlockAllowList {
     /// Whether the rows and the structure of a table are replicated. Tables in which a migration stores its progress
     /// never are.
     pub fn allows_table(&self, table: &TableName) -> bool {
-        let is_progress = table.is_migration_progress() && !dm_model::KnownFault::ProgressReplicated.is_back();
-        if !self.allows_schema(&table.schema) || is_progress {
+        if !self.allows_schema(&table.schema) || table.is_migration_progress() {
             return false;
         }
         let any = |pairs: &[(Pattern, Pattern)]| {

@@ -15,7 +15,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{
     check::{Finding, register, revision},
     net::{self, Network, cleanup},
-    nodes::WorkerProgram,
     plan::{Plan, Profile, generate, generate::Ground},
     report::{self, Outcome},
     run::{self, Options},
@@ -31,20 +30,12 @@ pub enum What {
     Replay { plan: PathBuf, times: u64 },
 }
 
-/// A rule of the fence that is switched off.
-#[derive(Debug, Clone)]
-pub struct Mutation {
-    /// The name as in `DM_MUTANT`.
-    pub name: String,
-}
-
 #[derive(Debug, Clone)]
 pub struct Request {
     pub what: What,
     /// The folder that gets a folder for each run.
     pub out: PathBuf,
     pub loopback: bool,
-    pub mutation: Option<Mutation>,
 }
 
 /// The plan of a run in namespaces.
@@ -118,23 +109,15 @@ fn is_hopeless(ends: &[End]) -> bool {
 }
 
 async fn play_one(request: &Request, plan: Plan, number: u64, say: &(dyn Fn(&str) + Sync)) -> Result<End> {
-    let (name, env) = match &request.mutation {
-        None => (format!("{}-{number}-seed{}", plan.profile, plan.seed), Vec::new()),
-        Some(Mutation { name }) => (
-            format!("{}-{number}-seed{}-{name}", plan.profile, plan.seed),
-            vec![("DM_MUTANT".to_owned(), name.clone())],
-        ),
-    };
+    let name = format!("{}-{number}-seed{}", plan.profile, plan.seed);
     let out = std::path::absolute(request.out.join(&name)).context("find the folder of runs")?;
     if out.exists() {
         std::fs::remove_dir_all(&out).with_context(|| format!("empty {}", out.display()))?;
     }
     report::write_plan(&out, &plan)?;
     say(&format!("{name}: {} faults; plan in {}", plan.steps.len(), out.join("plan.json").display()));
-    let program = if request.mutation.is_some() { "dm-faulty" } else { "dm-worker" };
-    let worker = WorkerProgram { program: program.to_owned(), env, keepalive_ttl_s: plan.keepalive_ttl_s };
     let network = if request.loopback { Network::loopback() } else { Network::open()? };
-    let outcome = Box::pin(run::run(&plan, Options { network, worker, out: &out, say })).await;
+    let outcome = Box::pin(run::run(&plan, Options { network, out: &out, say })).await;
     report::write(&out, &outcome)?;
     say(&summary(&outcome, &out));
     Ok(match (run::broke_off(&outcome.findings), outcome.is_pass()) {

@@ -29,7 +29,7 @@ use super::{
     clock::Clocks,
     data::{self, N_SOURCES},
     net::{Network, cleanup},
-    nodes::{Nodes, WorkerProgram},
+    nodes::Nodes,
     plan::Plan,
 };
 
@@ -61,7 +61,7 @@ impl Place {
     ///
     /// # Errors
     /// Something does not start.
-    pub async fn start(network: Network, plan: &Plan, worker: WorkerProgram) -> Result<Self> {
+    pub async fn start(network: Network, plan: &Plan) -> Result<Self> {
         let prefix = format!("{}{}-", cleanup::FOLDER_PREFIX, std::process::id());
         let folder = tempfile::Builder::new().prefix(&prefix).tempdir().context("make a folder")?;
         let mut hosts = Vec::new();
@@ -81,7 +81,7 @@ impl Place {
         let proxy = LossyProxy::start_at(target_host, target.port()).await.context("start the proxy")?;
         let clocks = if plan.needs_clock() { Some(Clocks::new(folder.path().join("clocks"))?) } else { None };
         let nodes = folder.path().join("nodes");
-        let nodes = Nodes::start(&nodes, network, clocks, plan.n_masters, plan.n_workers, worker)?;
+        let nodes = Nodes::start(&nodes, network, clocks, plan.n_masters, plan.n_workers, plan.keepalive_ttl_s)?;
         let place = Self {
             nodes: Mutex::new(nodes),
             target_at: SocketAddrV4::new(target_host, proxy.port()),

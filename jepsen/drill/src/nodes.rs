@@ -21,15 +21,6 @@ pub const API_PORT: u16 = 8261;
 pub const PEER_PORT: u16 = 8291;
 pub const WORKER_PORT: u16 = 8262;
 
-/// How workers are started.
-#[derive(Debug, Clone)]
-pub struct WorkerProgram {
-    /// `dm-worker`, or `dm-faulty`, in which rules can be switched off.
-    pub program: String,
-    pub env: Vec<(String, String)>,
-    pub keepalive_ttl_s: u64,
-}
-
 #[derive(Debug)]
 struct Master {
     address: Ipv4Addr,
@@ -53,7 +44,7 @@ pub struct Nodes {
     folder: PathBuf,
     clocks: Option<Clocks>,
     workers: BTreeMap<String, Option<Process>>,
-    worker_program: WorkerProgram,
+    keepalive_ttl_s: u64,
     masters: BTreeMap<String, Master>,
     /// This must be the last field: namespaces can only be removed when their processes have ended.
     network: Network,
@@ -70,7 +61,7 @@ impl Nodes {
         clocks: Option<Clocks>,
         n_masters: usize,
         n_workers: usize,
-        worker_program: WorkerProgram,
+        keepalive_ttl_s: u64,
     ) -> Result<Self> {
         fs::create_dir_all(folder).context("make the nodes' folder")?;
         let mut masters = BTreeMap::new();
@@ -85,7 +76,7 @@ impl Nodes {
             network.add_node(&name)?;
             workers.insert(name, None);
         }
-        let mut nodes = Self { folder: folder.to_owned(), clocks, workers, worker_program, masters, network };
+        let mut nodes = Self { folder: folder.to_owned(), clocks, workers, keepalive_ttl_s, masters, network };
         for name in nodes.master_names().into_iter().chain(nodes.worker_names()) {
             nodes.start_node(&name)?;
         }
@@ -161,11 +152,11 @@ impl Nodes {
             format!("--worker-addr={address}:{WORKER_PORT}"),
             format!("--advertise-addr={address}:{WORKER_PORT}"),
             format!("--join={}", self.api_addrs().join(",")),
-            format!("--keepalive-ttl={}", self.worker_program.keepalive_ttl_s),
+            format!("--keepalive-ttl={}", self.keepalive_ttl_s),
         ];
-        let env = [self.env(name)?, self.worker_program.env.clone()].concat();
+        let env = self.env(name)?;
         let wrapper = self.network.wrapper(name);
-        let process = Process::start_under(&self.folder, name, &wrapper, &self.worker_program.program, &args, &env)?;
+        let process = Process::start_under(&self.folder, name, &wrapper, "dm-worker", &args, &env)?;
         self.workers.insert(name.to_owned(), Some(process));
         Ok(())
     }

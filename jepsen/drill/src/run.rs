@@ -32,7 +32,6 @@ use super::{
     figures::{self, Series},
     history::{Asked, Operation},
     net::Network,
-    nodes::WorkerProgram,
     plan::Plan,
     play::{self, Gauges},
     report::Outcome,
@@ -48,7 +47,6 @@ const SETTLE_PACE: Duration = Duration::from_millis(500);
 /// The options of a run that are not part of its plan.
 pub struct Options<'a> {
     pub network: Network,
-    pub worker: WorkerProgram,
     /// The folder for history, logs and report.
     pub out: &'a Path,
     /// Gets a line for every event that users may want to see.
@@ -61,9 +59,9 @@ const TO_ITS_END: &str = "run: played to its end";
 /// Executes a plan and checks the result. If a run ends early, the checkers use what was recorded until then, and the
 /// run does not pass.
 pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
-    let Options { network, worker, out, say } = options;
+    let Options { network, out, say } = options;
     let wall = Instant::now();
-    let mut outcome = match Place::start(network, plan, worker).await {
+    let mut outcome = match Place::start(network, plan).await {
         Err(error) => broken_off(plan, &error.context("start the cluster")),
         Ok(place) => {
             let place = Arc::new(place);

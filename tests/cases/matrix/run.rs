@@ -118,7 +118,7 @@ impl<'a> Run<'a> {
 
     fn begin_life(&mut self, traps: Vec<Trap>) -> Result<()> {
         let name = format!("w{}-{}", self.cell.number, self.lives.len());
-        self.lives.push(Life::start(&self.stream.cluster, &name, traps, "")?);
+        self.lives.push(Life::start(&self.stream.cluster, &name, traps)?);
         Ok(())
     }
 

@@ -28,23 +28,17 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    /// Starts a worker of the cluster with this name. `mutant` is the value of `DM_MUTANT`, or empty.
-    pub(crate) fn start(cluster: &Cluster, name: &str, traps: Vec<Trap>, mutant: &str) -> Result<Self> {
+    /// Starts a worker of the cluster with this name.
+    pub(crate) fn start(cluster: &Cluster, name: &str, traps: Vec<Trap>) -> Result<Self> {
         // The leader must soon notice that a worker is frozen, so such a worker has a short lease. It notices a killed
         // one at once, because the connection ends. No other worker may be given up only because the machine is busy.
         let freezes = traps.iter().any(|trap| trap.action == Action::Stop);
         let ttl_s = if freezes { 1 } else { 5 };
-        Self::start_with_ttl(cluster, name, traps, mutant, ttl_s)
+        Self::start_with_ttl(cluster, name, traps, ttl_s)
     }
 
     /// Starts a worker with a lease of this many seconds.
-    pub(crate) fn start_with_ttl(
-        cluster: &Cluster,
-        name: &str,
-        traps: Vec<Trap>,
-        mutant: &str,
-        ttl_s: u32,
-    ) -> Result<Self> {
+    pub(crate) fn start_with_ttl(cluster: &Cluster, name: &str, traps: Vec<Trap>, ttl_s: u32) -> Result<Self> {
         let port = free_port()?;
         let args = vec![
             format!("--name={name}"),
@@ -58,7 +52,6 @@ impl Life {
         let env = [
             ("DM_FAIL_POINT".to_owned(), armed.join(",")),
             ("DM_FAIL_POINT_LOG".to_owned(), marks.display().to_string()),
-            ("DM_MUTANT".to_owned(), mutant.to_owned()),
         ];
         let process = Process::start(cluster.folder(), name, env!("CARGO_BIN_EXE_dm-faulty"), &args, &env)?;
         Ok(Self { process, traps, marks, n_hit: 0, is_frozen: false, was_frozen: false })

@@ -1,5 +1,4 @@
-//! `dm-worker` with active fail points: it has the same flags, and `DM_FAIL_POINT` and `DM_MUTANT` configure the
-//! faults.
+//! `dm-worker` with active fail points: it has the same flags, and `DM_FAIL_POINT` configures the faults.
 //!
 //! This is the only program that calls `arm`. In a test build, `dm-worker` itself may contain the fail points, too, but
 //! there they are never active.

@@ -11,7 +11,7 @@ use std::{
 use dm_config::{SubtaskConfig, subtask::Rules};
 use dm_ddl::translate::{Capabilities, Translator};
 use dm_fence::{ProgressRow, Slicing, StreamId};
-use dm_model::{KnownFault, Location, Pauses, error::Retry};
+use dm_model::{Location, Pauses, error::Retry};
 use dm_mysql::{
     Connector, Purpose, capabilities, facts,
     fence::{
@@ -114,8 +114,7 @@ impl Ownership {
     /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and
     /// the target does not check foreign keys.
     pub fn applies_cascades(&self) -> bool {
-        let are_logged = self.source.facts.logs_cascades && !KnownFault::CascadesTwice.is_back();
-        self.config.mode.has_sync() && !are_logged && !checks_foreign_keys(&self.config)
+        self.config.mode.has_sync() && !self.source.facts.logs_cascades && !checks_foreign_keys(&self.config)
     }
 
     /// Writes through an applier of this ownership; `row` is its progress row as it is in the target.

@@ -18,7 +18,7 @@ use dm_ddl::{
     tracker::{Tracked, Tracker},
     translate::{Servers, standard_name},
 };
-use dm_model::{BinlogPosition, Flavor, KnownFault, TableName};
+use dm_model::{BinlogPosition, Flavor, TableName};
 
 use self::{applied::converts, lineage::Lineage};
 use crate::{
@@ -134,11 +134,7 @@ impl<'a> TableFacts<'a> {
     /// The target's table with the source's types and charsets.
     fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
         let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
-        let mut table = if KnownFault::TargetCharsets.is_back() {
-            target
-        } else {
-            self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?
-        };
+        let mut table = self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?;
         for (column, logged) in table.columns.iter_mut().zip(self.logged_columns()) {
             if let Some(own) = substitutes::type_behind(&column.data_type, *logged, self.servers)
                 && self.lineage.kept(column).is_none()
@@ -212,9 +208,7 @@ impl Since {
 
     /// The structure that the rows had. The error says why nothing tells it.
     pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
-        let table = self.columns(known)?;
-        let is_switched_off = KnownFault::NewestStructure.is_back() || KnownFault::TargetCharsets.is_back();
-        let table = if is_switched_off { table } else { self.with_redefined_columns(table, known)? };
+        let table = self.with_redefined_columns(self.columns(known)?, known)?;
         let indexes = known.lineage.keys(&table, known.target);
         Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
     }
@@ -237,10 +231,7 @@ impl Since {
         // And the name that a column had, where today's table passes a guard that the older one has not passed.
         let may_rename = pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
         if let Some(now) = now.filter(|_| !known.needs_older_default())
-            && (is_named
-                || matches!(self, Self::Unchanged)
-                || (is_same && !is_converted && !may_rename)
-                || KnownFault::NewestStructure.is_back())
+            && (is_named || matches!(self, Self::Unchanged) || (is_same && !is_converted && !may_rename))
         {
             return Ok(now.clone());
         }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::Existence;
-use dm_model::{KnownFault, SourceId, TableName};
+use dm_model::{SourceId, TableName};
 use dm_rules::{OtherSources, other_sources::SourceRules, route::Reachability};
 
 use crate::config::Merges;
@@ -30,8 +30,6 @@ impl Sharing {
     pub fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
         match way(others, object) {
             Reachability::None => false,
-            Reachability::Route if KnownFault::RouteMeansShared.is_back() => true,
-            Reachability::SameName | Reachability::Route if KnownFault::OtherSourcesIgnored.is_back() => false,
             Reachability::SameName | Reachability::Route => self.answers.get(object).copied().unwrap_or(true),
         }
     }

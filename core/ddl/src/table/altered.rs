@@ -4,7 +4,7 @@
 //! Returns [`Unknown`] when a clause does not match the table, or when its effect depends on something that is not
 //! known here.
 
-use dm_model::{Flavor, KnownFault, TableName};
+use dm_model::{Flavor, TableName};
 
 use crate::alter::{Change, PartitionChange};
 use crate::table::{Checks, KeyChanges, SchemaDefaults, Table, Unknown};
@@ -35,9 +35,6 @@ impl Table {
         // The foreign key may be known under another name. The table's other keys do not depend on that.
         if changes.iter().any(|it| matches!(it, Change::DropForeignKey { name } if self.foreign_key(name).is_none())) {
             return Err(Unknown);
-        }
-        if changes.len() > 1 && KnownFault::ClauseByClause.is_back() {
-            return changes.iter().try_fold(self.clone(), |table, change| table.altered(&[*change], setting));
         }
         self.altered_with_keys(changes, setting).map(|(table, _)| table)
     }

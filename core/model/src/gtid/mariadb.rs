@@ -99,10 +99,6 @@ impl Set {
     /// The transaction comes next in a server's log, so it is the domain's position from now on, whatever its sequence
     /// number.
     pub fn follow(&mut self, gtid: &Gtid) {
-        let is_lower = || self.last_in(gtid.domain).is_some_and(|last| last.sequence >= gtid.sequence);
-        if crate::KnownFault::HighestGtid.is_back() && is_lower() {
-            return;
-        }
         self.earlier.remove(&(gtid.domain, gtid.server));
         if let Some(before) = self.domains.insert(gtid.domain, *gtid) {
             self.add_earlier(&before);

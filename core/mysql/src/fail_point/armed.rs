@@ -3,7 +3,7 @@
 //! `DM_FAIL_POINT` is a list `point=action@n`, joined by commas: at the `n`-th pass (from 1) the process sends itself
 //! the action's signal, `kill` (SIGKILL) or `stop` (SIGSTOP; it continues after SIGCONT). Before that, a line
 //! `point=action@n` is appended to the file that `DM_FAIL_POINT_LOG` names, so that a test can check that the point was
-//! reached. `DM_MUTANT` names one [`FenceMutant`].
+//! reached.
 
 use std::{
     fs::OpenOptions,
@@ -18,15 +18,12 @@ use std::{
 
 use nix::sys::signal::{Signal, raise};
 
-use super::FenceMutant;
-
 static ARMED: OnceLock<Armed> = OnceLock::new();
 
 #[derive(Debug)]
 struct Armed {
     traps: Vec<Trap>,
     log: Option<PathBuf>,
-    mutant: Option<FenceMutant>,
 }
 
 #[derive(Debug)]
@@ -57,8 +54,6 @@ impl FailAction {
 pub enum ArmError {
     #[error("`{text}` is no `point=kill@n` or `point=stop@n` of a known point")]
     Trap { text: String },
-    #[error("`{text}` is no mutant")]
-    Mutant { text: String },
 }
 
 /// Reads the environment. `points` are the names that this process may pass.
@@ -70,13 +65,8 @@ pub fn arm(points: &[&str]) -> Result<(), ArmError> {
     let traps = text("DM_FAIL_POINT").unwrap_or_default();
     let traps =
         traps.split(',').filter(|text| !text.is_empty()).map(|text| parse(text, points)).collect::<Result<_, _>>()?;
-    let mutant = text("DM_MUTANT")
-        .map(|text| {
-            FenceMutant::ALL.into_iter().find(|mutant| mutant.as_str() == text).ok_or(ArmError::Mutant { text })
-        })
-        .transpose()?;
     // a second call changes nothing
-    let _ = ARMED.set(Armed { traps, log: text("DM_FAIL_POINT_LOG").map(PathBuf::from), mutant });
+    let _ = ARMED.set(Armed { traps, log: text("DM_FAIL_POINT_LOG").map(PathBuf::from) });
     Ok(())
 }
 
@@ -112,11 +102,6 @@ pub async fn sent<F: Future>(point: &'static str, future: F) -> F::Output {
             future.await
         }
     }
-}
-
-/// Whether the rule is switched off.
-pub fn is_mutant(mutant: FenceMutant) -> bool {
-    ARMED.get().is_some_and(|armed| armed.mutant == Some(mutant))
 }
 
 fn strike(armed: &Armed, trap: &Trap) {

@@ -19,9 +19,7 @@ use super::{
     session,
 };
 use crate::{
-    Error, error, error_number,
-    fail_point::{self, FenceMutant},
-    packet,
+    Error, error, error_number, fail_point, packet,
     script::{self, Script},
 };
 
@@ -350,7 +348,7 @@ impl Applier {
             self.spent.push((TimedPart::Statements, since.elapsed()));
             affected.extend(results.affected);
             // The fence's result is checked first: results after a failed fence mean nothing.
-            if affected.get(1).is_some_and(|n_rows| *n_rows != 1) && !fail_point::is_mutant(FenceMutant::NoFenceCheck) {
+            if affected.get(1).is_some_and(|n_rows| *n_rows != 1) {
                 return Err(self.fence_failed(attempt, affected[1]).await);
             }
             if let Some(error) = results.error {

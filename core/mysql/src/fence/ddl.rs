@@ -13,7 +13,7 @@ use dm_fence::{
     DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
     as_row_step, judge_sent,
 };
-use dm_model::{BinlogPosition, KnownFault, Pauses, TableName, name::quote_identifier};
+use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
 use mysql_async::prelude::Queryable;
 
 use super::{
@@ -322,9 +322,6 @@ impl Applier {
         };
         let (is_step, waiting) = (as_row_step(&sent.statement).is_some(), &self.waiting);
         let looked = async {
-            if KnownFault::DdlBegunAnew.is_back() && running_ddl::end(conn, &self.target, facts, sent).await? {
-                return Ok(Ok(DdlAnswer::NotExecuted));
-            }
             let (connection, activity) = match running_ddl::life(conn, &self.target, facts, sent).await? {
                 StatementState::Runs { connection: Some(id) } => {
                     (Some(id), activity::of_connection(conn, facts.product(), id).await)

@@ -14,10 +14,7 @@ use super::{
     applier::{Applier, ApplierConnection},
     row, session,
 };
-use crate::{
-    Error, error_number, facts,
-    fail_point::{self, FenceMutant},
-};
+use crate::{Error, error_number, facts, fail_point};
 
 /// A running comparison with the target; it ends when this is dropped.
 struct ComparisonGuard<'a> {
@@ -127,7 +124,7 @@ impl Applier {
                 Err(error) => return Err(ApplierOutcome::NotCommitted { error: error.into() }),
             };
             if let Some(row) = rows.first()
-                && (row.epoch == attempt.epoch || fail_point::is_mutant(FenceMutant::NoFenceCheck))
+                && row.epoch == attempt.epoch
                 && row.cluster_id == attempt.cluster_id
             {
                 let mut packet = session::register_sql(&self.target, session);
@@ -161,13 +158,6 @@ async fn compare(conn: &mut Conn, target: &FenceTarget, known: &Acknowledged) ->
     };
     match known.lost(&rows) {
         None => Ok(()),
-        Some(lost)
-            if fail_point::is_mutant(FenceMutant::NoFenceCheck)
-                || dm_model::KnownFault::LostCommitsIgnored.is_back() =>
-        {
-            tracing::warn!(%lost, "the mutant goes on");
-            Ok(())
-        }
         Some(lost) if lost.found == 0 => Err(ApplierOutcome::RowMissing),
         Some(lost) => Err(ApplierOutcome::CommitLost(lost)),
     }

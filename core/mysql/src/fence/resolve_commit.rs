@@ -15,10 +15,7 @@ use super::{
     applier::{Applier, ApplierConnection, closed},
     row,
 };
-use crate::{
-    Error,
-    fail_point::{self, FenceMutant},
-};
+use crate::{Error, fail_point};
 
 /// The result of one probe.
 enum ProbeResult {
@@ -78,9 +75,7 @@ impl Applier {
         };
         let verdict = judge_unknown_commit(attempt, lost_probes, rows.first());
         let (committed, row_version) = match verdict {
-            CommitVerdict::Committed { row_version } => {
-                (!fail_point::is_mutant(FenceMutant::UnknownCommitIsFailure), row_version)
-            }
+            CommitVerdict::Committed { row_version } => (true, row_version),
             CommitVerdict::NotCommitted { row_version } => (false, row_version),
             CommitVerdict::Fenced { owner } => {
                 self.roll_back().await;

@@ -6,7 +6,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum};
 use dm_drill::{
-    campaign::{self, Mutation, Request, What},
+    campaign::{self, Request, What},
     plan::Profile,
 };
 
@@ -64,9 +64,6 @@ struct Common {
     /// without network namespaces: nothing is cut. A reduced form for machines that allow no namespaces
     #[arg(long)]
     loopback: bool,
-    /// play with workers in which a rule of the fence is switched off (needs dm-faulty); the run is expected to be caught
-    #[arg(long)]
-    mutant: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -121,7 +118,7 @@ async fn run(command: Command) -> Result<bool> {
         }
         Command::Check { folder } => return campaign::check_again(&folder, &say),
     };
-    let Common { out, loopback, mutant } = common;
-    let request = Request { what, out, loopback, mutation: mutant.map(|name| Mutation { name }) };
+    let Common { out, loopback } = common;
+    let request = Request { what, out, loopback };
     Box::pin(campaign::play(&request, &say)).await
 }

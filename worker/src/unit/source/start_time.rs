@@ -10,7 +10,7 @@ use std::time::Duration;
 use dm_binlog::{Body, Decoder};
 use dm_config::start_time::StartTime;
 use dm_model::{
-    BinlogPosition, Flavor, GtidSet, KnownFault, Location, UnixMillis,
+    BinlogPosition, Flavor, GtidSet, Location, UnixMillis,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
     gtid::Gtid,
 };
@@ -39,8 +39,7 @@ const TOO_LATE: Code = Code::new(
 /// The beginning of the source's oldest binlog file.
 pub async fn oldest(source: &Source) -> Result<Location, Report> {
     let files = source.log_files().await?;
-    let oldest = if KnownFault::StartsAtNewestFile.is_back() { files.last() } else { files.first() };
-    match oldest {
+    match files.first() {
         Some(first) => scan(source, first, None).await,
         None => Err(Report::new(NO_BINLOG, Retry::Never, "the source has no binlog files")),
     }

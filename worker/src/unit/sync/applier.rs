@@ -247,7 +247,7 @@ impl ApplierTask {
             // Fewer and larger statements write the same rows faster. But they may fail where the source's own
             // statements did not, because the source changed the rows one after the other. So an error counts only if
             // the rows are also refused when each change is a statement.
-            Err(NotCommitted::Refused { outcome, .. }) if !dm_model::KnownFault::NoSecondTry.is_back() => {
+            Err(NotCommitted::Refused { outcome, .. }) => {
                 warn!(error = %report_of(&outcome), "the target refused a batch: trying it row by row");
                 let written = batch.single_statements();
                 self.spent.n_statements += written.len();

@@ -8,7 +8,7 @@ use dm_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_config::task::OnRefused;
 use dm_fence::{Intent, IntentState, Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
 use dm_model::{
-    BinlogPosition, GtidSet, KnownFault, Location, TableName,
+    BinlogPosition, GtidSet, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_mysql::{
@@ -183,9 +183,6 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::UnseenTables(merges.unseen.clone()))]).await?;
     }
     let control_rows = control_rows(ownership, &mut rows).await?;
-    if crate::fail_point::is_mutant(crate::fail_point::FenceMutant::ResumeWithoutCommittedAbove) {
-        forget_committed_above(&mut rows, &mut resume);
-    }
     crate::fail_point::pass("begin");
     let copied = copy.filter(|_| !leaves_copy).map(|copy| copy.copied).unwrap_or_default();
     Ok(EngineStart {
@@ -282,8 +279,7 @@ pub(super) async fn create_control_rows(
 /// How a used start time is stored. A subtask that is stopped and created again may be given the same start time once
 /// more.
 fn start_time_note(assignment: &Assignment) -> Option<String> {
-    let created = if KnownFault::StartTimeUsedUp.is_back() { 0 } else { assignment.created };
-    assignment.start_time.as_ref().map(|text| format!("{created} {text}"))
+    assignment.start_time.as_ref().map(|text| format!("{} {text}", assignment.created))
 }
 
 async fn choose(
@@ -292,9 +288,6 @@ async fn choose(
     used_start_time: Option<&str>,
 ) -> Result<First, EarlyEnd> {
     let context = &ownership.context;
-    if let Some(meta) = ownership.config.meta.as_ref().filter(|_| KnownFault::EmptyMetaRefused.is_back()) {
-        of_meta(ownership, meta).await?;
-    }
     if let Some(text) = &context.assignment.start_time {
         let is_used = used_start_time == start_time_note(&context.assignment).as_deref();
         context.cell.update(|view| view.start_time_consumed = is_used);
@@ -510,20 +503,5 @@ impl StartTables {
             replicated.push(entry.name);
         }
         Ok(Self { replicated, merges, targets, children: children?, source_zone: source_zone?, views })
-    }
-}
-
-/// For a mutant that begins after the smallest watermark and forgets what is committed above it.
-fn forget_committed_above(rows: &mut [ProgressRow], resume: &mut Resume) {
-    if let Some(lowest) =
-        rows.iter().filter(|row| !row.low_watermark_location.is_empty()).min_by_key(|row| row.low_watermark)
-    {
-        resume.low_watermark = lowest.low_watermark;
-        resume.location = lowest.low_watermark_location.clone();
-    }
-    resume.committed_above = dm_fence::CommittedAbove::new();
-    for row in rows {
-        row.low_watermark = row.low_watermark.min(resume.low_watermark);
-        row.committed_above = dm_fence::CommittedAbove::new();
     }
 }

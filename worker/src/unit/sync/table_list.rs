@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::Existence;
-use dm_model::{KnownFault, TableName, error::Retry};
+use dm_model::{TableName, error::Retry};
 use dm_mysql::{
     Purpose,
     fence::task_fact::{self, Fact},
@@ -32,7 +32,7 @@ pub(super) async fn complete(
     begin: &mut EngineStart,
     config: &mut Config,
 ) -> Result<(), EarlyEnd> {
-    let is_needed = !ownership.config.routes.is_empty() && !KnownFault::TodaysTables.is_back();
+    let is_needed = !ownership.config.routes.is_empty();
     config.merges.is_listed = is_needed && store(ownership, begin, config).await?;
     if config.merges.is_listed {
         let newest = table_list::newest(Spelling::new(config), &begin.structures);

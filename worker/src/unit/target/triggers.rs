@@ -65,7 +65,7 @@ pub async fn find(
         targets.contains(&spelled(&table)).then(|| (TableName::new(schema, name), table))
     });
     let found: Vec<_> = of_ours.collect();
-    Ok((!found.is_empty() && !dm_model::KnownFault::TriggersIgnored.is_back()).then_some(Triggers(found)))
+    Ok((!found.is_empty()).then_some(Triggers(found)))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dm_ddl::table::{ForeignKey, IndexOn, ReferentialAction, Table};
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 /// A value as SQL text; `None` is NULL.
 pub type Literal = Option<Vec<u8>>;
@@ -83,7 +83,7 @@ impl Link {
             ReferentialAction::Cascade => cascaded,
         };
         let is_replicated = if action == CascadeAction::Delete { self.deletes } else { self.updates };
-        (is_replicated || KnownFault::ChangesFilteredChildren.is_back()).then_some(action)
+        is_replicated.then_some(action)
     }
 
     /// An example of each thing that the key can do.

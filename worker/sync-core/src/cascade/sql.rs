@@ -2,7 +2,7 @@
 //! index.
 
 use dm_ddl::table::{DataType, of_collation};
-use dm_model::{KnownFault, name::quote_identifier};
+use dm_model::name::quote_identifier;
 
 use super::{CascadeAction, CascadeStep};
 use crate::literal::text::push_quoted;
@@ -65,7 +65,7 @@ impl CascadeStep {
             }
         };
         let mut sql = [head.as_bytes(), &parents, b")"].concat();
-        for (column, value) in self.link.shard.iter().filter(|_| !KnownFault::IgnoresShard.is_back()) {
+        for (column, value) in &self.link.shard {
             sql.extend_from_slice(format!(" AND {} = ", quote_identifier(column)).as_bytes());
             push_quoted(&mut sql, value);
         }

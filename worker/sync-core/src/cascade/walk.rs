@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 use super::{CascadeAction, Cascades, Link, Literal};
 
@@ -63,7 +63,7 @@ impl Walk {
     /// The rows that a step changes had these values of its [`reads`](CascadeStep::reads).
     pub fn found(&mut self, step: &CascadeStep, rows: &[Vec<Literal>]) {
         let n_update_levels = step.n_update_levels + usize::from(step.action != CascadeAction::Delete);
-        if n_update_levels < MAX_UPDATE_LEVELS && !KnownFault::OneLevel.is_back() {
+        if n_update_levels < MAX_UPDATE_LEVELS {
             self.follow(&step.link.child, &step.action, &step.reads, rows, n_update_levels);
         }
     }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::Table;
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 use crate::cascade::{Cascades, Link};
 
@@ -56,7 +56,7 @@ impl CopyFamilies {
         let mut again = BTreeSet::new();
         let mut read_later: Vec<TableName> =
             self.by_child.keys().filter(|table| progress(table) != CopyState::Done).cloned().collect();
-        while let Some(table) = read_later.pop().filter(|_| !KnownFault::NeverBeginsAgain.is_back()) {
+        while let Some(table) = read_later.pop() {
             let mut dependent = Vec::new();
             for link in self.keys_of(&table) {
                 for action in link.possible_actions() {

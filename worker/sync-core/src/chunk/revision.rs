@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::{Column, Table};
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 use super::{
     ledger::Ledger,
@@ -131,9 +131,7 @@ pub fn clear(left: &Leftover<'_>) -> Clearing {
     let Some(target) = left.target else { return Clearing::Nothing };
     let was_made_from = left.then.is_some_and(|then| same_layout(then, target)) && !same_layout(left.now, target);
     match (left.is_partially_copied, left.is_empty) {
-        (true, _) | (false, true) if was_made_from && left.is_alone && !KnownFault::OutdatedTableKept.is_back() => {
-            Clearing::Drop
-        }
+        (true, _) | (false, true) if was_made_from && left.is_alone => Clearing::Drop,
         (true, false) => Clearing::Delete,
         (true, true) | (false, _) => Clearing::Nothing,
     }

@@ -4,7 +4,7 @@
 
 pub use dm_ddl::fold::Fold;
 use dm_ddl::table::{Column, Table};
-use dm_model::{Flavor, KnownFault};
+use dm_model::Flavor;
 
 use crate::literal::{Dialect, charset::name_of};
 
@@ -75,10 +75,7 @@ pub fn fold_of_collation(collation: &str, charset: Option<&str>, dialect: Dialec
 pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
     #[cfg(test)]
     let fold = if crate::mutants::is(crate::mutants::Mutant::KeysAsBytes) { Fold::Bytes } else { fold };
-    if KnownFault::NonLatinKeysConflict.is_back() && !text.is_ascii() {
-        return;
-    }
-    if KnownFault::KeysAsBytes.is_back() { Fold::Bytes } else { fold }.push(text, out);
+    fold.push(text, out);
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(super) fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
 pub fn push_binary(out: &mut Vec<u8>, bytes: &[u8], pad_to: usize) {
     /// Up to this length the introducer needs more space than it saves, and hexadecimal is easier to read.
     const SHORT: usize = 16;
-    if bytes.len().max(pad_to) <= SHORT || dm_model::KnownFault::BinaryAsHex.is_back() {
+    if bytes.len().max(pad_to) <= SHORT {
         push_hex(out, bytes, pad_to);
         return;
     }

@@ -59,7 +59,7 @@ impl Strictness {
             };
             narrow.push(NarrowColumn { at, room, is_nullable: target.nullable });
         }
-        match may_be_judged && !dm_model::KnownFault::AlwaysStrict.is_back() {
+        match may_be_judged {
             true => Self::Lenient { dialect: spec.dialect, narrow },
             false => Self::Strict,
         }

@@ -22,7 +22,7 @@ use crate::{
     packet,
     text::literal,
 };
-use dm_model::{Flavor, KnownFault};
+use dm_model::Flavor;
 
 /// No limit: a DDL may take days, and TCP detects a server that is gone.
 const FOR_EVER: Duration = Duration::from_secs(u32::MAX as u64);
@@ -60,9 +60,7 @@ impl Failed {
 /// Fails unless the UPDATE before it changed one row. MariaDB's DO ignores errors, so a block is used there. It also
 /// rolls back, so that the row is unlocked even if the client does not return.
 fn check_sql(facts: &ServerFacts) -> &'static str {
-    if KnownFault::UnfencedDdl.is_back() {
-        "DO 1"
-    } else if facts.flavor == Flavor::MariaDb && !facts.is_tidb {
+    if facts.flavor == Flavor::MariaDb && !facts.is_tidb {
         "BEGIN NOT ATOMIC IF ROW_COUNT() <> 1 THEN ROLLBACK; SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'fenced'; END IF; END"
     } else {
         "DO IF(ROW_COUNT() = 1, 1, JSON_LENGTH(CONCAT('fenced', CONNECTION_ID())))"

@@ -10,7 +10,7 @@ use dm_ddl::{
     statement::{Body, TableRole},
     table::Table,
 };
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 use super::{DdlEvent, Part, existing::Existing};
 use crate::{
@@ -95,7 +95,6 @@ impl Judge<'_> {
     /// The statement that the source executed. If an operator replaced it, it only changes the structures.
     fn source_pieces(&mut self, event: &DdlEvent<'_>, decision: &mut Decision) -> Result<(), Error> {
         let statement = match &event.parsed {
-            Ok(_) if event.instead.is_some() && KnownFault::SkipKeepsStructure.is_back() => return Ok(()),
             Ok(statement) => statement,
             // The operator decides what to execute; the source's structure has to be read again.
             Err(_) if event.instead.is_some() => return Ok(()),

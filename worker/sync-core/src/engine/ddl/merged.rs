@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
 use dm_fence::DdlEffect;
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_shard::Execution;
 
@@ -188,7 +188,6 @@ impl Judge<'_> {
         let merges = &self.config.merges;
         if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
             || self.existing.stays_merged(target)
-            || KnownFault::AllTargetsShared.is_back()
         {
             return Ok(true);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_ddl::{Piece, translate::NewNumbers};
 use dm_fence::Existence;
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 use super::{DdlEvent, Reader, decision::Decision};
 use crate::{batch::StoredStructure, catalog::is_replicated};
@@ -13,7 +13,7 @@ impl Reader {
     /// Call it before the structures follow the DDL.
     pub(super) fn tables_to_check(&mut self, decision: &Decision, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
         let (ddl, config, structures) = (self.intake.current(), &self.config, &self.structures);
-        if structures.is_stored(ddl) || self.numbering.was_committed(ddl) || KnownFault::TrustsNumbers.is_back() {
+        if structures.is_stored(ddl) || self.numbering.was_committed(ddl) {
             return BTreeSet::new();
         }
         // An operator who replaces the statement decides about the rows.

@@ -9,7 +9,7 @@ use dm_ddl::{
     translate::is_rebuild_table,
 };
 use dm_fence::DdlEffect;
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 
 use super::{Part, decision::Judge};
@@ -89,9 +89,7 @@ impl Judge<'_> {
         else {
             return false;
         };
-        self.structures.table(&from).is_none()
-            && self.views.has_renamed(&from, &to)
-            && !KnownFault::ViewsRenamed.is_back()
+        self.structures.table(&from).is_none() && self.views.has_renamed(&from, &to)
     }
 
     /// A table that gets another name, or is made like another one, where both go to the same target: nothing changes there.
@@ -108,8 +106,7 @@ impl Judge<'_> {
             | Body::Head => false,
         };
         let names: Vec<TableName> = piece.tables().map(|(_, table)| table).collect();
-        let is_like =
-            piece.tables().any(|(role, _)| role == TableRole::LikeSource) && !KnownFault::LikeItself.is_back();
+        let is_like = piece.tables().any(|(role, _)| role == TableRole::LikeSource);
         if !is_rename && !is_like {
             return Ok(false);
         }

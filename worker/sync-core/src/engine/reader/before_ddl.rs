@@ -14,7 +14,7 @@ use dm_ddl::{
     translate::{Product, Translator},
 };
 use dm_fence::{Existence, StreamId};
-use dm_model::{KnownFault, Location, TableName};
+use dm_model::{Location, TableName};
 
 use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::{
@@ -111,7 +111,7 @@ impl Reader {
     }
 
     fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        if self.structures.table(table).is_some() || KnownFault::AlterWithoutStructure.is_back() {
+        if self.structures.table(table).is_some() {
             return Ok(());
         }
         let Ok(Route::To(routed)) = self.catalog.route(&self.config, table) else { return Ok(()) };
@@ -240,7 +240,7 @@ impl Reader {
         let schema = TableName::new(table.schema.as_str(), "");
         let of_schema = self.answer_from(&schema, self.after_event())?;
         if let Some(defaults) = &of_schema.now
-            && (of_schema.change_of_schema.is_none() || KnownFault::NewestSchemaDefaults.is_back())
+            && of_schema.change_of_schema.is_none()
         {
             self.keep_for_ddl(schema, Arc::new(defaults.clone()));
             return Ok(());
@@ -280,7 +280,7 @@ impl Reader {
 
     /// Servers also log a CREATE TABLE IF NOT EXISTS that has found a table, whose columns may be others.
     fn check_is_new(&mut self, table: &TableName, create: &CreateTable, piece: &Piece) -> Result<(), Blocked> {
-        if !create.if_not_exists || self.structures.table(table).is_some() || KnownFault::TrustsCreate.is_back() {
+        if !create.if_not_exists || self.structures.table(table).is_some() {
             return Ok(());
         }
         if self.may_exist_already(table)? {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, Value};
 use dm_checkpoint::replay::Written;
-use dm_model::{KnownFault, TableName};
+use dm_model::TableName;
 
 use super::{Error, Need, Reader, RunError};
 use crate::{
@@ -39,8 +39,8 @@ impl Parent {
 impl Reader {
     /// Whether these rows may change others.
     pub(super) fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, place: Rank) -> Result<Need<bool>, RunError> {
-        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0 || KnownFault::IgnoresSession.is_back();
-        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert || KnownFault::NoCascade.is_back() {
+        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
+        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
             return Ok(Need::Here(false));
         }
         if let Need::Wait(blocked) = self.refresh_cascades()? {
@@ -102,7 +102,7 @@ impl Reader {
         if reach.targets.is_empty() {
             return Ok(None);
         }
-        for target in reach.targets.iter().filter(|_| !KnownFault::NoOrder.is_back()) {
+        for target in &reach.targets {
             self.intake.use_whole([self.catalog.schema_resource(&target.schema), self.catalog.table_resource(target)]);
         }
         let row = self.literals(parent, old, |_| true)?;
@@ -124,9 +124,7 @@ impl Reader {
     }
 
     fn copied(&self, link: &Link, place: Rank) -> CopyTime {
-        if KnownFault::ChangesNewerChildren.is_back() {
-            CopyTime::Before
-        } else if self.overlap.holds_all(&link.child, &link.target, place) {
+        if self.overlap.holds_all(&link.child, &link.target, place) {
             CopyTime::After
         } else if self.overlap.holds_some(&link.child, place) {
             CopyTime::Around

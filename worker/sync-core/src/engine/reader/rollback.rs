@@ -79,9 +79,7 @@ impl Reader {
             return Err(self.error(&Error::RolledBack { table }));
         }
         drop(changed);
-        if !dm_model::KnownFault::RollbackIgnored.is_back() {
-            self.intake.roll_back(savepoint);
-        }
+        self.intake.roll_back(savepoint);
         Ok(())
     }
 

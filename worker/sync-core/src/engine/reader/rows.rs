@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dm_binlog::{Rows, RowsKind, TableMap};
 use dm_checkpoint::replay::Written;
 use dm_fence::SequenceNumber;
-use dm_model::{KnownFault, TableName, UnixMillis};
+use dm_model::{TableName, UnixMillis};
 use dm_rules::{EventName, event_filter::FilterDecision};
 
 use super::{Blocked, Command, Error, Need, Reader, RunError, events::Flow};
@@ -225,7 +225,7 @@ impl Reader {
             };
             let safe = safe || is_replayed;
             let is_held = old.is_none() && new.is_none();
-            if is_held && (walk.is_none() || KnownFault::DroppedWithParent.is_back()) {
+            if is_held && walk.is_none() {
                 self.counters.n_rows_filtered += 1;
                 continue;
             }

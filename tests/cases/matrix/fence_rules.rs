@@ -1,12 +1,9 @@
-//! A rule of the fence is switched off, and the proof has to detect the consequences; with the rule, the same history
-//! passes.
-//!
-//! Each history also shows whether comparing rows would have been sufficient.
+//! Three histories that each depend on one rule of the fence. After each, the test makes the write that a violation of
+//! the rule would have made, and the proof from the binlogs must detect it.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_mysql::fail_point::FenceMutant;
 use dm_tests::{
     Server, ServerKind,
     binlog_text::{self, ProofResult, Since, Tail},
@@ -18,53 +15,37 @@ use nix::sys::signal::Signal;
 
 use crate::{
     config::{self, Texts},
-    environment::{self, Stream},
+    environment::{self, Servers, Stream},
     worker_process::Life,
 };
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Runs the mutant's history twice: with the rule, and without it.
-pub(crate) async fn is_caught(stream: &Stream, mutant: FenceMutant) -> Result<()> {
-    let (verdict, difference) = history(stream, mutant, false).await.context("with the rule")?;
-    ensure!(verdict.is_proven() && difference.is_none(), "not proven with the rule: {difference:?} {verdict}");
-    let (verdict, difference) = history(stream, mutant, true).await.context("without the rule")?;
-    let violation = verdict.violations.first().cloned().unwrap_or_default();
-    println!(
-        "mutant {}: {} violations, rows {}: {violation}",
-        mutant.as_str(),
-        verdict.n_violations,
-        if difference.is_some() { "differ" } else { "are equal" }
-    );
-    ensure!(!verdict.is_proven(), "the proof does not notice {}: {verdict}", mutant.as_str());
-    // an old write that a later one replaces can only be found by the proof from the binlogs
-    ensure!(
-        mutant != FenceMutant::NoFenceCheck || difference.is_none(),
-        "rows were expected to be equal: {difference:?}"
-    );
-    Ok(())
+const LEASE_S: u32 = 3;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_owner_cannot_commit_after_a_takeover() -> Result<()> {
+    let stream = Stream::start(Servers::start().await?).await?;
+    let mut trial = Trial::begin(&stream).await?;
+    trial.an_owner_sleeps().await?;
+    // A comparison of rows cannot detect a stale write that a later write replaces.
+    trial.prove_and_detect("UPDATE k SET v = 1 WHERE id = 1; UPDATE k SET v = 3 WHERE id = 1").await
 }
 
-async fn history(stream: &Stream, mutant: FenceMutant, is_on: bool) -> Result<(ProofResult, Option<String>)> {
-    let schema = format!("{}{}", mutant.as_str().replace('-', "_"), u8::from(is_on));
-    let target = stream.servers.target(ServerKind::MariaDb);
-    let proxy = LossyProxy::start(target.port()).await?;
-    let mut trial = Trial::begin(stream, schema, mutant, is_on, proxy.port()).await?;
-    let ran = match mutant {
-        FenceMutant::NoFenceCheck => trial.an_owner_sleeps().await,
-        FenceMutant::ResumeWithoutCommittedAbove => trial.transactions_wait_above_the_watermark().await,
-        FenceMutant::UnknownCommitIsFailure => trial.an_answer_is_lost(&proxy).await,
-    };
-    let logs: String = trial.lives.iter().map(Life::log_tail).collect();
-    let outcome = match ran {
-        Ok(()) => trial.outcome().await,
-        // without the rule, the target may refuse a row that arrives twice; then replication stops, and the binlog up
-        // to there is checked
-        Err(_) if is_on => trial.stopped().await,
-        Err(error) => Err(error),
-    };
-    trial.tidy().await.context("tidy up")?;
-    outcome.context(logs)
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_above_the_watermark_are_not_repeated() -> Result<()> {
+    let stream = Stream::start(Servers::start().await?).await?;
+    let mut trial = Trial::begin(&stream).await?;
+    trial.transactions_wait_above_the_watermark().await?;
+    trial.prove_and_detect("INSERT INTO bag VALUES (1), (2)").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_without_an_answer_is_not_repeated() -> Result<()> {
+    let stream = Stream::start(Servers::start().await?).await?;
+    let mut trial = Trial::begin(&stream).await?;
+    trial.an_answer_is_lost().await?;
+    trial.prove_and_detect("INSERT INTO bag VALUES (1), (2)").await
 }
 
 /// One history between two servers.
@@ -73,27 +54,19 @@ struct Trial<'a> {
     source: &'a Server,
     target: &'a Server,
     schema: String,
-    source_id: String,
     meta: String,
     texts: Texts,
-    mutant: &'static str,
-    /// The first owner is frozen.
-    sleeps: bool,
+    proxy: LossyProxy,
     lives: Vec<Life>,
     since: (Since<'a>, Since<'a>),
 }
 
 impl<'a> Trial<'a> {
     /// Creates a table with a key and one without, and starts an owner that replicates them.
-    async fn begin(
-        stream: &'a Stream,
-        schema: String,
-        mutant: FenceMutant,
-        is_on: bool,
-        target_port: u16,
-    ) -> Result<Self> {
+    async fn begin(stream: &'a Stream) -> Result<Self> {
         let kind = ServerKind::MariaDb;
         let (source, target) = (stream.servers.source(kind), stream.servers.target(kind));
+        let (schema, proxy) = ("app".to_owned(), LossyProxy::start(target.port()).await?);
         // the tables exist before the task, so if it begins too early, the target refuses nothing
         for server in [source, target] {
             environment::execute(server, &format!("CREATE DATABASE {schema}")).await?;
@@ -112,26 +85,22 @@ impl<'a> Trial<'a> {
                 source_id: &source_id,
                 from: Some(&from),
                 by_gtid: true,
-                target_port,
+                target_port: proxy.port(),
                 chunk_rows: 1000,
             }),
         };
-        let sleeps = mutant == FenceMutant::NoFenceCheck;
-        let mutant = if is_on { mutant.as_str() } else { "" };
-        let mut trial =
-            Self { stream, source, target, schema, source_id, meta, texts, mutant, sleeps, lives: Vec::new(), since };
+        let mut trial = Self { stream, source, target, schema, meta, texts, proxy, lives: Vec::new(), since };
         trial.start()?;
-        config::begin(stream, &trial.schema, &trial.source_id, &trial.texts).await?;
+        config::begin(stream, &trial.schema, &source_id, &trial.texts).await?;
         trial.write("UPDATE k SET v = 5 WHERE id = 3").await?;
         trial.wait_value(3, 5).await?;
         Ok(trial)
     }
 
-    /// Starts another owner. Only the first one of a history may freeze, and the leader must then notice it soon.
+    /// Starts another owner.
     fn start(&mut self) -> Result<()> {
         let name = format!("{}-{}", self.schema, self.lives.len());
-        let ttl_s = if self.sleeps && self.lives.is_empty() { 1 } else { 3 };
-        self.lives.push(Life::start_with_ttl(&self.stream.cluster, &name, Vec::new(), self.mutant, ttl_s)?);
+        self.lives.push(Life::start_with_ttl(&self.stream.cluster, &name, Vec::new(), LEASE_S)?);
         Ok(())
     }
 
@@ -221,42 +190,28 @@ impl<'a> Trial<'a> {
     }
 
     /// A COMMIT is executed, and its answer is lost.
-    async fn an_answer_is_lost(&mut self, proxy: &LossyProxy) -> Result<()> {
-        proxy.play("COMMIT", [Loss::Answer]);
+    async fn an_answer_is_lost(&mut self) -> Result<()> {
+        self.proxy.play("COMMIT", [Loss::Answer]);
         self.write("INSERT INTO bag VALUES (1), (2)").await?;
         self.wait("SELECT COUNT(*) FROM bag", 2).await
     }
 
-    /// The owner finishes what it has read and ends. Then source and target are compared by rows and by binlogs.
-    async fn outcome(&mut self) -> Result<(ProofResult, Option<String>)> {
+    /// Drains the owner and proves the history. Then runs `violation` in the target, after which the proof must fail.
+    async fn prove_and_detect(&mut self, violation: &str) -> Result<()> {
         self.write("UPDATE k SET v = 99 WHERE id = 3").await?;
         self.wait_value(3, 99).await?;
-        self.last()?.process.terminate(Duration::from_secs(20))?;
-        self.compare(Tail::Settled).await
-    }
-
-    /// Replication has stopped. Compares source and target as they are.
-    async fn stopped(&mut self) -> Result<(ProofResult, Option<String>)> {
-        for life in &mut self.lives {
-            life.process.kill()?;
-        }
-        self.compare(Tail::Open).await
-    }
-
-    async fn compare(&self, tail: Tail) -> Result<(ProofResult, Option<String>)> {
+        self.last()?.process.terminate(SOON)?;
         let difference = environment::difference_of(self.source, self.target, &self.schema).await?;
-        let source = (self.texts.source.as_str(), self.since.0.clone());
-        let verdict = binlog_text::prove(&self.texts.task, [source], self.since.1.clone(), tail).await?;
-        Ok((verdict, difference))
+        let verdict = self.prove().await?;
+        let logs: String = self.lives.iter().map(Life::log_tail).collect();
+        ensure!(verdict.is_proven() && difference.is_none(), "{difference:?} {verdict}\n{logs}");
+        environment::execute(self.target, &format!("USE {}; {violation}", self.schema)).await?;
+        ensure!(!self.prove().await?.is_proven(), "the proof does not detect `{violation}`");
+        Ok(())
     }
 
-    async fn tidy(&mut self) -> Result<()> {
-        let dmctl = self.stream.cluster.dmctl();
-        dmctl.run(&["stop-task", &self.schema]).await?;
-        dmctl.run(&["operate-source", "stop", &self.source_id]).await?;
-        for life in &mut self.lives {
-            life.process.kill()?;
-        }
-        Ok(())
+    async fn prove(&self) -> Result<ProofResult> {
+        let source = (self.texts.source.as_str(), self.since.0.clone());
+        binlog_text::prove(&self.texts.task, [source], self.since.1.clone(), Tail::Settled).await
     }
 }
