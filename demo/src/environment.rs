@@ -115,7 +115,8 @@ impl Place {
     /// # Errors
     /// Masters or workers do not come up.
     pub async fn start_cluster(&mut self) -> Result<()> {
-        let cluster = Cluster::start(&self.folder().join("cluster"), cluster::Options::default()).await?;
+        let options = cluster::Options { raft_profile: "lan", ..cluster::Options::default() };
+        let cluster = Cluster::start(&self.folder().join("cluster"), options).await?;
         self.cluster = Some(cluster);
         Ok(())
     }

@@ -8,10 +8,9 @@ fn the_demo_ends_well() {
 }
 
 #[test]
-fn the_demo_ends_well_in_tidb() -> anyhow::Result<()> {
-    dm_tests::require_tidb!();
+#[ignore = "needs TiDB"]
+fn the_demo_ends_well_in_tidb() {
     run(&["--target", "tidb", "--rows", "3000", "--tx-rate", "20"]);
-    Ok(())
 }
 
 fn run(args: &[&str]) {

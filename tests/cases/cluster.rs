@@ -1,8 +1,6 @@
 //! The whole system: masters, workers and dmctl as separate processes, with real servers as sources and target.
 //!
-//! There is one test per topic. Its cases run one after the other on one cluster with its servers and use different
-//! names; all failures are reported together. `DM_CASES=word` only runs cases whose name contains the word. The
-//! binaries must be built (`make build`).
+//! Each test starts its own cluster and servers. The binaries must be built (`make build`).
 
 #[path = "cluster/availability.rs"]
 mod availability;
@@ -36,8 +34,6 @@ mod placement;
 mod precheck;
 #[path = "cluster/refusals.rs"]
 mod refusals;
-#[path = "cluster/runner.rs"]
-mod runner;
 #[path = "cluster/secrets.rs"]
 mod secrets;
 #[path = "cluster/shards.rs"]

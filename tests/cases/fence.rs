@@ -1,5 +1,5 @@
 //! The fence on real servers: every experiment of docs/operations/fence-on-servers.md as a test, on MariaDB 10.11 and
-//! on MySQL 9.7.
+//! on MySQL 8.4.
 
 use std::{
     sync::{Arc, Mutex},
@@ -50,8 +50,8 @@ macro_rules! on_tidb {
     ($($name:ident),* $(,)?) => {
         mod real_tidb {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs TiDB"]
             async fn $name() -> anyhow::Result<()> {
-                dm_tests::require_tidb!();
                 super::$name(dm_tests::Version::TIDB).await
             })*
         }

@@ -11,6 +11,3 @@ mod fields;
 mod fixture;
 #[path = "status/hung.rs"]
 mod hung;
-#[path = "cluster/runner.rs"]
-#[allow(dead_code, reason = "shared with the cluster's cases, which need more of it")]
-mod runner;

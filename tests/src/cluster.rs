@@ -24,6 +24,9 @@ pub use dmctl::Dmctl;
 pub struct Options {
     pub n_masters: usize,
     pub n_workers: usize,
+    /// The masters' `raft.profile`. The default here is `wan`: at the heartbeat rate of `lan`, three idle, unoptimised
+    /// masters take 40 % of a core, and a busy machine causes elections.
+    pub raft_profile: &'static str,
     /// Added to every worker's flags.
     pub worker_args: Vec<String>,
     /// Added to every master's flags.
@@ -41,6 +44,7 @@ impl Default for Options {
         Self {
             n_masters: 3,
             n_workers: 2,
+            raft_profile: "wan",
             worker_args: Vec::new(),
             master_args: Vec::new(),
             worker_env: Vec::new(),
@@ -73,8 +77,11 @@ impl Cluster {
     ///
     /// # Errors
     /// A binary is not built, a process ends early, or nothing answers within 30 s.
-    pub async fn start(folder: &Path, options: Options) -> Result<Self> {
+    pub async fn start(folder: &Path, mut options: Options) -> Result<Self> {
         fs::create_dir_all(folder).context("make the cluster's folder")?;
+        let config = folder.join("masters.toml");
+        fs::write(&config, format!("[raft]\nprofile = \"{}\"\n", options.raft_profile))?;
+        options.master_args.push(format!("--config={}", config.display()));
         let mut masters = BTreeMap::new();
         for i in 1..=options.n_masters {
             let place = MasterPlace { client_port: free_port()?, peer_port: free_port()? };

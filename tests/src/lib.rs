@@ -3,7 +3,7 @@
 //! | To have | Take |
 //! |---|---|
 //! | a database server of some version | [`Server::start`] |
-//! | TiDB as the target | [`require_tidb!`], then [`Version::TIDB`] |
+//! | TiDB as the target | `#[ignore = "needs TiDB"]` and [`Version::TIDB`] |
 //! | a task between two servers, without masters | [`Pair`], [`subtask`] |
 //! | masters, workers and dmctl | [`cluster`] |
 //! | source and task files | [`config_text`] |

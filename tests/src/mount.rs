@@ -7,22 +7,23 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 /// A mounted memory file system. Dropping it unmounts it.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one of `n_mib`. `None` where mounting is not allowed.
+    /// Mounts one of `n_mib`.
     ///
     /// # Errors
-    /// The folder cannot be made.
-    pub fn mount(at: &Path, n_mib: u64) -> Result<Option<Self>> {
+    /// The folder cannot be created, or mounting is not permitted.
+    pub fn mount(at: &Path, n_mib: u64) -> Result<Self> {
         fs::create_dir_all(at).with_context(|| format!("make {}", at.display()))?;
         let size = format!("size={n_mib}m");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
-        Ok(mounted.is_ok_and(|output| output.status.success()).then(|| Self(at.to_owned())))
+        ensure!(mounted?.status.success(), "cannot mount a tmpfs at {}", at.display());
+        Ok(Self(at.to_owned()))
     }
 
     pub fn path(&self) -> &Path {
@@ -82,14 +83,14 @@ impl FailingDisk {
     /// Of the image; what is written at once must fit into [`BACKING_MIB`].
     const IMAGE: &'static str = "1G";
 
-    /// Mounts one. `None` where mounting is not allowed.
+    /// Mounts one.
     ///
     /// # Errors
-    /// A folder cannot be made.
-    pub fn mount(at: &Path) -> Result<Option<Self>> {
+    /// A folder cannot be created, or mounting is not permitted.
+    pub fn mount(at: &Path) -> Result<Self> {
         let mut backing = at.as_os_str().to_owned();
         backing.push(".backing");
-        let Some(backing) = SmallDisk::mount(Path::new(&backing), BACKING_MIB)? else { return Ok(None) };
+        let backing = SmallDisk::mount(Path::new(&backing), BACKING_MIB)?;
         fs::create_dir_all(at).with_context(|| format!("make {}", at.display()))?;
         let image = backing.path().join("image");
         let ran = |program: &str, args: &[&str], paths: &[&Path]| {
@@ -98,7 +99,8 @@ impl FailingDisk {
         let mounted = ran("truncate", &["-s", Self::IMAGE], &[&image])
             && ran("mkfs.ext4", &["-q", "-F", "-m", "0", "-O", "^has_journal"], &[&image])
             && ran("mount", &["-o", "loop,noatime"], &[&image, at]);
-        Ok(mounted.then(|| Self { at: at.to_owned(), backing }))
+        ensure!(mounted, "cannot mount an ext4 image at {}", at.display());
+        Ok(Self { at: at.to_owned(), backing })
     }
 
     /// From now on what is written does not reach the disk, and syncs say so.

@@ -4,12 +4,14 @@
 use std::{
     fs::{self, File},
     net::TcpListener,
+    ops::Range,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixListener},
+    },
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::{
-        LazyLock,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -171,14 +173,27 @@ pub fn binary(program: &str) -> Result<PathBuf> {
     bail!("{program} is not built: run `make build` first (looked beside {})", own.display())
 }
 
-/// A port of 127.0.0.1 that was free just now.
+/// A free port of 127.0.0.1 that no other test gets while this process lives, so a server can restart on it.
 ///
 /// # Errors
-/// None can be had.
+/// All ports are taken.
 pub fn free_port() -> Result<u16> {
-    // Below the ports that Linux gives to other sockets, and in turn: binding port 0 twice can give the same number.
-    const PORTS: std::ops::Range<u16> = 12_000..30_000;
-    static NEXT: LazyLock<AtomicUsize> = LazyLock::new(|| AtomicUsize::new(rand::random_range(0..PORTS.len())));
-    let mut ports = PORTS.filter_map(|_| PORTS.clone().nth(NEXT.fetch_add(1, Ordering::Relaxed) % PORTS.len()));
-    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).context("find a free port")
+    /// Below the ephemeral ports of Linux.
+    const PORTS: Range<u16> = 12_000..30_000;
+    const BLOCK: u16 = 20;
+    /// The unused ports of each block of this process, and the abstract socket whose name reserves the block.
+    static RESERVED: Mutex<Vec<(Range<u16>, UnixListener)>> = Mutex::new(Vec::new());
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    for _ in PORTS {
+        let mut unused = reserved.iter_mut().flat_map(|(ports, _)| ports);
+        if let Some(port) = unused.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
+            return Ok(port);
+        }
+        let first = rand::random_range(PORTS) / BLOCK * BLOCK;
+        let name = SocketAddr::from_abstract_name(format!("dm-test-ports-{first}"))?;
+        if let Ok(reservation) = UnixListener::bind_addr(&name) {
+            reserved.push((first..first + BLOCK, reservation));
+        }
+    }
+    bail!("no port in {PORTS:?} is free")
 }

@@ -8,8 +8,10 @@ use std::{
 
 use anyhow::{Error, Result, bail};
 
-/// Between two questions.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The shortest pause between two polls.
+pub const PAUSE: Duration = Duration::from_millis(20);
+/// The pause grows to this during a long wait: a poll often starts dmctl, which takes CPU time from other tests.
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 /// Asks again and again until the answer is `Some`, at most until `limit`. An error is no answer: what is asked may not be there
 /// yet. Only a [`violation`] ends the wait.
@@ -21,14 +23,27 @@ where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<Option<T>>>,
 {
-    until_every(PAUSE, what, limit, ask).await
+    poll(|waited| (waited / 5).clamp(PAUSE, LONGEST_PAUSE), what, limit, ask).await
 }
 
-/// As [`until`], for questions that cost something or have no new answer sooner.
+/// As [`until`], with a fixed pause: for measurements, and for expensive polls.
 ///
 /// # Errors
 /// As [`until`].
-pub async fn until_every<T, F, Fut>(pause: Duration, what: &str, limit: Duration, mut ask: F) -> Result<T>
+pub async fn until_every<T, F, Fut>(pause: Duration, what: &str, limit: Duration, ask: F) -> Result<T>
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<Option<T>>>,
+{
+    poll(|_| pause, what, limit, ask).await
+}
+
+async fn poll<T, F, Fut>(
+    pause_after: impl Fn(Duration) -> Duration,
+    what: &str,
+    limit: Duration,
+    mut ask: F,
+) -> Result<T>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<Option<T>>>,
@@ -48,7 +63,7 @@ where
                 None => bail!("waited {limit:?} for {what}"),
             }
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(pause_after(start.elapsed())).await;
     }
 }
 

@@ -42,7 +42,7 @@ pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write)
         place.cluster.start_master(name)?;
         let addr = place.cluster.master_addr(name)?;
         let client = probe::masters(&[addr])?.pop().context("find the master")?;
-        wait::until("an answer of the master", RECOVERY_LIMIT, || async {
+        wait::until_every(wait::PAUSE, "an answer of the master", RECOVERY_LIMIT, || async {
             let mut client = client.client();
             Ok(client.get(GetRequest { key: "demo/probe/0".to_owned() }).await.ok().map(|_| ()))
         })

@@ -66,7 +66,12 @@ impl Deployment {
             conn.query_drop(format!("INSERT INTO ha.{table} VALUES (1, 0, 0)")).await?;
             conn.disconnect().await?;
         }
-        let options = Options { n_workers: N_WORKERS, first_worker_gid: Some(netns::FIRST_GID), ..Options::default() };
+        let options = Options {
+            n_workers: N_WORKERS,
+            first_worker_gid: Some(netns::FIRST_GID),
+            raft_profile: "lan",
+            ..Options::default()
+        };
         let cluster = Cluster::start(&folder.join("cluster"), options).await?;
         let ports = cluster.master_addrs().iter().map(|addr| port(addr)).collect::<Result<Vec<_>>>()?;
         netns::watch_workers(N_WORKERS as u32, &ports)?;

@@ -168,7 +168,7 @@ impl Etcd {
 
     /// The index of the leader, on which all running members agree, and which is not `other_than`.
     async fn wait_leader(&self, other_than: Option<usize>) -> Result<usize> {
-        wait::until("a leader of etcd", RECOVERY_LIMIT, || async {
+        wait::until_every(wait::PAUSE, "a leader of etcd", RECOVERY_LIMIT, || async {
             for (at, place) in self.places.iter().enumerate() {
                 if place.process.is_none() || other_than == Some(at) {
                     continue;
@@ -185,7 +185,7 @@ impl Etcd {
 
     /// Until every member answers and follows a leader.
     async fn wait_whole(&self) -> Result<()> {
-        wait::until("all members of etcd", RECOVERY_LIMIT, || async {
+        wait::until_every(wait::PAUSE, "all members of etcd", RECOVERY_LIMIT, || async {
             for mut member in self.members()? {
                 if member.status().await?.leader == 0 {
                     return Ok(None);

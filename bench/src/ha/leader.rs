@@ -150,7 +150,7 @@ async fn wait_another(place: &Deployment, than: &str) -> Result<()> {
         .collect::<Result<_>>()?;
     let first = others.first().context("find another master")?;
     let dmctl = place.cluster.dmctl().at(others.join(","));
-    wait::until("another leader", RECOVERY_LIMIT, || async {
+    wait::until_every(wait::PAUSE, "another leader", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["list-member", "--leader"]).await.with_context(|| format!("ask {first}"))?;
         let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();
         Ok((!name.is_empty() && name != than).then_some(()))

@@ -39,7 +39,9 @@ const N_SAMPLES: usize = 5;
 /// The leader changes, or a lock is missing, does not end, or has its DDL executed more than once.
 pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     let server = Server::start(ServerKind::MariaDb, ServerOptions::default()).await?;
-    let mut cluster = Cluster::start(&folder.join("locks"), Options { n_workers: 0, ..Options::default() }).await?;
+    let mut cluster =
+        Cluster::start(&folder.join("locks"), Options { n_workers: 0, raft_profile: "lan", ..Options::default() })
+            .await?;
     let (worker, dmctl) = (IdleWorker::start("idle", cluster.master_addrs()), cluster.dmctl());
     wait::until("the worker's session", RECOVERY_LIMIT, || async { Ok(worker.is_welcome().then_some(())) }).await?;
     let db = config_text::database(server.port());

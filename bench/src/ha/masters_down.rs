@@ -45,7 +45,7 @@ pub async fn run(seconds: u64, place: &mut Deployment, table: &mut Table, out: &
             .with_goal(Limit::max(2000.0));
     caught_up.push_ms(catch_up(place, &mut conn).await?, Duration::ZERO);
     let dmctl = place.cluster.dmctl();
-    wait::until("all subtasks in query-status", RECOVERY_LIMIT, || async {
+    wait::until_every(wait::PAUSE, "all subtasks in query-status", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["query-status", TASK]).await?;
         let sources = answer["sources"].as_array().context("read query-status")?;
         Ok(sources.iter().all(|source| source["subTaskStatus"][0]["stage"] == "Running").then_some(()))
@@ -74,7 +74,7 @@ async fn catch_up(place: &Deployment, conn: &mut mysql_async::Conn) -> Result<Du
         committed.insert(source, (appliers.low_watermark_file, appliers.low_watermark_offset));
     }
     let dmctl = place.cluster.dmctl();
-    wait::until("the target's progress in query-status", RECOVERY_LIMIT, || async {
+    wait::until_every(wait::PAUSE, "the target's progress in query-status", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["query-status", TASK]).await?;
         let sources = answer["sources"].as_array().context("read query-status")?;
         let told = |source: &str| {

@@ -46,13 +46,15 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     conn.query_drop("CREATE DATABASE many").await?;
     conn.query_drop("CREATE TABLE many.t (id INT PRIMARY KEY)").await?;
     conn.disconnect().await?;
-    let mut cluster = Cluster::start(&folder.join("scale"), Options { n_workers: 0, ..Options::default() }).await?;
+    let mut cluster =
+        Cluster::start(&folder.join("scale"), Options { n_workers: 0, raft_profile: "lan", ..Options::default() })
+            .await?;
     let mut workers: BTreeMap<String, IdleWorker> = BTreeMap::new();
     for at in 0..N_WORKERS {
         let name = format!("idle-{at:03}");
         workers.insert(name.clone(), IdleWorker::start(&name, cluster.master_addrs()));
     }
-    wait::until("all workers to be welcome", RECOVERY_LIMIT, || async {
+    wait::until_every(wait::PAUSE, "all workers to be welcome", RECOVERY_LIMIT, || async {
         Ok(workers.values().all(IdleWorker::is_welcome).then_some(()))
     })
     .await?;
@@ -120,7 +122,7 @@ async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
 
 /// Until the workers that are there have all subtasks.
 async fn wait_placed(workers: &BTreeMap<String, IdleWorker>, n_subtasks: usize) -> Result<()> {
-    wait::until("all subtasks to be placed", RECOVERY_LIMIT, || async {
+    wait::until_every(wait::PAUSE, "all subtasks to be placed", RECOVERY_LIMIT, || async {
         let n_placed: usize = workers.values().map(IdleWorker::n_subtasks).sum();
         ensure!(n_placed == n_subtasks, "{n_placed} subtasks are placed");
         Ok(Some(()))

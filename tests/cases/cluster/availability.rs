@@ -13,51 +13,28 @@ use super::{
     fixture::{Bench, SOON, rows},
     gauges::total,
     load,
-    runner::Cases,
 };
 
 /// Every process must end within ten seconds.
 const END_LIMIT: Duration = Duration::from_secs(15);
 
+async fn start(options: Options) -> Result<Bench> {
+    let bench = Bench::start(ServerKind::MariaDb, Options { raft_profile: "lan", ..options }).await?;
+    bench.create_source("ha").await?;
+    bench.make_rows("ha", 100).await?;
+    bench.start_task("ha", "all", &["ha"], "ha").await?;
+    bench.wait_stage("ha", "Running", "Sync").await?;
+    Ok(bench)
+}
+
+/// Workers with a lease that outlasts every election, even on a busy machine.
+fn long_lease() -> Options {
+    Options { worker_args: vec!["--keepalive-ttl=30".to_owned()], ..Options::default() }
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn availability() {
-    let mut cases = Cases::begin("availability");
-    let patient = Options { worker_args: vec!["--keepalive-ttl=30".to_owned()], ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, patient).await.expect("start a cluster");
-    bench.create_source("ha").await.expect("create a source");
-    bench.make_rows("ha", 100).await.expect("make rows");
-    bench.start_task("ha", "all", &["ha"], "ha").await.expect("start a task");
-    bench.wait_stage("ha", "Running", "Sync").await.expect("reach sync");
-    cases.run("any master takes any request", any_master(&bench)).await;
-    cases.run("transfer-leader restarts nothing", transfer_leader(&mut bench)).await;
-    cases.run("a killed leader restarts nothing", leader_killed(&mut bench)).await;
-    cases.run("a frozen leader restarts nothing", leader_frozen(&mut bench)).await;
-    // from here on, a worker must not be given up only because the machine is busy
-    usual_keepalive(&mut bench).await.expect("restart the workers");
-    cases.run("no masters for a while", no_masters(&mut bench)).await;
-    cases.run("a killed worker is replaced", worker_killed(&mut bench)).await;
-    cases.run("a leaving worker hands over", worker_leaves(&mut bench)).await;
-    cases.run("a frozen worker is fenced", worker_frozen(&mut bench)).await;
-    cases.run("stop does not wait for a frozen worker", stop_with_frozen_worker(&mut bench)).await;
-    cases.run("leader and worker die together", leader_and_worker(&mut bench)).await;
-    cases.run("leader dies while a worker is frozen", leader_dies_worker_frozen(&mut bench)).await;
-    cases.run("a worker dies in the copy", worker_killed_in_copy(&mut bench)).await;
-    cases.run("masters end when told", masters_end(&mut bench)).await;
-    cases.run("every change took effect once", bench.prove("ha", "ha", "ha")).await;
-    cases.end();
-}
-
-async fn usual_keepalive(bench: &mut Bench) -> Result<()> {
-    bench.cluster.worker_args(Vec::new());
-    for name in bench.cluster.worker_names() {
-        bench.cluster.process(&name)?.terminate(END_LIMIT)?;
-        bench.cluster.start_worker(&name)?;
-        wait_worker_online(bench, &name).await?;
-    }
-    bench.wait_stage("ha", "Running", "Sync").await.map(drop)
-}
-
-async fn any_master(bench: &Bench) -> Result<()> {
+async fn any_master_takes_any_request() -> Result<()> {
+    let bench = &start(long_lease()).await?;
     for addr in bench.cluster.master_addrs() {
         let dmctl = bench.dmctl().at(&addr);
         for command in ["pause-task", "resume-task"] {
@@ -71,7 +48,9 @@ async fn any_master(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn transfer_leader(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn transfer_leader_restarts_nothing() -> Result<()> {
+    let bench = &mut start(long_lease()).await?;
     let load = load::start(&bench.source, "ha", 1_000_000);
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
@@ -94,10 +73,12 @@ async fn transfer_leader(bench: &mut Bench) -> Result<()> {
     load.stop().await?;
     bench.same_rows("ha").await?;
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn leader_killed(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_leader_restarts_nothing() -> Result<()> {
+    let bench = &mut start(long_lease()).await?;
     let load = load::start(&bench.source, "ha", 2_000_000);
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
@@ -119,11 +100,14 @@ async fn leader_killed(bench: &mut Bench) -> Result<()> {
     load.stop().await?;
     bench.same_rows("ha").await?;
     bench.wait_masters().await?;
+    ensure!(total(bench, "dm_leader_gap_seconds_count").await? >= 1.0, "the time without a leader was not measured");
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn leader_frozen(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_leader_restarts_nothing() -> Result<()> {
+    let bench = &mut start(long_lease()).await?;
     let load = load::start(&bench.source, "ha", 2_500_000);
     load.go_on(20).await?;
     let epochs = bench.epochs("ha").await?;
@@ -148,10 +132,12 @@ async fn leader_frozen(bench: &mut Bench) -> Result<()> {
     bench.same_rows("ha").await?;
     bench.wait_masters().await?;
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn no_masters(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn no_masters_for_a_while() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let epochs = bench.epochs("ha").await?;
     for name in bench.cluster.master_names() {
         bench.cluster.process(&name)?.kill()?;
@@ -183,7 +169,7 @@ async fn no_masters(bench: &mut Bench) -> Result<()> {
     load.stop().await?;
     bench.same_rows("ha").await?;
     ensure!(bench.epochs("ha").await? == epochs, "a subtask restarted");
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }
 
 /// The worker that has the task `ha`, and the other worker.
@@ -208,14 +194,6 @@ async fn wait_owner(bench: &Bench, worker: &str) -> Result<()> {
     .map_err(|error| error.context(bench.cluster.log_tails()))
 }
 
-async fn wait_worker_online(bench: &Bench, worker: &str) -> Result<()> {
-    wait::until(&format!("{worker} to be back"), SOON, || async {
-        let answer = bench.dmctl().ok(&["list-member", "-w", "-n", worker]).await?;
-        Ok((answer["members"][0]["worker"]["workers"][0]["stage"] != "offline").then_some(()))
-    })
-    .await
-}
-
 async fn wait_worker_stage(bench: &Bench, worker: &str, stage: &str) -> Result<()> {
     wait::until(&format!("{worker} to be {stage}"), SOON, || async {
         let answer = bench.dmctl().ok(&["list-member", "-w", "-n", worker]).await?;
@@ -224,7 +202,9 @@ async fn wait_worker_stage(bench: &Bench, worker: &str, stage: &str) -> Result<(
     .await
 }
 
-async fn worker_killed(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_worker_is_replaced() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     let load = load::start(&bench.source, "ha", 4_000_000);
     load.go_on(30).await?;
@@ -233,8 +213,8 @@ async fn worker_killed(bench: &mut Bench) -> Result<()> {
     let begun = Instant::now();
     wait_owner(bench, &other).await?;
     println!("worker killed: {other} runs after {:?}", begun.elapsed());
-    // the leader has measured the interruption, and how long there was no leader before it
-    for metric in ["dm_leader_gap_seconds_count", "dm_failover_seconds_count", "dm_session_expired"] {
+    // the leader has measured the interruption
+    for metric in ["dm_failover_seconds_count", "dm_session_expired"] {
         let n_seen = total(bench, metric).await?;
         ensure!(n_seen >= 1.0, "{metric} is {n_seen}");
     }
@@ -250,10 +230,13 @@ async fn worker_killed(bench: &mut Bench) -> Result<()> {
     ensure!(bench.epochs("ha").await? != epochs, "a new owner has a new epoch");
     wait_worker_stage(bench, &worker, "offline").await?;
     bench.cluster.start_worker(&worker)?;
-    wait_worker_stage(bench, &worker, "free").await
+    wait_worker_stage(bench, &worker, "free").await?;
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn worker_leaves(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leaving_worker_hands_over() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     let load = load::start(&bench.source, "ha", 5_000_000);
     load.go_on(30).await?;
@@ -267,10 +250,13 @@ async fn worker_leaves(bench: &mut Bench) -> Result<()> {
     load.stop().await?;
     bench.same_rows("ha").await?;
     bench.cluster.start_worker(&worker)?;
-    wait_worker_stage(bench, &worker, "free").await
+    wait_worker_stage(bench, &worker, "free").await?;
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn worker_frozen(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_worker_is_fenced() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     let load = load::start(&bench.source, "ha", 6_000_000);
     load.go_on(30).await?;
@@ -295,11 +281,13 @@ async fn worker_frozen(bench: &mut Bench) -> Result<()> {
     let owners =
         rows(&bench.target, "SELECT COUNT(DISTINCT epoch) FROM dm_meta.dm_applier_progress WHERE task = 'ha'").await?;
     ensure!(owners == ["1"], "{owners:?}");
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }
 
 /// The epoch in the target is raised before the operator is told that the task has stopped.
-async fn stop_with_frozen_worker(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_does_not_wait_for_a_frozen_worker() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     bench.make_rows("frozen", 20).await?;
     bench.start_task("frozen", "all", &["ha"], "frozen").await?;
     bench.wait_stage("frozen", "Running", "Sync").await?;
@@ -316,10 +304,12 @@ async fn stop_with_frozen_worker(bench: &mut Bench) -> Result<()> {
     bench.add_rows("ha", 7_000_000, 5).await?;
     bench.same_rows("ha").await?;
     ensure!(bench.count_at_target("frozen").await? == before, "a stopped task wrote");
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn leader_and_worker(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_and_worker_die_together() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let load = load::start(&bench.source, "ha", 8_000_000);
@@ -335,11 +325,14 @@ async fn leader_and_worker(bench: &mut Bench) -> Result<()> {
     bench.cluster.start_master(&leader)?;
     bench.cluster.start_worker(&worker)?;
     wait_worker_stage(bench, &worker, "free").await?;
-    bench.wait_masters().await
+    bench.wait_masters().await?;
+    bench.prove("ha", "ha", "ha").await
 }
 
 /// The new leader can only notice that the worker hangs because it gets no heartbeats from it.
-async fn leader_dies_worker_frozen(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_dies_while_a_worker_is_frozen() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let load = load::start(&bench.source, "ha", 8_500_000);
@@ -356,10 +349,13 @@ async fn leader_dies_worker_frozen(bench: &mut Bench) -> Result<()> {
     bench.same_rows("ha").await?;
     bench.cluster.start_master(&leader)?;
     wait_worker_stage(bench, &worker, "free").await?;
-    bench.wait_masters().await
+    bench.wait_masters().await?;
+    bench.prove("ha", "ha", "ha").await
 }
 
-async fn worker_killed_in_copy(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_dies_in_the_copy() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let (worker, other) = worker_and_other(bench).await?;
     bench.make_rows("copied", 1).await?;
     for part in 0..20 {
@@ -379,11 +375,13 @@ async fn worker_killed_in_copy(bench: &mut Bench) -> Result<()> {
     bench.wait_stage("copied", "Running", "Sync").await?;
     bench.dmctl().ok(&["stop-task", "copied"]).await?;
     bench.cluster.start_worker(&worker)?;
-    wait_worker_stage(bench, &worker, "free").await
+    wait_worker_stage(bench, &worker, "free").await?;
+    bench.prove("ha", "ha", "ha").await
 }
 
-/// This must be the last case, because it ends the masters.
-async fn masters_end(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_end_when_told() -> Result<()> {
+    let bench = &mut start(Options::default()).await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let mut names = bench.cluster.master_names();
     names.sort_by_key(|name| *name != leader);
@@ -404,5 +402,5 @@ async fn masters_end(bench: &mut Bench) -> Result<()> {
         let code = bench.cluster.process(&name)?.wait_exit(END_LIMIT)?;
         ensure!(code == Some(0), "{name} ended with {code:?}");
     }
-    Ok(())
+    bench.prove("ha", "ha", "ha").await
 }

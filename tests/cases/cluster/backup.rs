@@ -11,39 +11,40 @@ use super::{
     fixture::{Bench, SOON, has_code, rows},
     gauges::wait_gauge,
     load,
-    runner::Cases,
 };
 
 /// The task that runs all the time, and what the cases remember about it.
 struct Drill {
     bench: Bench,
-    /// The backup file, made in the first case.
+    /// The backup file.
     file: String,
     next_id: u64,
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn backup() {
-    let mut cases = Cases::begin("backup");
-    let bench = Bench::start(ServerKind::MariaDb, Options::default()).await.expect("start a cluster");
-    bench.create_source("src").await.expect("create a source");
+async fn start() -> Result<Drill> {
+    let bench = Bench::start(ServerKind::MariaDb, Options::default()).await?;
+    bench.create_source("src").await?;
     for schema in ["flow", "halted", "fresh"] {
-        bench.make_rows(schema, 20).await.expect("make rows");
+        bench.make_rows(schema, 20).await?;
     }
     let file = bench.folder().join("first.dmb").display().to_string();
-    let mut drill = Drill { bench, file, next_id: 1_000_000 };
+    let drill = Drill { bench, file, next_id: 1_000_000 };
     for task in ["flow", "halted"] {
-        drill.bench.start_task(task, "all", &["src"], task).await.expect("start a task");
-        drill.bench.wait_stage(task, "Running", "Sync").await.expect("reach sync");
+        drill.bench.start_task(task, "all", &["src"], task).await?;
+        drill.bench.wait_stage(task, "Running", "Sync").await?;
     }
-    cases.run("all masters are lost and one is restored", all_lost(&mut drill)).await;
-    cases.run("what is no backup is refused", refused(&drill)).await;
-    cases.run("all masters are restored from an old backup once more", all_restored(&mut drill)).await;
-    cases.run("one master of a lost majority goes on alone", last_one(&mut drill)).await;
-    for task in ["flow", "halted"] {
-        cases.run(&format!("every change of {task} took effect once"), drill.bench.prove(task, "src", task)).await;
-    }
-    cases.end();
+    Ok(drill)
+}
+
+/// Each recovery must outrank the incarnation of the one before it.
+#[tokio::test(flavor = "multi_thread")]
+async fn three_disaster_recoveries_in_a_row_lose_nothing() -> Result<()> {
+    let drill = &mut start().await?;
+    all_lost(drill).await.context("restore one master")?;
+    all_restored(drill).await.context("restore all masters from the same backup")?;
+    last_one(drill).await.context("recover from a lost majority")?;
+    drill.bench.prove("flow", "src", "flow").await?;
+    drill.bench.prove("halted", "src", "halted").await
 }
 
 impl Drill {
@@ -175,7 +176,10 @@ async fn all_lost(drill: &mut Drill) -> Result<()> {
     Ok(())
 }
 
-async fn refused(drill: &Drill) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_no_backup_is_refused() -> Result<()> {
+    let drill = &start().await?;
+    drill.bench.dmctl().ok(&["backup", "--output", &drill.file]).await?;
     let bytes = fs::read(&drill.file)?;
     let mut damaged = bytes.clone();
     let middle = damaged.len() / 2;

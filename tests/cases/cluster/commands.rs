@@ -8,17 +8,12 @@ use dm_tests::{
 };
 use serde_json::Value;
 
-use super::{
-    fixture::{Bench, SOON, has_code, refused, rows, source_text, task_text},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON, has_code, refused, rows, source_text, task_text};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn commands() {
-    let mut cases = Cases::begin("commands");
-    let mut bench = Bench::start_with(ServerKind::MySql, |folder| {
+async fn start() -> Result<Bench> {
+    Bench::start_with(ServerKind::MySql, |folder| {
         let key = folder.join("secret.key");
         std::fs::write(&key, KEY)?;
         // the connections are not encrypted, so the masters do not send their key, and workers have it in a file
@@ -26,25 +21,11 @@ async fn commands() {
         Ok(Options { master_args: with_key.clone(), worker_args: with_key, ..Options::default() })
     })
     .await
-    .expect("start a cluster");
-    cases.run("versions and samples", versions_and_samples(&bench)).await;
-    cases.run("exit codes and spellings", exit_codes_and_spellings(&bench)).await;
-    cases.run("unbuilt commands say so", unbuilt_commands_say_so(&bench)).await;
-    cases.run("list-member", list_member(&bench)).await;
-    cases.run("operate-source", operate_source(&bench)).await;
-    cases.run("check-task", check_task(&bench)).await;
-    cases.run("start-task refuses", start_task_refuses(&bench)).await;
-    cases.run("config", config(&bench)).await;
-    cases.run("updates while tasks run", updates(&bench)).await;
-    cases.run("exactly the grants of the page", grants_of_the_page(&bench)).await;
-    cases.run("encrypt", encrypt(&bench)).await;
-    cases.run("standard input", standard_input(&bench)).await;
-    cases.run("one operation on a task at a time", one_operation_at_a_time(&bench)).await;
-    cases.run("offline-member", offline_member(&mut bench)).await;
-    cases.end();
 }
 
-async fn versions_and_samples(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_and_samples() -> Result<()> {
+    let bench = &start().await?;
     for program in ["dm-master", "dm-worker", "dmctl"] {
         for option in ["-V", "--version", "-version"] {
             let out = run_program(program, &[option], "", bench.folder()).await?;
@@ -67,7 +48,9 @@ async fn versions_and_samples(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn exit_codes_and_spellings(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn exit_codes_and_spellings() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let first = bench.cluster.master_addrs()[0].clone();
     let dead = format!("127.0.0.1:{}", dm_tests::process::free_port()?);
@@ -130,7 +113,9 @@ async fn watch_repeats_until_nobody_reads(master: &str) -> Result<()> {
     Ok(())
 }
 
-async fn unbuilt_commands_say_so(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn unbuilt_commands_say_so() -> Result<()> {
+    let bench = &start().await?;
     for words in [
         &["start-relay", "-s", "a", "w"][..],
         &["purge-relay", "-s", "a", "-f", "mysql-bin.000002"],
@@ -143,7 +128,9 @@ async fn unbuilt_commands_say_so(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn list_member(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn list_member() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     // each master records its own addresses as soon as there is a leader
     let all = wait::until("client addresses", SOON, || async {
@@ -179,7 +166,9 @@ async fn list_member(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn operate_source(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn operate_source() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let empty = dmctl.ok(&["operate-source", "show"]).await?;
     ensure!(empty["sources"].as_array().is_some_and(Vec::is_empty), "{empty:#}");
@@ -235,7 +224,9 @@ async fn operate_source(bench: &Bench) -> Result<()> {
     refused(&gone, 46008)
 }
 
-async fn check_task(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn check_task() -> Result<()> {
+    let bench = &start().await?;
     bench.create_source("check").await?;
     bench.make_rows("check_ok", 3).await?;
     bench
@@ -288,7 +279,9 @@ async fn check_task(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn start_task_refuses(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn start_task_refuses() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.create_source("refuse").await?;
     bench.make_rows("refuse", 3).await?;
@@ -328,7 +321,9 @@ async fn start_task_refuses(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn config(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn config() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.create_source("conf").await?;
     bench.make_rows("conf", 3).await?;
@@ -367,7 +362,9 @@ async fn config(bench: &Bench) -> Result<()> {
 }
 
 /// Another user for the source and another filter for the task, while rows arrive.
-async fn updates(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_while_tasks_run() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.create_source("upd").await?;
     bench.make_rows("upd", 5).await?;
@@ -414,7 +411,9 @@ async fn updates(bench: &Bench) -> Result<()> {
 
 /// The privileges in docs/operations/grants.md are sufficient for a task with foreign keys, and the precheck gives no
 /// warning about privileges. Only a MySQL target needs REFERENCES.
-async fn grants_of_the_page(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn exactly_the_grants_of_the_page() -> Result<()> {
+    let bench = &start().await?;
     let page = include_str!("../../../docs/operations/grants.md");
     let (source, target) = page.split_once("## Target").context("two halves")?;
     let mysql = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
@@ -453,7 +452,9 @@ async fn grants_of_the_page(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn encrypt(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn encrypt() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let out = dmctl.run(&["encrypt", "dm"]).await?;
     ensure!(out.code == Some(0), "{out:?}");
@@ -477,7 +478,9 @@ async fn encrypt(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn standard_input(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn standard_input() -> Result<()> {
+    let bench = &start().await?;
     let addr = format!("--master-addr={}", bench.cluster.master_addrs().join(","));
     let good = "# a comment\n\nlist-member -l\noperate-source show\nexit\nno-such-command\n";
     let out = run_program("dmctl", &[&addr], good, bench.folder()).await?;
@@ -494,7 +497,9 @@ async fn standard_input(bench: &Bench) -> Result<()> {
 }
 
 /// The target is frozen, so the first request is still in its precheck when the second one arrives.
-async fn one_operation_at_a_time(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn one_operation_on_a_task_at_a_time() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.create_source("latch").await?;
     bench.make_rows("latch", 3).await?;
@@ -518,7 +523,9 @@ async fn one_operation_at_a_time(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn offline_member(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn offline_member() -> Result<()> {
+    let bench = &mut start().await?;
     let dmctl = bench.dmctl();
     refused(&dmctl.json(&["offline-member", "--worker", "-n", "worker2"]).await?, 46005)?;
     let out = dmctl.run(&["offline-member", "-w", "-n", "nobody"]).await?;

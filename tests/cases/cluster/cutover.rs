@@ -10,10 +10,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{
-    fixture::{SOON, source_text},
-    runner::Cases,
-};
+use super::fixture::{SOON, source_text};
 
 const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
 
@@ -337,7 +334,9 @@ async fn the_application_moves_and_goes_back(place: &Place) -> Result<()> {
 }
 
 /// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.
-async fn new_numbers_end_equal(place: &Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn new_numbers_end_equal() -> Result<()> {
+    let place = &Place::start(ServerKind::MariaDb.into(), 1).await?;
     let on_both = async |script: &str| {
         let statements = ["plain", "own"].map(|table| script.replace('#', &format!("numbers.{table}"))).join("; ");
         place.maria.execute(&statements.split("; ").collect::<Vec<_>>()).await
@@ -365,28 +364,32 @@ async fn new_numbers_end_equal(place: &Place) -> Result<()> {
     place.stop("numbers").await
 }
 
-async fn all_cases(target: Version, n_masters: usize) -> Result<()> {
-    let mut cases = Cases::begin("cutover");
-    let place = &Place::start(target, n_masters).await?;
-    cases.run("types", Box::pin(the_smallest_difference_of_each_type_is_found(place))).await;
-    cases.run("shards", Box::pin(shards_chunks_and_filters(place))).await;
-    cases.run("writes in MariaDB", Box::pin(writes_and_lag_are_obstacles(place, "maria", &place.maria))).await;
-    cases.run("writes in MySQL", Box::pin(writes_and_lag_are_obstacles(place, "mysql", &place.mysql))).await;
-    if target != Version::TIDB {
-        cases.run("new numbers", Box::pin(new_numbers_end_equal(place))).await;
-    }
-    cases.run("move", Box::pin(the_application_moves_and_goes_back(place))).await;
-    cases.end();
-    Ok(())
+/// Each case as one test into MariaDB and one into TiDB.
+macro_rules! on_targets {
+    ($place:ident: $($name:ident => $case:expr,)+) => {$(
+        mod $name {
+            use super::*;
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn into_mariadb() -> Result<()> {
+                let $place = &Place::start(ServerKind::MariaDb.into(), 1).await?;
+                Box::pin($case).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs TiDB"]
+            async fn into_tidb() -> Result<()> {
+                let $place = &Place::start(Version::TIDB, 3).await?;
+                Box::pin($case).await
+            }
+        }
+    )+};
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn into_mariadb() -> Result<()> {
-    all_cases(ServerKind::MariaDb.into(), 1).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn into_tidb() -> Result<()> {
-    dm_tests::require_tidb!();
-    all_cases(Version::TIDB, 3).await
+on_targets! { place:
+    types => the_smallest_difference_of_each_type_is_found(place),
+    shards => shards_chunks_and_filters(place),
+    writes_in_mariadb => writes_and_lag_are_obstacles(place, "maria", &place.maria),
+    writes_in_mysql => writes_and_lag_are_obstacles(place, "mysql", &place.mysql),
+    there_and_back => the_application_moves_and_goes_back(place),
 }

@@ -9,7 +9,7 @@ mod lag;
 #[path = "durability/votes.rs"]
 mod votes;
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, path::Path, time::Instant};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -21,7 +21,6 @@ use dm_tests::{
 use super::{
     fixture::{Bench, SOON},
     load,
-    runner::Cases,
     writes::{Writes, nothing_lost},
 };
 
@@ -30,39 +29,52 @@ const ROUND: u64 = 10;
 /// The size of the disk that becomes full.
 const DISK_MIB: u64 = 512;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn durability() {
-    let mut cases = Cases::begin("durability");
-    let options = Options { n_workers: 1, ..Options::default() };
-    let (mut small, mut failing) = (None, None);
+/// A cluster with a running task. `mount` gets the cluster's folder before the masters start.
+async fn start<Disk>(mount: impl FnOnce(&Path) -> Result<Disk>) -> Result<(Bench, Disk)> {
+    let mut disk = None;
     let started = Bench::start_with(ServerKind::MariaDb, |folder| {
-        small = SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)?;
-        failing = FailingDisk::mount(&folder.join("master2.data"))?;
-        Ok(options)
+        disk = Some(mount(folder)?);
+        Ok(Options { n_workers: 1, raft_profile: "lan", ..Options::default() })
     });
-    let mut bench = started.await.expect("start a cluster");
-    bench.create_source("src").await.expect("create a source");
-    bench.make_rows("flow", 20).await.expect("make rows");
-    bench.start_task("flow", "all", &["src"], "flow").await.expect("start a task");
-    bench.wait_stage("flow", "Running", "Sync").await.expect("reach sync");
+    let bench = started.await?;
+    bench.create_source("src").await?;
+    bench.make_rows("flow", 20).await?;
+    bench.start_task("flow", "all", &["src"], "flow").await?;
+    bench.wait_stage("flow", "Running", "Sync").await?;
+    Ok((bench, disk.context("mount the disk")?))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_mounted_disk_fills_steps_down() -> Result<()> {
+    let (mut bench, small) = start(|folder| SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)).await?;
+    disk::makes_way(&mut bench, &small).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_mounted_disk_loses_nothing() -> Result<()> {
+    let (mut bench, small) = start(|folder| SmallDisk::mount(&folder.join("master1.data"), DISK_MIB)).await?;
+    disk::full(&mut bench, &small).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_sync_of_a_mounted_disk_loses_nothing() -> Result<()> {
+    let (mut bench, failing) = start(|folder| FailingDisk::mount(&folder.join("master2.data"))).await?;
+    disk::sync_fails(&mut bench, &failing).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_master_gets_a_snapshot() -> Result<()> {
+    let (mut bench, ()) = start(|_| Ok(())).await?;
+    lag::snapshot(&mut bench).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_masters_lose_no_write_and_no_vote() -> Result<()> {
+    let (mut bench, ()) = start(|_| Ok(())).await?;
     let n_kills = std::env::var("DM_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(10);
-    match &small {
-        Some(small) => {
-            cases.run("a leader whose disk fills makes way", disk::makes_way(&mut bench, small)).await;
-            cases.run("a full disk loses nothing", disk::full(&mut bench, small)).await;
-        }
-        None => println!("durability: full disks: left out, mounting is not allowed here"),
-    }
-    match &failing {
-        Some(failing) => cases.run("a failed sync loses nothing", disk::sync_fails(&mut bench, failing)).await,
-        None => println!("durability: a failing disk: left out, mounting is not allowed here"),
-    }
-    cases.run("a master that was long away gets a snapshot", lag::snapshot(&mut bench)).await;
-    cases.run("killed masters lose nothing", kills(&mut bench, n_kills)).await;
-    cases.run("all masters killed at once lose nothing", all_at_once(&mut bench)).await;
-    cases.run("no vote was forgotten", votes::never_fall(&bench)).await;
-    cases.end();
-    drop(bench);
+    kills(&mut bench, n_kills).await?;
+    all_at_once(&mut bench).await?;
+    votes::never_fall(&bench).await
 }
 
 /// Kills each master this many times.

@@ -7,24 +7,33 @@ use dm_tests::{
     wait,
 };
 
-use super::{
-    fixture::{Bench, SOON, execute, rows, source_text},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON, execute, rows, source_text};
+
+async fn start() -> Result<Bench> {
+    let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("src").await?;
+    Ok(bench)
+}
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_binlogs() {
-    let mut cases = Cases::begin("lost_binlogs");
-    let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    let bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    bench.create_source("src").await.expect("create a source");
-    for kind in ServerKind::ALL {
-        cases.run(&format!("purged binlogs ({})", kind.as_str()), purged_binlogs(&bench, kind)).await;
-        cases.run(&format!("a source that begins anew ({})", kind.as_str()), source_begins_anew(&bench, kind)).await;
-    }
-    cases.run("a source restarts", source_restarts(&bench)).await;
-    cases.run("rows of another cluster", rows_of_another_cluster(&bench)).await;
-    cases.end();
+async fn binlogs_are_purged_in_mariadb() -> Result<()> {
+    purged_binlogs(&start().await?, ServerKind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn binlogs_are_purged_in_mysql() -> Result<()> {
+    purged_binlogs(&start().await?, ServerKind::MySql).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn binlogs_are_reset_in_mariadb() -> Result<()> {
+    source_begins_anew(&start().await?, ServerKind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn binlogs_are_reset_in_mysql() -> Result<()> {
+    source_begins_anew(&start().await?, ServerKind::MySql).await
 }
 
 /// Starts a server and a task on it, which replicates. All have the same name.
@@ -111,7 +120,9 @@ async fn source_begins_anew(bench: &Bench, kind: ServerKind) -> Result<()> {
 }
 
 /// This is no error: the connection breaks, and replication continues by itself.
-async fn source_restarts(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_restarts() -> Result<()> {
+    let bench = &start().await?;
     let mut server = own_source(bench, ServerKind::MariaDb, "restarted", true).await?;
     for i in [100, 101] {
         if i == 100 {
@@ -130,7 +141,9 @@ async fn source_restarts(bench: &Bench) -> Result<()> {
     end(bench, "restarted").await
 }
 
-async fn rows_of_another_cluster(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_of_another_cluster() -> Result<()> {
+    let bench = &start().await?;
     bench.make_rows("foreign_rows", 20).await?;
     bench.start_task("foreign", "all", &["src"], "foreign_rows").await?;
     bench.wait_stage("foreign", "Running", "Sync").await?;

@@ -13,26 +13,30 @@ use super::{
     fixture::{Bench, SOON, refused},
     gauges::wait_gauge,
     load,
-    runner::Cases,
     writes::{Writes, nothing_lost},
 };
 
-#[tokio::test(flavor = "multi_thread")]
-async fn membership() {
-    let mut cases = Cases::begin("membership");
+async fn start() -> Result<Bench> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    bench.create_source("src").await.expect("create a source");
-    bench.make_rows("flow", 20).await.expect("make rows");
-    bench.start_task("flow", "all", &["src"], "flow").await.expect("start a task");
-    bench.wait_stage("flow", "Running", "Sync").await.expect("reach sync");
-    let mut seen = Seen::default();
-    cases.run("one, three, five, three under load", grow_and_shrink(&mut bench, &mut seen)).await;
-    cases.run("a dead master is replaced", replace_dead(&mut bench, &mut seen)).await;
-    cases.run("a wiped master is refused under its old name", wiped(&mut bench, &mut seen)).await;
-    cases.run("a removal that leaves no majority is refused", no_majority(&mut bench)).await;
-    cases.run("an evicted master does not lead", evict(&mut bench)).await;
-    cases.end();
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("src").await?;
+    bench.make_rows("flow", 20).await?;
+    bench.start_task("flow", "all", &["src"], "flow").await?;
+    bench.wait_stage("flow", "Running", "Sync").await?;
+    Ok(bench)
+}
+
+/// Three voters, of which two have joined.
+async fn start_three() -> Result<(Bench, Seen)> {
+    let (mut bench, mut seen) = (start().await?, Seen::default());
+    let names = ["master1", "master2", "master3"];
+    for n_members in [2, 3] {
+        bench.cluster.join_master(names[n_members - 1])?;
+        seen.expect(&bench, &names[..n_members]).await?;
+    }
+    let leader = bench.cluster.wait_leader(SOON).await?;
+    wait_gauge(&bench, &leader, "dm_raft_voters", "3").await?;
+    Ok((bench, seen))
 }
 
 /// The present members with their ids, and all ids that were ever used.
@@ -108,7 +112,9 @@ async fn ends_as_removed(bench: &mut Bench, name: &str) -> Result<()> {
     Ok(())
 }
 
-async fn grow_and_shrink(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_grows_to_five_and_shrinks_to_three_under_load() -> Result<()> {
+    let (bench, seen) = &mut (start().await?, Seen::default());
     seen.expect(bench, &["master1"]).await?;
     let epochs = bench.epochs("flow").await?;
     let load = load::start(&bench.source, "flow", 1_000_000);
@@ -150,7 +156,9 @@ async fn grow_and_shrink(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
     Ok(())
 }
 
-async fn replace_dead(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_master_is_replaced() -> Result<()> {
+    let (bench, seen) = &mut start_three().await?;
     let names = bench.cluster.master_names();
     let writes = Writes::start(bench, 1_000_000);
     writes.go_on(10).await?;
@@ -174,7 +182,9 @@ async fn replace_dead(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
 }
 
 /// A master with an empty store must not vote again under its old id.
-async fn wiped(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_master_is_refused_under_its_old_name() -> Result<()> {
+    let (bench, seen) = &mut start_three().await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let names = bench.cluster.master_names();
     let name = names.iter().find(|name| **name != leader).context("a follower")?.clone();
@@ -197,7 +207,9 @@ async fn wiped(bench: &mut Bench, seen: &mut Seen) -> Result<()> {
     wait_gauge(bench, &leader, "dm_raft_voters", &all.len().to_string()).await
 }
 
-async fn no_majority(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_that_leaves_no_majority_is_refused() -> Result<()> {
+    let (bench, _) = &mut start_three().await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let names = bench.cluster.master_names();
     let followers: Vec<String> = names.into_iter().filter(|name| *name != leader).collect();
@@ -212,7 +224,9 @@ async fn no_majority(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-async fn evict(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_master_does_not_lead() -> Result<()> {
+    let (bench, _) = &mut start_three().await?;
     let evicted = bench.cluster.wait_leader(SOON).await?;
     // without a name, the command is for the master that gets it
     let asked = bench.dmctl().at(bench.cluster.master_addr(&evicted)?);

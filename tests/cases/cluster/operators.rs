@@ -7,26 +7,13 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
 use serde_json::Value;
 
-use super::{
-    fixture::{Bench, SOON, rows},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON, rows};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn operators() {
-    let mut cases = Cases::begin("operators");
+async fn start() -> Result<Bench> {
     let options = Options { n_masters: 1, n_workers: 2, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    bench.create_source("ops").await.expect("create a source");
-    cases.run("a refused DDL is skipped", refused_is_skipped(&bench)).await;
-    cases.run("a DDL the target refuses is replaced", target_refusal_is_replaced(&bench)).await;
-    cases.run("a DDL nobody understands", not_understood(&bench)).await;
-    cases.run("a skip given before", skip_given_before(&bench)).await;
-    cases.run("a skip given while the task waits to try again", skip_while_waiting(&mut bench)).await;
-    cases.run("operators survive the master and the worker", operators_survive(&mut bench)).await;
-    cases.run("statement format stops", statement_format(&bench)).await;
-    cases.run("wrong uses are refused", wrong_uses(&bench)).await;
-    cases.end();
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("ops").await?;
+    Ok(bench)
 }
 
 /// A task that stops at every TRUNCATE and DROP TABLE of its schema.
@@ -58,7 +45,9 @@ fn listed(answer: &Value) -> Result<Vec<Value>> {
     serde_json::from_str(text).with_context(|| format!("a JSON list in {answer:#}"))
 }
 
-async fn refused_is_skipped(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_ddl_is_skipped() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     start_guarded(bench, "guarded").await?;
     bench.add_rows("guarded", 100, 3).await?;
@@ -107,7 +96,9 @@ async fn refused_is_skipped(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn target_refusal_is_replaced(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ddl_the_target_refuses_is_replaced() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("replaced", 4).await?;
     bench.start_task("replaced", "all", &["ops"], "replaced").await?;
@@ -143,7 +134,9 @@ async fn target_refusal_is_replaced(bench: &Bench) -> Result<()> {
 }
 
 /// If the parser does not know a statement of MariaDB, the task must stop. It must never skip the statement.
-async fn not_understood(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ddl_nobody_understands() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("parsed", 4).await?;
     bench.start_task("parsed", "all", &["ops"], "parsed").await?;
@@ -188,7 +181,9 @@ async fn not_understood(bench: &Bench) -> Result<()> {
 }
 
 /// The operator finds the place of a statement in the source's log before the task has reached it.
-async fn skip_given_before(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skip_given_before() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     start_guarded(bench, "ahead").await?;
     dmctl.ok(&["pause-task", "ahead"]).await?;
@@ -231,7 +226,9 @@ async fn skip_given_before(bench: &Bench) -> Result<()> {
 
 /// An error has stopped the subtask, and the worker tries again by itself. The operators must reach it also at that
 /// time.
-async fn skip_while_waiting(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {
+    let bench = &mut start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("away", 10).await?;
     bench.start_task("away", "all", &["ops"], "away").await?;
@@ -262,7 +259,9 @@ async fn skip_while_waiting(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-async fn operators_survive(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_survive_the_master_and_the_worker() -> Result<()> {
+    let bench = &mut start().await?;
     let dmctl = bench.dmctl();
     start_guarded(bench, "survive").await?;
     bench.at_source(&["TRUNCATE TABLE survive.t", "TRUNCATE TABLE survive.t"]).await?;
@@ -296,7 +295,9 @@ async fn operators_survive(bench: &mut Bench) -> Result<()> {
 }
 
 /// Row changes that are logged as statements must not be ignored, because they would be lost.
-async fn statement_format(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn statement_format_stops() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("texts", 4).await?;
     bench.start_task("texts", "all", &["ops"], "texts").await?;
@@ -331,7 +332,9 @@ async fn statement_format(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn wrong_uses(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_uses_are_refused() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("wrong", 4).await?;
     bench.start_task("wrong", "all", &["ops"], "wrong").await?;

@@ -19,7 +19,6 @@ use tokio::task::JoinHandle;
 use super::{
     fixture::{Bench, SOON, refused},
     load,
-    runner::Cases,
 };
 
 /// A worker must end within ten seconds.
@@ -28,24 +27,16 @@ const END_LIMIT: Duration = Duration::from_secs(15);
 const LONGEST_STALL_MS: f64 = 3_000.0;
 const NAMES: [&str; 3] = ["roll1", "roll2", "roll3"];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn placing() {
-    let mut cases = Cases::begin("placing");
+async fn start() -> Result<Bench> {
     let options = Options { n_workers: 3, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
     for name in NAMES {
-        bench.create_source(name).await.expect("create a source");
-        bench.make_rows(name, 50).await.expect("make rows");
-        bench.start_task(name, "all", &[name], name).await.expect("start a task");
-        bench.wait_stage(name, "Running", "Sync").await.expect("reach sync");
+        bench.create_source(name).await?;
+        bench.make_rows(name, 50).await?;
+        bench.start_task(name, "all", &[name], name).await?;
+        bench.wait_stage(name, "Running", "Sync").await?;
     }
-    cases.run("a rolling restart of everything under load", rolling_restart(&mut bench)).await;
-    cases.run("a drained worker stays empty until it may work again", drain(&mut bench)).await;
-    cases.run("a worker that joins gets its share", join(&mut bench)).await;
-    cases.run("a source goes where it is sent", transfer(&mut bench)).await;
-    cases.run("a write to a follower of a dead leader waits for the next", leader_dies(&mut bench)).await;
-    cases.run("silent sockets and garbage keep nobody out of either port", flood(&mut bench)).await;
-    cases.end();
+    Ok(bench)
 }
 
 /// Checks every few milliseconds whether a target table has a new row.
@@ -83,7 +74,9 @@ async fn longest_gap(target: Opts, schema: String, stop: Arc<AtomicBool>) -> Res
     Ok(longest)
 }
 
-async fn rolling_restart(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
+    let bench = &mut start().await?;
     let mut loads = Vec::new();
     for name in NAMES {
         let load = load::start(&bench.source, name, 1_000_000);
@@ -156,7 +149,9 @@ async fn worker(bench: &Bench, name: &str) -> Result<Value> {
     workers(bench).await?.into_iter().find(|worker| worker["name"] == name).context("find the worker")
 }
 
-async fn drain(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_worker_stays_empty_until_it_may_work_again() -> Result<()> {
+    let bench = &mut start().await?;
     let load = load::start(&bench.source, "roll1", 2_000_000);
     load.go_on(20).await?;
     let drained = bench.worker_of("roll1").await?;
@@ -207,7 +202,9 @@ async fn drain(bench: &mut Bench) -> Result<()> {
 }
 
 /// One of three workers is replaced by a new one. It gets a source only because the others have more.
-async fn join(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_joins_gets_its_share() -> Result<()> {
+    let bench = &mut start().await?;
     let name = bench.worker_of("roll1").await?;
     bench.cluster.process(&name)?.terminate(END_LIMIT)?;
     wait::until("the worker to be forgotten", SOON, || async {
@@ -236,7 +233,9 @@ async fn join(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-async fn transfer(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_goes_where_it_is_sent() -> Result<()> {
+    let bench = &mut start().await?;
     bench.dmctl().ok(&["rebalance", "off"]).await?;
     let load = load::start(&bench.source, "roll2", 3_000_000);
     load.go_on(20).await?;
@@ -256,7 +255,9 @@ async fn transfer(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-async fn leader_dies(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_to_a_follower_of_a_dead_leader_waits_for_the_next() -> Result<()> {
+    let bench = &mut start().await?;
     for round in 0..3 {
         let leader = bench.cluster.wait_leader(SOON).await?;
         let follower = bench.cluster.master_names().into_iter().find(|name| *name != leader).context("a follower")?;
@@ -279,7 +280,9 @@ async fn leader_dies(bench: &mut Bench) -> Result<()> {
 /// By default a process may open 1024 files, and its database needs some of them.
 const MAX_FILES: usize = 1_024;
 
-async fn flood(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn silent_sockets_and_garbage_keep_nobody_out_of_either_port() -> Result<()> {
+    let bench = &mut start().await?;
     const N_SOCKETS: usize = 2_000;
     let name = bench.cluster.wait_leader(SOON).await?;
     let files = format!("/proc/{}/fd", bench.cluster.process(&name)?.pid());

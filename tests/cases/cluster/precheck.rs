@@ -44,8 +44,8 @@ async fn what_mariadb_lacks_is_seen_before_the_start() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn what_tidb_lacks_is_seen_before_the_start() -> Result<()> {
-    dm_tests::require_tidb!();
     let told = [
         "COMPRESSION",
         "0900_as_cs",

@@ -12,32 +12,19 @@ use dm_tests::{
 
 use serde_json::Value;
 
-use super::{
-    fixture::{Bench, SOON, execute, has_code, refused, rows, source_text},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON, execute, has_code, refused, rows, source_text};
 use dm_tests::wait;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn refusals() {
-    let mut cases = Cases::begin("refusals");
+async fn start() -> Result<Bench> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    bench.create_source("src").await.expect("create a source");
-    cases.run("keys of programs", keys_of_programs(&bench)).await;
-    cases.run("keys of sources", keys_of_sources(&bench)).await;
-    cases.run("keys of tasks", keys_of_tasks(&bench)).await;
-    cases.run("what is not built", what_is_not_built(&bench)).await;
-    cases.run("servers that do not fit", servers_that_do_not_fit(&bench)).await;
-    cases.run("rights that are missing", rights_that_are_missing(&bench)).await;
-    cases.run("other columns in the target", other_columns(&bench)).await;
-    cases.run("a target that refuses rows", target_refuses_rows(&bench)).await;
-    cases.run("garbage on every port", garbage_on_every_port(&mut bench)).await;
-    cases.run("no worker for a source", no_worker(&mut bench)).await;
-    cases.end();
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("src").await?;
+    Ok(bench)
 }
 
-async fn keys_of_programs(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_of_programs() -> Result<()> {
+    let bench = &start().await?;
     let port = free_port()?;
     let master =
         format!("name = \"m\"\nmaster-addr = \"127.0.0.1:{port}\"\ndata-dir = \"{}/bad\"\n", bench.folder().display());
@@ -102,7 +89,9 @@ fn refused_with(out: &Output, code: u32) -> Result<()> {
     has_code(&out.stdout, code)
 }
 
-async fn keys_of_sources(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_of_sources() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let good = bench.source_text("bad-source");
     let port = format!("port: {}", bench.source.port());
@@ -137,7 +126,9 @@ async fn keys_of_sources(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn keys_of_tasks(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_of_tasks() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("bad_task", 2).await?;
     let good = bench.task("bad-task", "all", &["src"], "bad_task");
@@ -186,7 +177,9 @@ async fn keys_of_tasks(bench: &Bench) -> Result<()> {
 }
 
 /// Settings of DM that this version does not support are refused, and never ignored.
-async fn what_is_not_built(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_not_built() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let good = bench.task("unbuilt", "all", &["src"], "bad_task");
     for (from, to) in
@@ -201,7 +194,9 @@ async fn what_is_not_built(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn servers_that_do_not_fit(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_that_do_not_fit() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let mut wrong = Vec::new();
     let mut check = |what: &str, outcome: Result<()>| {
@@ -263,7 +258,9 @@ async fn servers_that_do_not_fit(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn rights_that_are_missing(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn rights_that_are_missing() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("rights", 4).await?;
     bench
@@ -331,7 +328,9 @@ async fn rights_that_are_missing(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn other_columns(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn other_columns_in_the_target() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let mut wrong = Vec::new();
     // (name, columns of the target table, whether the copy can fill it)
@@ -371,7 +370,9 @@ async fn other_columns(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn target_refuses_rows(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_that_refuses_rows() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("taken", 5).await?;
     bench.start_task("taken", "all", &["src"], "taken").await?;
@@ -396,7 +397,9 @@ async fn target_refuses_rows(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn garbage_on_every_port(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn garbage_on_every_port() -> Result<()> {
+    let bench = &mut start().await?;
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpStream,
@@ -467,7 +470,9 @@ async fn garbage_on_every_port(bench: &mut Bench) -> Result<()> {
 }
 
 /// This must be the last case, because it ends the worker.
-async fn no_worker(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn no_worker_for_a_source() -> Result<()> {
+    let bench = &mut start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("unbound", 3).await?;
     bench.cluster.process("worker1")?.kill()?;

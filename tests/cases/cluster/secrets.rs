@@ -6,7 +6,6 @@ use dm_tests::{ServerKind, certificates::Authority, cluster::Options, wait};
 
 use super::{
     fixture::{Bench, SOON, refused, says},
-    runner::Cases,
     tls,
 };
 
@@ -17,25 +16,22 @@ const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abc
 /// The beginning of a private key in three forms: PEM, base64, and a list of bytes.
 const KEYS: [&str; 3] = ["BEGIN PRIVATE KEY", "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0t", "45, 66, 69, 71, 73, 78, 32, 80, 82"];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn secrets() {
-    let mut cases = Cases::begin("secrets");
-    let started = Bench::start_with(ServerKind::MariaDb, |folder| {
+async fn start() -> Result<Bench> {
+    Bench::start_with(ServerKind::MariaDb, |folder| {
         let key = folder.join("secret.key");
         std::fs::write(&key, KEY)?;
         let talkative = vec!["--log-level=debug".to_owned()];
         let master_args = [talkative.clone(), vec![format!("--secret-key-path={}", key.display())]].concat();
         Ok(Options { n_workers: 1, worker_args: talkative, master_args, ..Options::default() })
-    });
-    let mut bench = started.await.expect("start a cluster");
-    cases.run("the key of passwords stays with the masters", key_is_kept(&mut bench)).await;
-    cases.run("no secret in logs, answers and errors", nowhere(&mut bench)).await;
-    cases.end();
+    })
+    .await
 }
 
 /// Without TLS, anybody could request the key. So encrypted passwords are refused while a worker has no key file.
 /// A worker that comes later without it reports an error.
-async fn key_is_kept(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_of_passwords_stays_with_the_masters() -> Result<()> {
+    let bench = &mut start().await?;
     let dmctl = bench.dmctl();
     let encrypted = dmctl.run(&["encrypt", "dm"]).await?.stdout;
     let with = |text: String| text.replace("password: \"dm\"", &format!("password: \"{}\"", encrypted.trim()));
@@ -65,7 +61,9 @@ async fn key_is_kept(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-async fn nowhere(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn no_secret_in_logs_answers_and_errors() -> Result<()> {
+    let bench = &mut start().await?;
     let authority = Authority::create(bench.folder(), "own")?;
     let client = authority.sign("dm", &["dm"])?;
     bench.source = tls::start(ServerKind::MariaDb, &authority, 11).await?;

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use crate::{
     fixture::{Bench, SOON, refused, rows, says},
     gauges::wait_gauge,
-    runner::Cases,
 };
 
 const SOURCES: [&str; 2] = ["s1", "s2"];
@@ -19,25 +18,8 @@ const TABLES: [&str; 9] = ["listed", "executed", "skipped", "forced", "retried",
 struct Merge(Bench);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shards() {
-    let mut cases = Cases::begin("shards");
-    let mut merge = Box::pin(Merge::start()).await.expect("start the task");
-    cases.run("the precheck finds shards that do not fit", Box::pin(precheck(&merge))).await;
-    cases.run("a lock is explained and survives its leader", Box::pin(listed(&mut merge))).await;
-    cases.run("unlock sets the missing shard aside", Box::pin(set_aside(&merge))).await;
-    cases.run("unlock after a change by hand", Box::pin(by_hand(&merge))).await;
-    cases.run("unlock repeats a refused DDL", Box::pin(retried(&merge))).await;
-    cases.run("one table is suspended and resumed", Box::pin(single(&merge))).await;
-    cases.run("a shard with a mistaken DDL is dropped", Box::pin(mistaken(&merge))).await;
-    cases.run("one statement drops a waiting and a missing shard", Box::pin(dropped_together(&merge))).await;
-    cases.run("tables that the source has lost are given up", Box::pin(given_up(&merge))).await;
-    cases.run("an update adds tables", Box::pin(added(&merge))).await;
-    cases.run("restored masters learn the lock again", Box::pin(restored(&mut merge))).await;
-    cases.run("a source is declared gone", Box::pin(source_gone(&merge))).await;
-    cases.end();
-}
-
-async fn precheck(merge: &Merge) -> Result<()> {
+async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     let (bench, file) = (&merge.0, merge.task_file(&["odd"])?);
     let counter = "(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id";
     for (one, other, told) in [
@@ -52,7 +34,9 @@ async fn precheck(merge: &Merge) -> Result<()> {
     Ok(())
 }
 
-async fn listed(merge: &mut Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
+    let merge = &mut Box::pin(Merge::start()).await?;
     merge.rename("s1", "listed").await?;
     let lock = merge.lock("listed", "s2").await?;
     ensure!(lock["synced"] == json!(["s1"]) && lock["unsynced"] == json!(["s2"]) && lock["kind"] == "switch", "{lock}");
@@ -81,7 +65,9 @@ async fn listed(merge: &mut Merge) -> Result<()> {
     merge.settled("listed", "w").await
 }
 
-async fn set_aside(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn unlock_sets_the_missing_shard_aside() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     for (table, flags) in [("executed", "-o s1"), ("lost", "--gone -s s2 -d s2 -t lost")] {
         merge.rename("s1", table).await?;
         merge.lock(table, "s2").await?;
@@ -95,7 +81,9 @@ async fn set_aside(merge: &Merge) -> Result<()> {
     Ok(())
 }
 
-async fn by_hand(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn unlock_after_a_change_by_hand() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     for (table, flags) in [("skipped", "-a skip"), ("forced", "-f")] {
         let alter = |schema| format!("ALTER TABLE {schema}.{table} ADD c INT");
         merge.0.at_source(&[&alter("s1"), &format!("UPDATE s1.{table} SET c = 7")]).await?;
@@ -109,7 +97,9 @@ async fn by_hand(merge: &Merge) -> Result<()> {
     Ok(())
 }
 
-async fn retried(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn unlock_repeats_a_refused_ddl() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await?;
     merge.0.at_source(&["ALTER TABLE s1.retried ADD UNIQUE (v)", "ALTER TABLE s2.retried ADD UNIQUE (v)"]).await?;
     let lock = merge.lock("retried", "1062").await?;
@@ -120,7 +110,9 @@ async fn retried(merge: &Merge) -> Result<()> {
     Ok(())
 }
 
-async fn single(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn one_table_is_suspended_and_resumed() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     merge.ok("table suspend merge s1.single --dry-run").await?;
     for line in
         ["resume merge s1.single", "suspend merge s1.nothing", "copy merge s1.late", "copy merge s1.single -s s2"]
@@ -157,7 +149,10 @@ async fn mistaken(merge: &Merge) -> Result<()> {
 }
 
 /// The row that `part2` gets between its ALTER and the DROP arrives.
-async fn dropped_together(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
+    mistaken(merge).await?;
     merge.rename("s1", "part2").await?;
     merge.rename("s2", "part4").await?;
     merge.0.at_source(&["DROP TABLE s1.part2, s1.part3"]).await?;
@@ -170,7 +165,9 @@ async fn dropped_together(merge: &Merge) -> Result<()> {
     merge.back("`part").await
 }
 
-async fn given_up(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     let tables = "SELECT table_name FROM information_schema.tables WHERE table_schema = 'own'";
     // Replication has not read the RENAME when the table is suspended.
     merge.ok("pause-task merge -s s1").await?;
@@ -195,7 +192,9 @@ async fn given_up(merge: &Merge) -> Result<()> {
     merge.target_has(tables, &[]).await
 }
 
-async fn added(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_adds_tables() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     let (dmctl, file) = (merge.0.dmctl(), merge.task_file(&["late"])?);
     let told = wait::until("the leader to know that the copy is over", SOON, || async {
         dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await.map(Some)
@@ -209,7 +208,9 @@ async fn added(merge: &Merge) -> Result<()> {
 }
 
 /// The backup has a lock that is over, and lacks one that is open.
-async fn restored(merge: &mut Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_masters_learn_the_lock_again() -> Result<()> {
+    let merge = &mut Box::pin(Merge::start()).await?;
     merge.rename("s1", "restored").await?;
     merge.lock("restored", "s2").await?;
     let file = merge.0.folder().join("merge.dmb").display().to_string();
@@ -233,13 +234,15 @@ async fn restored(merge: &mut Merge) -> Result<()> {
     merge.settled("restored", "x").await
 }
 
-async fn source_gone(merge: &Merge) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_is_declared_gone() -> Result<()> {
+    let merge = &Box::pin(Merge::start()).await?;
     merge.ok("stop-task merge -s s2").await?;
     merge.rename("s1", "alone").await?;
     merge.lock("alone", "not started").await?;
     merge.ok("shard-ddl-lock unlock merge-`m`.`alone` --gone -s s2").await?;
     merge.target_has("SELECT COUNT(w) FROM m.alone", &["3".to_owned()]).await?;
-    let started = merge.0.dmctl().ok(&["start-task", &merge.task_file(&["late", "later"])?, "-s", "s2"]).await?;
+    let started = merge.0.dmctl().ok(&["start-task", &merge.task_file(&["later"])?, "-s", "s2"]).await?;
     says(&started["msg"], &["table copy", "`s2`.`later`"])?;
     merge.away("s2", "alone", "SetAside").await?;
     merge.ok("table copy merge s2.later").await?;

@@ -13,10 +13,7 @@ use dm_tests::{
 };
 use nix::sys::signal::Signal;
 
-use super::{
-    fixture::{Bench, SOON, rows},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON, rows};
 
 /// How long a worker may run after it was frozen, before it can reach the masters again.
 const HARM: Duration = Duration::from_secs(2);
@@ -43,27 +40,55 @@ enum Ask {
     StopAndRemoveMeta,
 }
 
+async fn start() -> Result<Bench> {
+    let bench = Bench::start(ServerKind::MariaDb, Options::default()).await?;
+    bench.create_source("src").await?;
+    Ok(bench)
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn stopping() {
-    let mut cases = Cases::begin("stopping");
-    let mut bench = Bench::start(ServerKind::MariaDb, Options::default()).await.expect("start a cluster");
-    bench.create_source("src").await.expect("create a source");
-    for (moment, at) in [(Moment::Begun, "begun"), (Moment::Copying, "copying"), (Moment::InSync, "sync")] {
-        for (ask, asked) in [(Ask::Stop, "stop"), (Ask::Pause, "pause")] {
-            let task = format!("{asked}_{at}");
-            cases.run(&format!("{asked} with a worker frozen at: {at}"), frozen(&mut bench, &task, moment, ask)).await;
-        }
-    }
-    for (ask, task) in [(Ask::StopLate, "stop_late"), (Ask::PauseLate, "pause_late")] {
-        cases.run(&format!("{task} with a frozen worker"), frozen(&mut bench, task, Moment::InSync, ask)).await;
-    }
-    let case = frozen(&mut bench, "remove", Moment::Begun, Ask::StopAndRemoveMeta);
-    cases.run("remove-meta while the old worker is frozen", case).await;
-    cases.run("stop with a target that hangs in a COMMIT", hung_target(&bench)).await;
-    cases.run("stop with a target that is gone for good", lost_target(&bench)).await;
-    cases.run("stop with a dead worker", dead(&mut bench)).await;
-    cases.run("stop with no worker at all", no_worker(&mut bench)).await;
-    cases.end();
+async fn stop_with_a_worker_frozen_at_the_start() -> Result<()> {
+    frozen(&mut start().await?, "stop_begun", Moment::Begun, Ask::Stop).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_with_a_worker_frozen_at_the_start() -> Result<()> {
+    frozen(&mut start().await?, "pause_begun", Moment::Begun, Ask::Pause).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_with_a_worker_frozen_in_the_copy() -> Result<()> {
+    frozen(&mut start().await?, "stop_copying", Moment::Copying, Ask::Stop).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_with_a_worker_frozen_in_the_copy() -> Result<()> {
+    frozen(&mut start().await?, "pause_copying", Moment::Copying, Ask::Pause).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_with_a_worker_frozen_in_replication() -> Result<()> {
+    frozen(&mut start().await?, "stop_insync", Moment::InSync, Ask::Stop).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_with_a_worker_frozen_in_replication() -> Result<()> {
+    frozen(&mut start().await?, "pause_insync", Moment::InSync, Ask::Pause).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_stop_with_a_frozen_worker() -> Result<()> {
+    frozen(&mut start().await?, "stop_late", Moment::InSync, Ask::StopLate).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_pause_with_a_frozen_worker() -> Result<()> {
+    frozen(&mut start().await?, "pause_late", Moment::InSync, Ask::PauseLate).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn remove_meta_with_a_frozen_worker() -> Result<()> {
+    frozen(&mut start().await?, "remove", Moment::Begun, Ask::StopAndRemoveMeta).await
 }
 
 async fn worker(bench: &Bench) -> Result<String> {
@@ -227,7 +252,9 @@ async fn try_harm(bench: &mut Bench, task: &str, worker: &str) -> Result<()> {
 
 /// The worker gives up the target and pauses with an error. But the target may still execute a COMMIT that it has
 /// received.
-async fn hung_target(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_with_a_target_that_hangs_in_a_commit() -> Result<()> {
+    let bench = &start().await?;
     const LATE: u32 = 770_011_223;
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.make_rows("hung", 20).await?;
@@ -260,7 +287,9 @@ async fn hung_target(bench: &Bench) -> Result<()> {
 }
 
 /// Nobody can find out whether the last COMMIT took effect, so only the operator can end this.
-async fn lost_target(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_with_a_target_that_is_gone_for_good() -> Result<()> {
+    let bench = &start().await?;
     const LAST: u32 = 770_011_224;
     let proxy = LossyProxy::start(bench.target.port()).await?;
     bench.make_rows("lost", 20).await?;
@@ -286,7 +315,9 @@ async fn lost_target(bench: &Bench) -> Result<()> {
     bench.dmctl().ok(&["stop-task", "lost"]).await.map(|_| ())
 }
 
-async fn dead(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_with_a_dead_worker() -> Result<()> {
+    let bench = &mut start().await?;
     bench.make_rows("dead", 20).await?;
     bench.start_task("dead", "all", &["src"], "dead").await?;
     bench.wait_stage("dead", "Running", "Sync").await?;
@@ -301,7 +332,9 @@ async fn dead(bench: &mut Bench) -> Result<()> {
     wait_stage_of(bench, &worker, false).await
 }
 
-async fn no_worker(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_with_no_worker_at_all() -> Result<()> {
+    let bench = &mut start().await?;
     bench.make_rows("alone", 20).await?;
     bench.start_task("alone", "all", &["src"], "alone").await?;
     bench.wait_stage("alone", "Running", "Sync").await?;

@@ -12,12 +12,13 @@ use anyhow::{Context, Result, ensure};
 use dm_proto::meta::{GetRequest, PutRequest, meta_client::MetaClient};
 use dm_tests::{
     cluster::{Cluster, Options},
+    mount::SmallDisk,
     process::Process,
     wait,
 };
 use tempfile::TempDir;
 
-use super::{fixture::SOON, runner::Cases};
+use super::fixture::SOON;
 
 const SOON_ENDED: Duration = Duration::from_secs(15);
 /// The number of writes in the store before it is damaged.
@@ -28,21 +29,10 @@ struct Place {
     folder: TempDir,
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn stores() {
-    let mut cases = Cases::begin("stores");
-    let folder = tempfile::Builder::new().prefix("dm-stores-").tempdir().expect("make a folder");
-    let cluster =
-        Cluster::start(folder.path(), Options { n_workers: 1, ..Options::default() }).await.expect("start a cluster");
-    let mut place = Place { cluster, folder };
-    cases.run("two workers with one name", two_workers_one_name(&place)).await;
-    cases.run("a port that is taken", taken_port(&place)).await;
-    cases.run("masters of two clusters", masters_of_two_clusters(&place)).await;
-    cases.run("a wiped store", wiped_store(&mut place)).await;
-    cases.run("a damaged store", damaged_store(&mut place)).await;
-    cases.run("a store that another process holds", held_store(&mut place)).await;
-    cases.run("a full disk", full_disk(&place)).await;
-    cases.end();
+async fn start() -> Result<Place> {
+    let folder = tempfile::Builder::new().prefix("dm-stores-").tempdir()?;
+    let cluster = Cluster::start(folder.path(), Options { n_workers: 1, ..Options::default() }).await?;
+    Ok(Place { cluster, folder })
 }
 
 fn says(process: &Process, words: &[&str]) -> Result<()> {
@@ -55,7 +45,9 @@ fn says(process: &Process, words: &[&str]) -> Result<()> {
 }
 
 /// The first worker keeps the name. The second one logs the reason and ends.
-async fn two_workers_one_name(place: &Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn two_workers_with_one_name() -> Result<()> {
+    let place = &start().await?;
     let port = dm_tests::process::free_port()?;
     let args = [
         "--name=worker1".to_owned(),
@@ -76,7 +68,9 @@ async fn two_workers_one_name(place: &Place) -> Result<()> {
     Ok(())
 }
 
-async fn taken_port(place: &Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_that_is_taken() -> Result<()> {
+    let place = &start().await?;
     let folder = place.folder.path().join("taken");
     fs::create_dir_all(&folder)?;
     let addr = place.cluster.worker_addr("worker1")?;
@@ -112,7 +106,9 @@ fn master_args(name: &str, client: u16, peer: u16, data: &Path, initial: &str) -
 }
 
 /// A new master names a master of our cluster as one of its founders.
-async fn masters_of_two_clusters(place: &Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_of_two_clusters() -> Result<()> {
+    let place = &start().await?;
     let folder = place.folder.path().join("stranger");
     fs::create_dir_all(&folder)?;
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
@@ -146,7 +142,9 @@ async fn wait_alive(place: &Place, n_alive: usize) -> Result<()> {
     .await
 }
 
-async fn wiped_store(place: &mut Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_store() -> Result<()> {
+    let place = &mut start().await?;
     let name = follower(place).await?;
     place.cluster.process(&name)?.kill()?;
     let data = place.folder.path().join(format!("{name}.data"));
@@ -185,7 +183,9 @@ async fn wiped_store(place: &mut Place) -> Result<()> {
 
 /// Damages every file in turn. A master refuses the file with a code, or continues with all data. It never panics, and
 /// never has less data.
-async fn damaged_store(place: &mut Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_store() -> Result<()> {
+    let place = &mut start().await?;
     let folder = place.folder.path().join("damaged");
     fs::create_dir_all(&folder)?;
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
@@ -273,7 +273,9 @@ fn walk(folder: &Path) -> Result<Vec<std::path::PathBuf>> {
     Ok(files)
 }
 
-async fn held_store(place: &mut Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_another_process_holds() -> Result<()> {
+    let place = &mut start().await?;
     let holder = place.cluster.wait_leader(SOON).await?;
     let folder = place.folder.path().join("held");
     fs::create_dir_all(&folder)?;
@@ -286,42 +288,20 @@ async fn held_store(place: &mut Place) -> Result<()> {
     says(&second, &["60104"])
 }
 
-/// Unmounts the folder when it is dropped.
-struct Mount(std::path::PathBuf);
-
-impl Mount {
-    fn tmpfs(at: &Path, size: &str) -> Option<Self> {
-        fs::create_dir_all(at).ok()?;
-        let status = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"])
-            .arg(at)
-            .output()
-            .ok()?;
-        status.status.success().then(|| Self(at.to_owned()))
-    }
-}
-
-impl Drop for Mount {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
-
-async fn full_disk(place: &Place) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_mounted_disk() -> Result<()> {
+    let place = &start().await?;
     let folder = place.folder.path().join("full");
     fs::create_dir_all(&folder)?;
-    let Some(mount) = Mount::tmpfs(&folder.join("disk"), "512m") else {
-        println!("a full disk: left out, mounting is not allowed here");
-        return Ok(());
-    };
-    let data = mount.0.join("data");
+    let mount = SmallDisk::mount(&folder.join("disk"), 512)?;
+    let data = mount.path().join("data");
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
     let args = master_args("alone", client, peer, &data, &format!("alone=http://127.0.0.1:{peer}"));
     let dmctl = place.cluster.dmctl().at(format!("127.0.0.1:{client}"));
     let mut alone = Process::start(&folder, "alone", "dm-master", &args, &[])?;
     wait::until("it leads", SOON, || async { Ok(dmctl.ok(&["list-member", "-l"]).await.ok()) }).await?;
     // another program fills the disk
-    let big = mount.0.join("big");
+    let big = mount.path().join("big");
     let filled = Command::new("dd").args(["if=/dev/zero", "bs=1M"]).arg(format!("of={}", big.display())).output()?;
     ensure!(!filled.status.success(), "the disk did not fill");
     // writes that need more space are refused, or the process ends and logs the reason; while it runs, reads succeed

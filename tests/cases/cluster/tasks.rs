@@ -4,32 +4,19 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
 use serde_json::Value;
 
-use super::{
-    fixture::{Bench, SOON, rows},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON, rows};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn tasks() {
-    let mut cases = Cases::begin("tasks");
+async fn start() -> Result<Bench> {
     let options = Options { n_masters: 1, n_workers: 2, ..Options::default() };
-    let bench = Bench::start(ServerKind::MySql, options).await.expect("start a cluster");
-    bench.create_source("one").await.expect("create a source");
-    bench.create_source("two").await.expect("create a source");
-    cases.run("all, from copy to stop", all_from_copy_to_stop(&bench)).await;
-    cases.run("status has DM's shape", status_has_dms_shape(&bench)).await;
-    cases.run("full ends", full_ends(&bench)).await;
-    cases.run("incremental without meta", incremental_without_meta(&bench)).await;
-    cases.run("incremental from meta", incremental_from_meta(&bench)).await;
-    cases.run("start time", start_time(&bench)).await;
-    cases.run("remove meta", remove_meta(&bench)).await;
-    cases.run("one of two sources", one_of_two_sources(&bench)).await;
-    cases.run("all tasks of a source", all_tasks_of_a_source(&bench)).await;
-    cases.run("keyless tables", keyless_tables(&bench)).await;
-    cases.end();
+    let bench = Bench::start(ServerKind::MySql, options).await?;
+    bench.create_source("one").await?;
+    bench.create_source("two").await?;
+    Ok(bench)
 }
 
-async fn all_from_copy_to_stop(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn all_from_copy_to_stop() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("life", 500).await?;
     let started = bench.start_task("life", "all", &["one"], "life").await?;
@@ -82,7 +69,9 @@ fn task_of<'a>(summary: &'a Value, name: &str) -> Result<&'a Value> {
 }
 
 /// Uses the task of the case before.
-async fn status_has_dms_shape(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn status_has_dms_shape() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     let text = dmctl.run(&["query-status"]).await?.stdout;
     ensure!(text.starts_with("{\n    \"result\": true,\n    \"msg\": \"\",\n    \"tasks\": ["), "{text}");
@@ -148,7 +137,9 @@ async fn status_has_dms_shape(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn full_ends(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn full_ends() -> Result<()> {
+    let bench = &start().await?;
     bench.make_rows("only_full", 300).await?;
     bench.start_task("only-full", "full", &["one"], "only_full").await?;
     let status = bench.wait_stage("only-full", "Finished", "Load").await?;
@@ -169,7 +160,9 @@ async fn full_ends(bench: &Bench) -> Result<()> {
 }
 
 /// The task begins at the oldest binlog. This source still has all of them.
-async fn incremental_without_meta(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn incremental_without_meta() -> Result<()> {
+    let bench = &start().await?;
     bench.make_rows("incr", 5).await?;
     bench.start_task("incr", "incremental", &["one"], "incr").await?;
     bench.wait_stage("incr", "Running", "Sync").await?;
@@ -179,7 +172,9 @@ async fn incremental_without_meta(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn incremental_from_meta(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn incremental_from_meta() -> Result<()> {
+    let bench = &start().await?;
     let status = rows(&bench.source, "SHOW BINARY LOG STATUS").await?;
     bench.make_rows("meta", 5).await?;
     let text = bench.task("meta", "incremental", &["one"], "meta").replace(
@@ -198,7 +193,9 @@ async fn incremental_from_meta(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn start_time(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn start_time() -> Result<()> {
+    let bench = &start().await?;
     bench.make_rows("timed", 3).await?;
     // the binlog's times are in seconds, so the next change must be made in a later second
     let before = rows(&bench.source, "SELECT UNIX_TIMESTAMP()").await?[0].clone();
@@ -221,7 +218,9 @@ async fn start_time(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn remove_meta(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn remove_meta() -> Result<()> {
+    let bench = &start().await?;
     bench.make_rows("again", 200).await?;
     bench.start_task("again", "all", &["one"], "again").await?;
     bench.same_rows("again").await?;
@@ -240,7 +239,9 @@ async fn remove_meta(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn one_of_two_sources(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_two_sources() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("pair", 5).await?;
     let text = bench.task("both", "incremental", &["one", "two"], "pair");
@@ -261,7 +262,9 @@ async fn one_of_two_sources(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn all_tasks_of_a_source(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn all_tasks_of_a_source() -> Result<()> {
+    let bench = &start().await?;
     let dmctl = bench.dmctl();
     for name in ["many_a", "many_b", "many_c"] {
         bench.make_rows(name, 3).await?;
@@ -282,7 +285,9 @@ async fn all_tasks_of_a_source(bench: &Bench) -> Result<()> {
 }
 
 /// Every row arrives exactly once, in tables without a key that could hide a second one.
-async fn keyless_tables(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn keyless_tables() -> Result<()> {
+    let bench = &start().await?;
     bench
         .at_source(&[
             "CREATE DATABASE keyless COLLATE utf8mb4_general_ci",

@@ -12,44 +12,47 @@ use dm_tests::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{
-    fixture::{Bench, SOON},
-    runner::Cases,
-};
+use super::fixture::{Bench, SOON};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_towards_databases() {
-    let mut cases = Cases::begin("tls");
+async fn servers_demand_tls_from_mariadb_to_mysql() -> Result<()> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    for (name, source, target) in [
-        ("MariaDB to MySQL", ServerKind::MariaDb, ServerKind::MySql),
-        ("MySQL to MariaDB", ServerKind::MySql, ServerKind::MariaDb),
-    ] {
-        cases.run(name, demands_tls(&mut bench, source, target)).await;
-    }
-    cases.end();
+    demands_tls(&mut Bench::start(ServerKind::MariaDb, options).await?, ServerKind::MariaDb, ServerKind::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_between_programs() {
-    let mut cases = Cases::begin("tls between programs");
-    let keys = tempfile::tempdir().expect("make a folder");
-    let authority = Authority::create(keys.path(), "right").expect("create an authority");
-    let ours = authority.sign("dm", &["127.0.0.1"]).expect("sign");
+async fn servers_demand_tls_from_mysql_to_mariadb() -> Result<()> {
+    let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
+    demands_tls(&mut Bench::start(ServerKind::MariaDb, options).await?, ServerKind::MySql, ServerKind::MariaDb).await
+}
+
+async fn start_cluster() -> Result<(Bench, Authority, tempfile::TempDir)> {
+    let keys = tempfile::tempdir()?;
+    let authority = Authority::create(keys.path(), "right")?;
+    let ours = authority.sign("dm", &["127.0.0.1"])?;
     let mut args = flags(&authority, &ours);
     args.push("--cert-allowed-cn=dm,operator".to_owned());
     let key = keys.path().join("secret.key");
-    std::fs::write(&key, "5a".repeat(32)).expect("write a key");
+    std::fs::write(&key, "5a".repeat(32))?;
     let master_args = vec![format!("--secret-key-path={}", key.display())];
     let options = Options { n_workers: 1, tls_args: args, master_args, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    let operator = authority.sign("operator", &["127.0.0.1"]).expect("sign");
+    let mut bench = Bench::start(ServerKind::MariaDb, options).await?;
+    let operator = authority.sign("operator", &["127.0.0.1"])?;
     bench.cluster.dmctl_flags(flags(&authority, &operator));
-    cases.run("a cluster migrates and changes its leader", migrates(&mut bench)).await;
-    cases.run("strangers are not let in", strangers(&bench, &authority, keys.path())).await;
-    cases.run("certificates are renewed without a restart", renewed(&mut bench, &authority, keys.path())).await;
-    cases.end();
+    Ok((bench, authority, keys))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_are_not_let_in() -> Result<()> {
+    let (bench, authority, keys) = start_cluster().await?;
+    strangers(&bench, &authority, keys.path()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_migrates_and_renews_its_certificates() -> Result<()> {
+    let (mut bench, authority, keys) = start_cluster().await?;
+    migrates(&mut bench).await?;
+    renewed(&mut bench, &authority, keys.path()).await
 }
 
 /// The TLS options of masters, workers and dmctl.

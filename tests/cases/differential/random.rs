@@ -14,7 +14,7 @@ use super::{
     world::Servers,
 };
 
-/// How many histories each pair of servers plays in `make test`. It is no time, so that every machine plays the same.
+/// How many histories each pair of servers plays in `make test-all`. It is no time, so that every machine plays the same.
 const N_HISTORIES: u64 = 6;
 /// How many histories a pair plays in `make soak` before the next pair has its turn.
 const N_SOAK_HISTORIES: u64 = 21;
@@ -154,18 +154,13 @@ pub(super) async fn start(servers: Servers) -> Result<Pair> {
     Pair::start_both((servers.source, options.clone()), (servers.target, options)).await
 }
 
-/// All pairs of the n versions that this machine can have. In the first n pairs each version is a source once and a
-/// target once; the seed chooses their partners. Prints the versions that are missing.
+/// All pairs of the n versions. In the first n pairs each version is a source once and a
+/// target once; the seed chooses their partners.
 fn pairs(seed: u64) -> Vec<Servers> {
-    let mut there = Vec::new();
-    for version in Version::ALL {
-        match version.get() {
-            Ok(_) => there.push(version),
-            Err(error) => println!("left out: {error:#}"),
-        }
-    }
-    let n = there.len();
-    let pair = |at: usize| Servers { source: there[at % n], target: there[(at + at / n + seed as usize % n) % n] };
+    let versions = Version::ALL;
+    let n = versions.len();
+    let pair =
+        |at: usize| Servers { source: versions[at % n], target: versions[(at + at / n + seed as usize % n) % n] };
     (0..n * n).map(pair).collect()
 }
 

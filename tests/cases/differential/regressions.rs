@@ -12,8 +12,48 @@ use super::{
     random::start,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn histories_that_were_found_end_equal() -> Result<()> {
+/// The scripts are divided among the tests by the servers that they need.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Group {
+    MariaDb,
+    OtherVersions,
+    MySql9,
+    TiDb,
+}
+
+impl Group {
+    fn of(history: &History) -> Self {
+        match (history.servers.source, history.servers.target) {
+            (_, Version::TIDB) => Self::TiDb,
+            (Version::MYSQL_9_7, _) | (_, Version::MYSQL_9_7) => Self::MySql9,
+            (Version::MARIADB_10_11, Version::MARIADB_10_11) => Self::MariaDb,
+            _ => Self::OtherVersions,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_on_mariadb() -> Result<()> {
+    play_all(Group::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_on_other_versions() -> Result<()> {
+    play_all(Group::OtherVersions).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_on_mysql_9() -> Result<()> {
+    play_all(Group::MySql9).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn scripts_into_tidb() -> Result<()> {
+    play_all(Group::TiDb).await
+}
+
+async fn play_all(group: Group) -> Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases/differential/regressions");
     let mut by_servers: BTreeMap<String, Vec<(String, History)>> = BTreeMap::new();
     for file in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
@@ -23,20 +63,15 @@ async fn histories_that_were_found_end_equal() -> Result<()> {
             continue;
         }
         let history = History::parse(&fs::read_to_string(&path)?).with_context(|| name.clone())?;
+        if Group::of(&history) != group {
+            continue;
+        }
         let pair = format!("{} to {}", history.servers.source, history.servers.target);
         by_servers.entry(pair).or_default().push((name, history));
     }
     let mut failures = Vec::new();
     for (pair, histories) in by_servers {
         let servers = histories[0].1.servers;
-        // `TIDB_SERVER` names TiDB's program; it is not fetched.
-        let has_tidb = servers.target == Version::TIDB && std::env::var("TIDB_SERVER").is_ok();
-        if let Err(error) =
-            servers.source.get().and_then(|_| if has_tidb { Ok(()) } else { servers.target.get().map(drop) })
-        {
-            println!("{pair} left out: {error:#}");
-            continue;
-        }
         let servers = start(servers).await?;
         for (name, history) in histories {
             let outcome = play(&servers, &history).await.with_context(|| name.clone())?;

@@ -3,18 +3,9 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerOptions, Version};
 
-/// Prints the versions that this machine cannot have. They are an error only in CI with micromamba, which can
-/// have all. So the tests that leave such versions out cannot do it there unnoticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_version_starts_and_prints_its_binlog() -> Result<()> {
-    let needs_all = std::env::var("CI").is_ok_and(|value| value == "true")
-        && std::process::Command::new("micromamba").arg("--version").output().is_ok();
     for version in Version::ALL {
-        if let Err(error) = version.get() {
-            ensure!(!needs_all, "CI must run every version: {error:#}");
-            println!("not tried: {error:#}");
-            continue;
-        }
         let server = Server::start(version, ServerOptions::default()).await?;
         let said = server.text("SELECT VERSION()").await?;
         ensure!(said.starts_with(version.number), "{version} says it is {said}");

@@ -68,8 +68,8 @@ async fn text_arrives_in_mysql() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn text_arrives_in_tidb() -> Result<()> {
-    dm_tests::require_tidb!();
     text_arrives(Version::MYSQL_9_7, Version::TIDB).await?;
     text_arrives(Version::MARIADB_10_11, Version::TIDB).await
 }
@@ -133,28 +133,31 @@ async fn characters(conn: &mut Conn, charset: &str, n_bytes: u32) -> Result<Vec<
     Ok(found)
 }
 
+const UNMAPPED_BYTES: [&str; 3] = [
+    "CREATE DATABASE app",
+    "CREATE TABLE app.t (id INT PRIMARY KEY, a TEXT CHARSET cp1251, b CHAR(3) CHARSET gbk, c CHAR(3) CHARSET cp932)",
+    "INSERT INTO app.t VALUES (1, x'E698', x'A140', x'8790'), (2, 'ж?', '中', '≒'), (3, NULL, '', NULL)",
+];
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_copy_keeps_bytes_that_are_no_character() -> Result<()> {
-    const CREATE: [&str; 3] = [
-        "CREATE DATABASE app",
-        "CREATE TABLE app.t (id INT PRIMARY KEY, a TEXT CHARSET cp1251, b CHAR(3) CHARSET gbk, c CHAR(3) CHARSET cp932)",
-        "INSERT INTO app.t VALUES (1, x'E698', x'A140', x'8790'), (2, 'ж?', '中', '≒'), (3, NULL, '', NULL)",
-    ];
     let mut pair = Pair::start(Version::MARIADB_10_11, Version::MYSQL_9_7, true).await?;
     pair.mode = "all";
-    pair.on_source(&CREATE).await?;
+    pair.on_source(&UNMAPPED_BYTES).await?;
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
     ensure!(
         pair.number_on_target("SELECT id FROM app.t WHERE CONCAT(HEX(a), HEX(b), HEX(c)) = 'E698A1408790'").await? == 1
     );
-    run.drain().await?;
+    run.drain().await
+}
 
-    // TiDB holds only characters.
-    dm_tests::require_tidb!();
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn tidb_takes_no_bytes_without_a_character() -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, Version::TIDB, true).await?;
     pair.mode = "all";
-    pair.on_source(&CREATE).await?;
+    pair.on_source(&UNMAPPED_BYTES).await?;
     let report = pair.spawn().await?.failure().await?.report;
     ensure!(report.to_string().contains("USING utf8mb4"), "{report}");
     pair.on_source(&["UPDATE app.t SET a = CONVERT(a USING utf8mb4), b = CONVERT(b USING utf8mb4)"]).await?;

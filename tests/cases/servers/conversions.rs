@@ -22,8 +22,8 @@ async fn mysql_and_mariadb_agree_on_all_values_that_pass_the_check() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn tidb_agrees_on_all_values_that_pass_the_check() -> Result<()> {
-    dm_tests::require_tidb!();
     convert_all(Version::MYSQL_9_7, Version::TIDB).await?;
     convert_all(Version::MARIADB_10_11, Version::TIDB).await
 }
@@ -69,8 +69,8 @@ async fn convert_all(source: Version, target: Version) -> Result<()> {
 
 /// Where the check offers to accept TiDB's own results, TiDB executes the ALTER with all values that the source takes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn tidb_executes_the_alters_that_a_check_offers() -> Result<()> {
-    dm_tests::require_tidb!();
     let pair = Pair::start(Version::MYSQL_9_7, Version::TIDB, false).await?;
     let (translator, mut lanes) = (translator(&pair).await?, tokio::task::JoinSet::new());
     let types = || TYPES.lines().filter_map(|line| line.split_once('|'));
@@ -128,10 +128,13 @@ fn condition(translator: &Translator, create: &str, alter: &str) -> Result<Strin
 async fn a_doubtful_value_stops_the_task_and_both_workarounds_work() -> Result<()> {
     stop_and_go_on(Version::MARIADB_10_11, "TIME_ROUND_FRACTIONAL").await?;
     stop_and_go_on(Version::MYSQL_9_7, "STRICT_TRANS_TABLES").await?;
-    if Version::MYSQL_5_7.get().is_ok() {
-        stop_and_go_on(Version::MYSQL_5_7, "STRICT_TRANS_TABLES").await?;
-    }
-    dm_tests::require_tidb!();
+
+    stop_and_go_on(Version::MYSQL_5_7, "STRICT_TRANS_TABLES").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn a_doubtful_value_stops_a_task_into_tidb() -> Result<()> {
     stop_and_go_on(Version::TIDB, "STRICT_TRANS_TABLES").await
 }
 

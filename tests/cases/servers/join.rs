@@ -68,8 +68,8 @@ async fn rows_fit_the_join_in_mysql() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn rows_fit_the_join_in_tidb() -> Result<()> {
-    dm_tests::require_tidb!();
     check_pairs(Version::TIDB).await
 }
 

@@ -23,9 +23,6 @@ async fn n_failed_logins(root: &mut mysql_async::Conn) -> Result<u64> {
 }
 
 async fn every_method(kind: Version, setup: &[&str], methods: &[(&str, &str)]) -> Result<()> {
-    if !is_there(kind) {
-        return Ok(());
-    }
     let folder = tempfile::tempdir()?;
     let authority = Authority::create(folder.path(), "ca")?;
     let signed = authority.sign("server", &["somebody.example"])?;
@@ -96,10 +93,6 @@ async fn names(server: &Server, tls: &TlsConfig) -> Result<()> {
         "another authority's certificate got in"
     );
     Ok(())
-}
-
-fn is_there(version: Version) -> bool {
-    version.get().inspect_err(|error| println!("not tried: {error:#}")).is_ok()
 }
 
 #[tokio::test]

@@ -40,14 +40,7 @@ fn bare(word: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
-    let known = Version::ALL.into_iter().filter(|version| match version.get() {
-        Ok(_) => true,
-        Err(error) => {
-            println!("not asked: {error:#}");
-            false
-        }
-    });
-    let servers = try_join_all(known.map(|version| Server::start(version, ServerOptions::default()))).await?;
+    let servers = try_join_all(Version::ALL.map(|version| Server::start(version, ServerOptions::default()))).await?;
     let mut words = BTreeSet::new();
     for server in &servers {
         server.execute_as_root(&["CREATE DATABASE z"]).await?;

@@ -37,11 +37,7 @@ async fn what_one_version_takes_arrives_in_another() -> Result<()> {
             if wanted != "all" && !wanted.split(',').any(|it| it == name) {
                 continue;
             }
-            if let Some(error) =
-                [source, target].iter().filter(|it| **it != Version::TIDB).find_map(|it| it.get().err())
-            {
-                println!("{name} left out: {error:#}");
-            } else if let Err(error) = Box::pin(migrate(source, target, &[forms::DIALECTS])).await {
+            if let Err(error) = Box::pin(migrate(source, target, &[forms::DIALECTS])).await {
                 failures.push(format!("{name}: {error:#}"));
             }
         }
@@ -51,17 +47,18 @@ async fn what_one_version_takes_arrives_in_another() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn alters_of_mysql_arrive_in_tidb() -> Result<()> {
     alters_arrive_or_offer_a_replacement(Version::MYSQL_9_7).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn alters_of_mariadb_arrive_in_tidb() -> Result<()> {
     alters_arrive_or_offer_a_replacement(Version::MARIADB_10_11).await
 }
 
 async fn alters_arrive_or_offer_a_replacement(source: Version) -> Result<()> {
-    dm_tests::require_tidb!();
     let (translator, verdicts) = Box::pin(migrate(source, Version::TIDB, &[forms::DIALECTS, forms::ALTERS])).await?;
     if std::env::var("DM_RECORD").is_ok() {
         recording::write(&translator, source, &verdicts)?;

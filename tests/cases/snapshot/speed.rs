@@ -1,4 +1,4 @@
-//! Measures how fast rows are copied, if `DM_MEASURE=1` is set: 4 tables of 250 000 rows, as sysbench creates them. For
+//! Measures how fast rows are copied: 4 tables of 250 000 rows, as sysbench creates them. For
 //! comparison, a dump is read by a client.
 
 use std::{process::Stdio, time::Instant};
@@ -10,10 +10,8 @@ use tokio::process::Command;
 use super::pair::Pair;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_a_second() -> Result<()> {
-    if std::env::var_os("DM_MEASURE").is_none() {
-        return Ok(());
-    }
+#[ignore = "a measurement: run it by name"]
+async fn measure_rows_per_second() -> Result<()> {
     let pair = Pair::start(ServerKind::MariaDb).await?;
     let mut statements = vec!["SET SESSION sql_log_bin = 0".to_owned(), "CREATE DATABASE sb".to_owned()];
     for n in 1..=4 {

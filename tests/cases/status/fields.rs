@@ -9,25 +9,21 @@ use serde_json::Value;
 use super::{
     ask::{metrics, number, sample},
     fixture::{Bench, SOON},
-    runner::Cases,
 };
 
-#[tokio::test(flavor = "multi_thread")]
-async fn fields() {
-    let mut cases = Cases::begin("status fields");
+async fn start() -> Result<Bench> {
     let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    bench.create_source("one").await.expect("create a source");
-    cases.run("a copy says when it ends", copying(&bench)).await;
-    cases.run("after the copy", finished(&bench)).await;
-    cases.run("idle is not behind", idle(&bench)).await;
-    cases.run("a run that begins is not behind", resumed(&mut bench)).await;
-    cases.run("behind while the target waits", behind(&bench)).await;
-    cases.run("blocked by a target that hangs", blocked(&bench)).await;
-    cases.run("a pause by an operator", paused_by_operator(&bench)).await;
-    cases.run("a pause by an error", paused_by_error(&bench)).await;
-    cases.run("what has ended has no series", ended(&bench)).await;
-    cases.end();
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("one").await?;
+    Ok(bench)
+}
+
+async fn start_task() -> Result<Bench> {
+    let bench = start().await?;
+    bench.make_rows("s", 100).await?;
+    bench.start_task("s", "all", &["one"], "s").await?;
+    synced(&bench).await?;
+    Ok(bench)
 }
 
 async fn worker_metrics(bench: &Bench) -> Result<String> {
@@ -37,7 +33,9 @@ async fn worker_metrics(bench: &Bench) -> Result<String> {
 /// The number of rows in the table that is copied.
 const N_ROWS: i64 = 60_000;
 
-async fn copying(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_says_when_it_ends() -> Result<()> {
+    let bench = &start().await?;
     bench
         .at_source(&[
             "CREATE DATABASE big",
@@ -79,7 +77,8 @@ async fn copying(bench: &Bench) -> Result<()> {
     let share = sample(&text, "dm_loader_progress", &[r#"task="big""#])?;
     ensure!(share > 0.0 && share < 1.0, "{share}");
     ensure!(sample(&text, "dm_loader_estimated_rows", &[r#"task="big""#])? > N_ROWS as f64 / 2.0);
-    gate.open().await
+    gate.open().await?;
+    finished(bench).await
 }
 
 async fn finished(bench: &Bench) -> Result<()> {
@@ -126,10 +125,9 @@ async fn steadily_synced(bench: &Bench) -> Result<Value> {
     .await
 }
 
-async fn idle(bench: &Bench) -> Result<()> {
-    bench.make_rows("s", 100).await?;
-    bench.start_task("s", "all", &["one"], "s").await?;
-    synced(bench).await?;
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_is_not_behind() -> Result<()> {
+    let bench = &start_task().await?;
     // the last transaction is an hour old
     bench
         .at_source(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "INSERT INTO s.t VALUES (999, 'an hour ago')"])
@@ -169,7 +167,9 @@ async fn lag_sum(bench: &Bench) -> Result<f64> {
 }
 
 /// The task is paused, and then another worker gets it. Each new run shows the last known values until it has its own.
-async fn resumed(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_begins_is_not_behind() -> Result<()> {
+    let bench = &mut start_task().await?;
     bench
         .at_source(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "INSERT INTO s.t VALUES (998, 'an hour ago')"])
         .await?;
@@ -188,7 +188,9 @@ async fn resumed(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-async fn behind(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn behind_while_the_target_waits() -> Result<()> {
+    let bench = &start_task().await?;
     let mut holder = bench.target.connect().await?;
     holder.query_drop("LOCK TABLES s.t WRITE").await?;
     bench.add_rows("s", 2_000, 10).await?;
@@ -209,7 +211,9 @@ async fn behind(bench: &Bench) -> Result<()> {
     .await
 }
 
-async fn blocked(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn blocked_by_a_target_that_hangs() -> Result<()> {
+    let bench = &start_task().await?;
     synced(bench).await?;
     bench.target.freeze()?;
     let seen = async {
@@ -224,7 +228,9 @@ async fn blocked(bench: &Bench) -> Result<()> {
     bench.same_rows("s").await
 }
 
-async fn paused_by_operator(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_by_an_operator() -> Result<()> {
+    let bench = &start_task().await?;
     synced(bench).await?;
     bench.dmctl().ok(&["pause-task", "s"]).await?;
     let status = behind_by(bench, 2).await?;
@@ -237,7 +243,9 @@ async fn paused_by_operator(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-async fn paused_by_error(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_by_an_error() -> Result<()> {
+    let bench = &start_task().await?;
     bench.at_target(&["INSERT INTO s.t VALUES (4000, 'not ours')"]).await?;
     bench.add_rows("s", 4_000, 1).await?;
     let error = bench.wait_error("s").await?;
@@ -259,7 +267,10 @@ async fn paused_by_error(bench: &Bench) -> Result<()> {
     bench.same_rows("s").await
 }
 
-async fn ended(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn what_has_ended_has_no_series() -> Result<()> {
+    let bench = &start_task().await?;
+    ensure!(worker_metrics(bench).await?.contains("task=\"s\""));
     bench.dmctl().ok(&["stop-task", "s"]).await?;
     wait::until("no series of the task", SOON, || async {
         Ok((!worker_metrics(bench).await?.contains("task=\"s\"")).then_some(()))

@@ -8,20 +8,19 @@ use serde_json::Value;
 use super::{
     ask::{in_time, metrics_in_time, number},
     fixture::{Bench, SOON},
-    runner::Cases,
 };
 
-#[tokio::test(flavor = "multi_thread")]
-async fn hung() {
-    let mut cases = Cases::begin("status with parts that hang");
+async fn start() -> Result<Bench> {
     let options = Options { n_masters: 3, n_workers: 1, ..Options::default() };
-    let mut bench = Bench::start(ServerKind::MariaDb, options).await.expect("start a cluster");
-    bench.create_source("one").await.expect("create a source");
-    cases.run("a source", source(&bench)).await;
-    cases.run("a target", target(&bench)).await;
-    cases.run("a worker", worker(&mut bench)).await;
-    cases.run("no quorum", no_quorum(&mut bench)).await;
-    cases.end();
+    let bench = Bench::start(ServerKind::MariaDb, options).await?;
+    bench.create_source("one").await?;
+    bench.make_rows("s", 100).await?;
+    bench.start_task("s", "all", &["one"], "s").await?;
+    bench.wait_stage("s", "Running", "Sync").await?;
+    // The unit is shown before it has finished starting. Only a replicated row proves that it runs.
+    bench.add_rows("s", 500, 1).await?;
+    bench.same_rows("s").await?;
+    Ok(bench)
 }
 
 /// Sends all queries that an operator might use to every process that should answer.
@@ -39,13 +38,9 @@ async fn ask_all(bench: &Bench, asks_worker: bool) -> Result<Value> {
     Ok(detail)
 }
 
-async fn source(bench: &Bench) -> Result<()> {
-    bench.make_rows("s", 100).await?;
-    bench.start_task("s", "all", &["one"], "s").await?;
-    bench.wait_stage("s", "Running", "Sync").await?;
-    // The unit is shown before it has finished starting. Only a replicated row proves that it runs.
-    bench.add_rows("s", 500, 1).await?;
-    bench.same_rows("s").await?;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source() -> Result<()> {
+    let bench = &start().await?;
     bench.source.freeze()?;
     let seen = async {
         ask_all(bench, true).await?;
@@ -72,7 +67,9 @@ async fn source(bench: &Bench) -> Result<()> {
     .await
 }
 
-async fn target(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target() -> Result<()> {
+    let bench = &start().await?;
     bench.target.freeze()?;
     let seen = async {
         bench.add_rows("s", 2_000, 5).await?;
@@ -89,7 +86,9 @@ async fn target(bench: &Bench) -> Result<()> {
     bench.same_rows("s").await
 }
 
-async fn worker(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker() -> Result<()> {
+    let bench = &mut start().await?;
     bench.cluster.process("worker1")?.signal(Signal::SIGSTOP)?;
     let seen = async {
         ask_all(bench, false).await?;
@@ -114,7 +113,9 @@ async fn worker(bench: &mut Bench) -> Result<()> {
     bench.same_rows("s").await
 }
 
-async fn no_quorum(bench: &mut Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn no_quorum() -> Result<()> {
+    let bench = &mut start().await?;
     let leader = bench.cluster.wait_leader(SOON).await?;
     let names = bench.cluster.master_names();
     let left = names.iter().find(|name| **name != leader).context("a follower")?.clone();

@@ -10,7 +10,7 @@ use dm_ddl::{
     SqlMode,
     table::{Table, parse_create, print},
 };
-use dm_tests::{Pair, Server, ServerKind, Version, require_tidb};
+use dm_tests::{Pair, Server, ServerKind, Version};
 use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -168,14 +168,14 @@ async fn from_mariadb_to_mariadb() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn from_mysql_to_tidb() -> Result<()> {
-    require_tidb!();
     play(ServerKind::MySql, Version::TIDB).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn from_mariadb_to_tidb() -> Result<()> {
-    require_tidb!();
     play(ServerKind::MariaDb, Version::TIDB).await
 }
 
@@ -215,7 +215,7 @@ async fn an_operator_names_the_key_in_mariadb() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn an_operator_names_the_key_in_tidb() -> Result<()> {
-    require_tidb!();
     take_the_ways_out(Version::TIDB).await
 }

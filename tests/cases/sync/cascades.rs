@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{ServerKind, ServerOptions, gate::Gate, wait};
+use dm_tests::{ServerKind, ServerOptions, Version, gate::Gate, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
@@ -101,11 +101,16 @@ async fn children_follow_their_parents(mut bench: Bench) -> Result<()> {
 
 /// This server can be configured not to log these changes, as MySQL before 9.6 does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_follow_their_parents_from_a_mysql_that_logs_nothing() -> Result<()> {
+async fn children_follow_their_parents_from_a_mysql_9_that_logs_nothing() -> Result<()> {
     let source = ServerOptions::default().with("--innodb-native-foreign-keys=ON");
     let target = ServerOptions::default().with_server_id(2);
-    children_follow_their_parents(Bench::start_both((ServerKind::MySql, source), (ServerKind::MySql, target)).await?)
+    children_follow_their_parents(Bench::start_both((Version::MYSQL_9_7, source), (ServerKind::MySql, target)).await?)
         .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn children_follow_their_parents_from_a_mysql_9_that_logs_them() -> Result<()> {
+    children_follow_their_parents(Bench::start(Version::MYSQL_9_7, Version::MYSQL_9_7, true).await?).await
 }
 
 on_pairs!(children_follow_their_parents:

@@ -607,7 +607,7 @@ async fn a_family_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Benc
 
 /// MySQL 9.6 and later log what their foreign keys change, unless they leave this to InnoDB.
 async fn left_to_innodb() -> Result<Bench> {
-    let options = ServerOptions::default().with("--innodb-native-foreign-keys=ON");
+    let options = ServerOptions::default().with("--loose-innodb-native-foreign-keys=ON");
     Bench::start_with(ServerKind::MySql, options, ServerKind::MySql).await
 }
 
@@ -637,8 +637,8 @@ mod foreign_keys_that_act {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn mysql_that_logs_them_needs_nothing() -> Result<()> {
-        let bench = Bench::start(ServerKind::MySql, ServerKind::MySql, true).await?;
+    async fn mysql_9_that_logs_them_needs_nothing() -> Result<()> {
+        let bench = Bench::start(dm_tests::Version::MYSQL_9_7, ServerKind::MySql, true).await?;
         let run = bench.begin().await?;
         bench.on_source(&super::FAMILY).await?;
         super::a_family_quarrels(&bench, 6, 1000, super::ALL_KINDS).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use dm_model::{BinlogPosition, TableName};
 use dm_shard::Unlock;
-use dm_tests::{Server, ServerKind, Version, require_tidb, subtask::LIMIT, wait};
+use dm_tests::{Server, ServerKind, Version, subtask::LIMIT, wait};
 use dm_worker::{
     assignment::{Operator, OperatorKind, TableAction},
     status::{AwayState, AwayTable},
@@ -786,8 +786,8 @@ mod into_tidb {
     macro_rules! cases {
         ($($case:ident),+) => {$(
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs TiDB"]
             async fn $case() -> Result<()> {
-                require_tidb!();
                 super::$case(Bench::start(ServerKind::MariaDb, Version::TIDB, true).await?).await
             }
         )+};

@@ -224,8 +224,8 @@ async fn an_incremental_task_begins_in_the_middle(bench: Bench) -> Result<()> {
 on_pairs!(an_incremental_task_begins_in_the_middle: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn both_tools_work_into_tidb() -> Result<()> {
-    dm_tests::require_tidb!();
     gh_ost_changes_a_routed_table(Bench::start(ServerKind::MariaDb, Version::TIDB, false).await?).await?;
     pt_osc_changes_tables_under_writes(Bench::start(Version::MYSQL_5_7, Version::TIDB, true).await?).await
 }

@@ -190,13 +190,11 @@ on_pairs!(servers_come_and_go_under_load:
     mysql_to_mariadb_by_position = (MySql, MariaDb, false),
 );
 
-/// Prints how fast a backlog is applied, if `DM_MEASURE=1` is set.
+/// Prints how fast a backlog is applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backlog_is_applied() -> Result<()> {
+#[ignore = "a measurement: run it by name"]
+async fn measure_a_backlog() -> Result<()> {
     const N_ROWS: u64 = 200_000;
-    if std::env::var_os("DM_MEASURE").is_none() {
-        return Ok(());
-    }
     let bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
     let run = bench.begin().await?;
     bench

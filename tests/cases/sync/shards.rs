@@ -226,8 +226,8 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()> {
-    dm_tests::require_tidb!();
     let group = Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
     let child = "CREATE TABLE test.child (v INT, FOREIGN KEY (v) REFERENCES app.orders (v))";
     let jobs = "SELECT COUNT(*) FROM mysql.tidb_ddl_history WHERE job_meta LIKE '%ALTER TABLE `app`.`orders`%'";
@@ -247,8 +247,8 @@ async fn tidb_replaces_a_key_of_a_merged_table_whole_or_in_steps() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn tidb_corrects_an_alter_of_a_merged_table() -> Result<()> {
-    dm_tests::require_tidb!();
     let mut group = Group::start_into(ServerKind::MariaDb, dm_tests::Version::TIDB, "pessimistic", 1).await?;
     let keys = "SELECT GROUP_CONCAT(index_name, ':', non_unique, ':', column_name ORDER BY index_name, seq_in_index) \
                 FROM information_schema.statistics WHERE table_name = 'orders' AND index_name <> 'PRIMARY'";

@@ -4,7 +4,6 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Version,
     cluster::{Cluster, Dmctl, Options},
-    require_tidb,
     subtask::LIMIT,
     wait,
 };
@@ -24,8 +23,8 @@ async fn shows(dmctl: &Dmctl, text: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server() -> Result<()> {
-    require_tidb!(process);
+#[ignore = "needs TiDB"]
+async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_on_its_own_tidb() -> Result<()> {
     let mut pair = pair(Version::TIDB).await?;
     pair.mode = "all";
     let grant = "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX ON";
@@ -85,8 +84,8 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn an_alter_whose_key_tidb_would_lose_waits_for_the_structure() -> Result<()> {
-    require_tidb!();
     let mut pair = pair(Version::TIDB).await?;
     let key = ["ALTER TABLE app.t ADD KEY (v)"];
     tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;

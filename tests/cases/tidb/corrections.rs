@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    Pair, ServerKind, Version, require_tidb,
+    Pair, ServerKind, Version,
     server::{Loss, LossyProxy},
 };
 
@@ -10,8 +10,8 @@ use super::setup::{TABLES, n_finished, pair, same_structure, stops_with};
 
 /// Each owner dies when one more statement is done. The task has not seen the structure before the first ALTER.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() -> Result<()> {
-    require_tidb!();
     let mut pair = Pair::start(ServerKind::MariaDb, Version::TIDB, false).await?;
     pair.on_source(&TABLES).await?;
     pair.on_target(&TABLES).await?;
@@ -48,8 +48,8 @@ async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn an_alter_that_drops_the_key_itself_needs_no_structure() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let key = ["ALTER TABLE app.t ADD KEY k (v)"];
     tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;
@@ -61,8 +61,8 @@ async fn an_alter_that_drops_the_key_itself_needs_no_structure() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn a_duplicate_starts_the_steps_only_after_a_conversion() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     pair.on_source(&["ALTER TABLE app.t ADD s CHAR(1), ADD c INT, ADD KEY k (v)"]).await?;
@@ -85,8 +85,8 @@ async fn a_duplicate_starts_the_steps_only_after_a_conversion() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> {
-    require_tidb!();
     for source in [ServerKind::MariaDb.into(), Version::MYSQL_9_7] {
         let pair = Pair::start(source, Version::TIDB, true).await?;
         let run = pair.begin().await?;
@@ -115,8 +115,8 @@ async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> 
 
 /// A new TEXT with a default in TiDB, and a conversion of a table with JSON in MariaDB, need a later statement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn a_later_statement_does_not_take_the_rename_out_of_the_alter() -> Result<()> {
-    require_tidb!();
     for target in [Version::TIDB, ServerKind::MariaDb.into()] {
         let pair = Pair::start(Version::MYSQL_9_7, target, true).await?;
         let run = pair.begin().await?;
@@ -137,8 +137,8 @@ async fn a_later_statement_does_not_take_the_rename_out_of_the_alter() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn tables_without_a_key_take_rows_after_a_ring_over_schemas() -> Result<()> {
-    require_tidb!();
     let pair = Pair::start(ServerKind::MariaDb, Version::TIDB, true).await?;
     let run = pair.begin().await?;
     pair.on_source(&["CREATE DATABASE a; CREATE DATABASE b; CREATE DATABASE c"]).await?;

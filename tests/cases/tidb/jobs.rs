@@ -2,15 +2,15 @@
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
-use dm_tests::{Version, require_tidb};
+use dm_tests::Version;
 use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 
 use super::setup::{blocker, job, n_finished, nonzero, pair, same_structure, shows, stops_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     let blocker = blocker(&pair.target).await?;
@@ -47,8 +47,8 @@ async fn a_waiting_job_says_why_and_stops_only_its_table() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     pair.on_target(&["INSERT INTO app.t VALUES (8, 424242), (9, 424242)"]).await?;
     pair.begin().await?.drain().await?;
@@ -76,8 +76,8 @@ async fn an_adopted_job_that_is_cancelled_or_fails_stops_the_task() -> Result<()
 
 /// The first owner dies while TiDB executes the whole. The second one adopts it, and sends the corrections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     pair.on_source(&["ALTER TABLE app.t ADD p INT, ADD q INT, ADD s CHAR(3), ADD KEY (v)"]).await?;
@@ -112,8 +112,8 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
 
 /// Only the target has the child, so nothing in the source tells whether TiDB will refuse the whole.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn a_replaced_key_goes_whole_or_in_steps_and_a_new_owner_knows_which() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     pair.on_source(&["ALTER TABLE app.t ADD UNIQUE k0 (v)"]).await?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    Version, require_tidb,
+    Version,
     subtask::{LIMIT, Run},
 };
 use dm_worker::status::{AwayState, SyncView};
@@ -17,8 +17,8 @@ async fn until_waiting(run: &Run) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     let mut blocker = blocker(&pair.target).await?;
@@ -60,8 +60,8 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_dropped() -> Result<()> {
-    require_tidb!();
     let pair = pair(Version::TIDB).await?;
     let run = pair.begin().await?;
     pair.on_source(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY, big LONGBLOB)"]).await?;
@@ -99,11 +99,11 @@ async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_
     run.drain().await
 }
 
-/// `DM_DDL_ROWS` sets how many rows the table has in the target. Without the variable, nothing is measured.
+/// `DM_DDL_ROWS` sets how many rows the table has in the target.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lag_of_another_table_beside_a_long_modify_column() -> Result<()> {
-    require_tidb!();
-    let Ok(n_rows) = std::env::var("DM_DDL_ROWS") else { return Ok(()) };
+#[ignore = "a measurement: run it by name"]
+async fn measure_lag_of_another_table_beside_a_long_modify_column() -> Result<()> {
+    let n_rows = std::env::var("DM_DDL_ROWS").unwrap_or_else(|_| "1000000".to_owned());
     let pair = pair(Version::TIDB).await?;
     let create = "CREATE TABLE app.large (id BIGINT PRIMARY KEY, v INT, big LONGBLOB)";
     pair.on_source(&[create]).await?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use dm_mysql::{ddl_jobs, facts, fence::activity::blockers_sql};
 use dm_tests::{
-    Server, ServerOptions, Version, require_tidb,
+    Server, ServerOptions, Version,
     server::stand_in::{Answer, RECORDING},
 };
 use mysql_async::{Conn, prelude::Queryable};
@@ -76,8 +76,8 @@ fn stable(name: &str, answer: &Answer) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_real_server_answers_as_recorded() -> Result<()> {
-    require_tidb!(process);
+#[ignore = "needs TiDB"]
+async fn a_real_server_answers_as_recorded_on_its_own_tidb() -> Result<()> {
     let config = tempfile::NamedTempFile::new()?;
     std::fs::write(&config, "server-version = '5.7.44'")?;
     let options = ServerOptions::default().with(format!("--config={}", config.path().display()));

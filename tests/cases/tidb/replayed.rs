@@ -14,7 +14,7 @@ const JOBS: &str = "SELECT job_id, ";
 const INSERT: &str = "INSERT INTO `app`.`other`";
 
 async fn start() -> Result<(Pair, StandIn)> {
-    let mut pair = pair(Version::MYSQL_9_7).await?;
+    let mut pair = pair(Version::MYSQL_8_4).await?;
     let tidb = StandIn::start(pair.target.port()).await?;
     pair.target_port = Some(tidb.port());
     Ok((pair, tidb))

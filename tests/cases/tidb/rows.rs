@@ -1,14 +1,14 @@
 //! Rows into TiDB: its kinds of tables, its limits, and a target that others change.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Version, require_tidb};
+use dm_tests::Version;
 use mysql_async::{Row, prelude::Queryable};
 
 use super::setup::{pair, stops_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn tables_of_every_kind_take_rows() -> Result<()> {
-    require_tidb!();
     let mut pair = pair(Version::TIDB).await?;
     pair.mode = "all";
     pair.on_target(&["CREATE TABLE app.random (id BIGINT AUTO_RANDOM PRIMARY KEY, v INT)"]).await?;
@@ -48,8 +48,8 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_shrinks_to_the_memory_quota_and_other_limits_have_workarounds() -> Result<()> {
-    require_tidb!(process);
+#[ignore = "needs TiDB"]
+async fn a_copy_shrinks_to_the_memory_quota_and_other_limits_have_workarounds_on_its_own_tidb() -> Result<()> {
     let mut pair = pair(Version::TIDB).await?;
     pair.mode = "all";
     pair.on_target(&["SET GLOBAL tidb_mem_quota_query = 3000000"]).await?;

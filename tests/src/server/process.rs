@@ -2,7 +2,6 @@
 
 use std::{
     fs::{self, File},
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
@@ -121,7 +120,7 @@ impl Instance {
     async fn start_on_free_port(mut self) -> Result<Self> {
         // A port that was free may be taken by the time the server binds it.
         for n_tries in 1.. {
-            self.port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
+            self.port = crate::process::free_port()?;
             match self.start().await {
                 Ok(()) => break,
                 Err(error) if n_tries == 3 => return Err(error),

@@ -3,12 +3,11 @@
 //! - `TIDB_SERVER` names a `tidb-server` program. Each test starts its own, with embedded storage.
 //! - `TIDB_ADDR` (`host:port`) names a running TiDB whose `root` has no password. Tests use it one after another, and
 //!   each begins by dropping all databases. So the kit refuses a server that has databases when it first sees it.
-//! - Without both, tests that need TiDB print their name and pass: [`require_tidb!`](crate::require_tidb).
+//! - Without both, tests that need TiDB are skipped. They have `#[ignore = "needs TiDB"]`.
 
 use std::{
     env,
     fs::{self, File},
-    io::Write as _,
     net::Ipv4Addr,
     path::{Path, PathBuf},
 };
@@ -37,29 +36,6 @@ pub enum Origin {
 pub fn origin() -> Option<Origin> {
     let read = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
     read("TIDB_SERVER").map(|path| Origin::Program(path.into())).or_else(|| read("TIDB_ADDR").map(Origin::Address))
-}
-
-/// Prints that the running test is skipped. It writes to stderr itself, because the test harness hides `eprintln!`.
-pub fn report_skipped(needs: &str) {
-    let thread = std::thread::current();
-    let _unwritable = writeln!(std::io::stderr(), "skipped {}: needs {needs}", thread.name().unwrap_or("a test"));
-}
-
-/// Returns `Ok(())` from a test if there is no TiDB. `require_tidb!(process)` is for tests that kill or configure it.
-#[macro_export]
-macro_rules! require_tidb {
-    () => {
-        if $crate::server::tidb::origin().is_none() {
-            $crate::server::tidb::report_skipped("TIDB_SERVER or TIDB_ADDR");
-            return Ok(());
-        }
-    };
-    (process) => {
-        if !matches!($crate::server::tidb::origin(), Some($crate::server::tidb::Origin::Program(_))) {
-            $crate::server::tidb::report_skipped("TIDB_SERVER");
-            return Ok(());
-        }
-    };
 }
 
 /// The arguments of a `tidb-server` that keeps its files in `dir`. Writes the files that they name.

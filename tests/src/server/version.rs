@@ -76,12 +76,12 @@ impl fmt::Display for Version {
     }
 }
 
-/// The versions that most tests run on: those whose programs come with Debian's packages alone.
+/// The versions that most tests run on: the long-term releases.
 impl From<ServerKind> for Version {
     fn from(kind: ServerKind) -> Self {
         match kind {
             ServerKind::MariaDb => Self::MARIADB_10_11,
-            ServerKind::MySql => Self::MYSQL_9_7,
+            ServerKind::MySql => Self::MYSQL_8_4,
         }
     }
 }

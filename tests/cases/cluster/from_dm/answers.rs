@@ -5,9 +5,11 @@ use dm_proto::pb::{CheckProgressRequest, master_client::MasterClient};
 use dm_tests::{http, pair::end_of_log, wait};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{Bench, SOON, says};
+use crate::fixture::{SOON, says};
 
-pub(super) async fn of_members(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_about_members() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     for (kind, addr) in
         [("master", bench.cluster.master_addr("master1")?), ("worker", bench.cluster.worker_addr("worker1")?)]
@@ -30,7 +32,9 @@ pub(super) async fn of_members(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn of_starts(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_at_the_start() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let text = bench.task("late", "incremental", &["src"], "nothing");
     let file = bench.file("late.yaml", &text)?;
@@ -61,7 +65,9 @@ pub(super) async fn of_starts(bench: &Bench) -> Result<()> {
 }
 
 /// Of a task that goes by position.
-pub(super) async fn of_errors(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_at_errors() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let source = bench.file("plain.yaml", &bench.source_text("plain").replace("gtid: true", "gtid: false"))?;
     dmctl.ok(&["operate-source", "create", &source]).await?;
@@ -99,7 +105,9 @@ pub(super) async fn of_errors(bench: &Bench) -> Result<()> {
 }
 
 /// Locks in the target hold first the precheck, then the copy.
-pub(super) async fn while_waiting(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_while_the_target_is_locked() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     bench.make_rows("slow", 3).await?;
     let file = bench.file("slow.yaml", &bench.task("slow", "all", &["src"], "slow"))?;

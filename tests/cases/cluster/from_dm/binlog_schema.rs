@@ -3,9 +3,11 @@
 use anyhow::{Result, ensure};
 use dm_tests::pair::end_of_log;
 
-use crate::fixture::{Bench, refused, says};
+use crate::fixture::{refused, says};
 
-pub(super) async fn tells_what_rows_mean(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn binlog_schema() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let run =
         async |line: &str| anyhow::Ok(dmctl.json(&line.split(' ').collect::<Vec<_>>()).await?["sources"][0].clone());
@@ -51,7 +53,9 @@ pub(super) async fn tells_what_rows_mean(bench: &Bench) -> Result<()> {
 }
 
 /// Two source tables lead to the parent in the target, and the source has dropped the key that told which one it was.
-pub(super) async fn names_a_parent(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn binlog_schema_names_a_parent() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MariaDb).await?;
     let dmctl = bench.dmctl();
     let child = |parent: &str| {
         format!(

@@ -6,9 +6,11 @@ use anyhow::{Result, ensure};
 use dm_config::{SecretKey, secret};
 use dm_tests::{pair::end_of_log, wait};
 
-use crate::fixture::{Bench, SOON, refused, says};
+use crate::fixture::{SOON, refused, says};
 
-pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn export_and_import() -> Result<()> {
+    let bench = &super::start_without_source(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let write = |key: u8| {
         let password =
@@ -50,7 +52,9 @@ pub(super) async fn export_and_import(bench: &Bench) -> Result<()> {
 }
 
 /// The servers' password has the encrypted form itself. It is given as it is, and encrypted.
-pub(super) async fn password_that_looks_encrypted(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_that_looks_encrypted() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let encrypt = |key: u8, plain: &str| secret::encrypt(&SecretKey::new([key; 32]), [1; 16], plain);
     let password = encrypt(8, "some other password");
@@ -76,7 +80,9 @@ pub(super) async fn password_that_looks_encrypted(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn keys_without_effect(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_without_effect() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let source = |more: &str| bench.file("keys.yaml", &(bench.source_text("keys") + more));
     says(
@@ -100,7 +106,9 @@ pub(super) async fn keys_without_effect(bench: &Bench) -> Result<()> {
 }
 
 /// An incremental task begins before a row that the target has already.
-pub(super) async fn safe_mode_duration(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn safe_mode_duration() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     bench.make_rows("early", 1).await?;
     let at = end_of_log(&bench.source).await?.position;

@@ -5,7 +5,9 @@ use dm_tests::{Server, ServerKind, ServerOptions, pair::end_of_log};
 
 use crate::fixture::{Bench, source_text};
 
-pub(super) async fn items(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn precheck_items() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     bench
         .at_source(&[
             "CREATE DATABASE pre",
@@ -53,7 +55,9 @@ pub(super) async fn items(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn binlog_db(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn precheck_of_binlog_db() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let source = Server::start(ServerKind::MariaDb, ServerOptions::default().with("--binlog-do-db=other")).await?;
     source.execute(&["CREATE DATABASE unlogged", "CREATE TABLE unlogged.t (id INT PRIMARY KEY)"]).await?;
     bench.dmctl().ok(&["operate-source", "create", &bench.file("quiet.yaml", &source_text("quiet", &source))?]).await?;

@@ -6,7 +6,6 @@ use dm_tests::{
     cluster::{Options, dmctl::run_program},
     contents,
     process::{Process, free_port},
-    server::tidb::report_skipped,
     wait,
 };
 
@@ -18,12 +17,9 @@ const TYPES: &str = "CREATE TABLE back.types (id BIGINT UNSIGNED NOT NULL, code 
     PRIMARY KEY (code, id), UNIQUE KEY (tiny))";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB and the original DM"]
 async fn dm_goes_on_between_two_alters() -> Result<()> {
-    dm_tests::require_tidb!();
-    let Ok(programs) = std::env::var("REAL_DM") else {
-        report_skipped("REAL_DM");
-        return Ok(());
-    };
+    let programs = std::env::var("REAL_DM").context("read REAL_DM")?;
     for (source, by_gtid) in [(Version::MARIADB_10_11, false), (Version::MYSQL_8_0, true)] {
         let mut bench =
             Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;

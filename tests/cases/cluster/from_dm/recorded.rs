@@ -9,14 +9,11 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use dm_mysql::fence::ensure_meta_tables;
 use dm_proto::pb::{StartTaskRequest, master_client::MasterClient};
-use dm_tests::{Server, ServerKind, ServerOptions, contents, wait};
+use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use crate::{
-    fixture::{Bench, SOON, has_code, refused, rows, says},
-    runner::Cases,
-};
+use crate::fixture::{Bench, SOON, has_code, refused, rows, says};
 
 const SIDES: [&str; 2] = ["north", "south"];
 const CHECKPOINT: &str = "dm_meta.harbour_syncer_checkpoint";
@@ -28,20 +25,35 @@ struct Harbour<'a> {
     recordings: PathBuf,
 }
 
-pub(super) async fn all(cases: &mut Cases, bench: &mut Bench, target: &Server) {
+async fn play(target: Version, case: impl AsyncFnOnce(&mut Harbour<'_>) -> Result<()>) -> Result<()> {
     let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/dm-checkpoint");
-    if !recordings.is_dir() {
-        println!("skipped: the recorded states of DM: there is no {}", recordings.display());
-        return;
-    }
+    ensure!(recordings.is_dir(), "the recordings are missing: {}", recordings.display());
+    let bench = &mut super::start_without_source(ServerKind::MariaDb).await?;
+    let target = &Server::start(target, ServerOptions::default().with_server_id(3)).await?;
     let start = |id| Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(id));
-    let sources = tokio::try_join!(start(101), start(102)).expect("start the sources").into();
-    let mut harbour = Harbour { bench, target, sources, recordings };
-    cases.run("recorded: sync", Box::pin(sync(&mut harbour))).await;
-    cases.run("recorded: exit", Box::pin(exit(&mut harbour))).await;
-    cases.run("recorded: load", Box::pin(load(&mut harbour))).await;
-    cases.run("recorded: shard", Box::pin(shard(&mut harbour))).await;
+    let sources = tokio::try_join!(start(101), start(102))?.into();
+    Box::pin(case(&mut Harbour { bench, target, sources, recordings })).await
 }
+
+/// Each case as one test into MariaDB and one into TiDB.
+macro_rules! on_targets {
+    ($($case:ident),+) => {$(
+        mod $case {
+            #[tokio::test(flavor = "multi_thread")]
+            async fn into_mariadb() -> anyhow::Result<()> {
+                super::play(super::Version::MARIADB_10_11, super::$case).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs TiDB"]
+            async fn into_tidb() -> anyhow::Result<()> {
+                super::play(super::Version::TIDB, super::$case).await
+            }
+        }
+    )+};
+}
+
+on_targets!(sync, exit, load, shard);
 
 /// DM was killed, and the target is ahead of its checkpoint.
 async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {

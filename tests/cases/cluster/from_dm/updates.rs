@@ -24,7 +24,9 @@ pub(super) async fn until_all_gtids(source: &Server, target: &Server, task: &str
     .await
 }
 
-pub(super) async fn of_task(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_of_a_task() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let update = async |text: &str, flags: &[&str]| {
         dmctl.json(&[&["config", "task", "update", &bench.file("changed.yaml", text)?], flags].concat()).await
@@ -85,7 +87,9 @@ pub(super) async fn of_task(bench: &Bench) -> Result<()> {
 }
 
 /// `stop-task` and `start-task` with other rules, when `half.t` is copied and `half.u` is not.
-pub(super) async fn during_copy(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn other_rules_during_a_copy() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let file = |text: &str| bench.file("half.yaml", text);
     for schema in ["half", "half_gone", "half_more"] {
@@ -144,7 +148,9 @@ pub(super) async fn during_copy(bench: &Bench) -> Result<()> {
 }
 
 /// A task that goes by position moves to another server.
-pub(super) async fn of_address(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_of_the_address() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let dmctl = bench.dmctl();
     let other = Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(3)).await?;
     let update =

@@ -32,7 +32,9 @@ async fn write_as_dm(bench: &Bench, name: &str, more: &str) -> Result<()> {
 }
 
 /// The copy alone is enough to go on. Neither server has the structure of the next rows any more.
-pub(super) async fn between_two_alters(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_and_here_again() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let (task, dmctl) = (start(bench, "back").await?, bench.dmctl());
     bench.at_source(&["ALTER TABLE back.t ADD w VARCHAR(64) AFTER id", "CREATE TABLE back.gone (id INT)"]).await?;
     until_copied(bench, "back").await?;
@@ -67,7 +69,9 @@ pub(super) async fn between_two_alters(bench: &Bench) -> Result<()> {
     dmctl.ok(&["stop-task", "back"]).await.map(drop)
 }
 
-pub(super) async fn dm_runs_too(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn dm_runs_at_the_same_time() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let (task, dmctl) = (start(bench, "twice").await?, bench.dmctl());
     write_as_dm(bench, "twice", ", binlog_pos = 4, binlog_gtid = ''").await?;
     says(&bench.wait_error("twice").await?, &["60560"])?;
@@ -81,7 +85,9 @@ pub(super) async fn dm_runs_too(bench: &Bench) -> Result<()> {
 }
 
 /// DM changes its checkpoint after the start has read it, and before the worker does.
-pub(super) async fn dm_goes_on_first(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn dm_goes_on_before_the_worker_does() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let (task, dmctl) = (start(bench, "first").await?, bench.dmctl());
     dmctl.ok(&["stop-task", "first"]).await?;
     write_as_dm(bench, "first", "").await?;
@@ -106,7 +112,9 @@ pub(super) async fn dm_goes_on_first(bench: &Bench) -> Result<()> {
 }
 
 /// DM has written rows and swapped two tables after its checkpoint.
-pub(super) async fn killed_dm(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_dm_by_gtid() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let (task, dmctl) = (start(bench, "killed").await?, bench.dmctl());
     dmctl.ok(&["stop-task", "killed"]).await?;
     let changes = [
@@ -143,7 +151,9 @@ async fn may_go_back(bench: &Bench, name: &str, row: u32) -> Result<bool> {
 }
 
 /// DM would not read the rows of a prepared XA transaction again, nor the ALTER of a ghost table.
-pub(super) async fn waiting_changes(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_with_changes_that_wait() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     start(bench, "waits").await?;
     let position = "SELECT binlog_pos FROM dm_meta.waits_syncer_checkpoint WHERE is_global";
     let before = bench.target.number(position).await?;
@@ -168,7 +178,9 @@ pub(super) async fn waiting_changes(bench: &Bench) -> Result<()> {
 }
 
 /// DM went by position and has collected only the last GTID. The source file has `enable-gtid` now.
-pub(super) async fn incomplete_gtids(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn incomplete_gtids_of_dm() -> Result<()> {
+    let bench = &super::start(dm_tests::ServerKind::MySql).await?;
     let (task, dmctl) = (start(bench, "partial").await?, bench.dmctl());
     dmctl.ok(&["stop-task", "partial"]).await?;
     let last = "CONCAT(SUBSTRING_INDEX(binlog_gtid, ':', 1), ':', SUBSTRING_INDEX(binlog_gtid, '-', -1))";
@@ -190,7 +202,9 @@ pub(super) async fn incomplete_gtids(bench: &Bench) -> Result<()> {
 }
 
 /// Somebody writes to a replica that is the source, before DM's checkpoint and after it.
-pub(super) async fn numbers_go_back(bench: &Bench) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+async fn sequence_numbers_that_go_back() -> Result<()> {
+    let bench = &super::start_without_source(dm_tests::ServerKind::MariaDb).await?;
     let write = async |server: u32, number: u32, sql: &str| {
         bench.source.execute_as_root(&[&format!("SET SESSION server_id = {server}, gtid_seq_no = {number}"), sql]).await
     };

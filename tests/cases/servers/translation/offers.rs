@@ -25,8 +25,8 @@ async fn doubtful_alters_within_mariadb() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn doubtful_alters_into_tidb() -> Result<()> {
-    dm_tests::require_tidb!();
     try_all(Version::MARIADB_10_11, Version::TIDB).await
 }
 

@@ -43,8 +43,8 @@ fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs TiDB"]
 async fn clauses_together_give_tidb_the_table_of_the_source() -> Result<()> {
-    dm_tests::require_tidb!();
     let pair = Pair::start(Version::MYSQL_9_7, Version::TIDB, false).await?;
     let translator = super::translator(&pair).await?;
     let records = std::env::var("DM_RECORD").is_ok();
