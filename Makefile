@@ -9,7 +9,7 @@ export ROCKSDB_LIB_DIR ?= $(CACHE)/rocksdb/lib
 BIN := $(CARGO_TARGET_DIR)/debug
 
 .PHONY: monitoring package package-test
-.PHONY: demo jepsen test verify deny fix bench bench-ha release fuzz setup build sim matrix soak
+.PHONY: demo jepsen test test-all test-ci verify deny fix bench bench-ha release fuzz setup build sim matrix soak
 
 setup:
 	@.ci/setup
@@ -31,11 +31,17 @@ jepsen: setup
 	cargo build --locked --profile test -p dm-master -p dm-worker -p dmctl -p dm-drill
 	@$(BIN)/dm-jepsen run $(PROFILE) --seed $(SEED) --time $(TIME) --out $(CACHE)/jepsen $(JEPSEN_ARGS)
 
-# Unit, property and integration tests, the latter against real MariaDB 10.11 and MySQL 9.7. Programs and tests are built at once: one
-# after the other they would differ in features, and everything would be compiled twice. TEST_ARGS='-- --exact name' runs some.
+# Unit and property tests, and a cross-section with real servers and processes. docs/contributing.md describes the suites.
 test: setup
-	cargo build --locked --profile test --workspace --bins --tests
-	cargo test --locked --workspace --tests --no-fail-fast $(TEST_ARGS)
+	@tests/run quick $(TEST_ARGS)
+
+# Every test, on every version of the servers. TEST_ARGS=name runs those whose name contains it.
+test-all: setup
+	@tests/run all $(TEST_ARGS)
+
+# What CI runs after `make test`: .ci/selection.
+test-ci: setup
+	@tests/run ci $(TEST_ARGS)
 
 # Reads only: what a change must pass before it is proposed.
 verify: setup deny
@@ -52,19 +58,19 @@ fix:
 	cargo fmt --all
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# More seeds of the control plane's simulation than `make test` runs; a failure prints how to replay it. docs/proofs.md.
+# More seeds of the control plane's simulation than `make test-all` runs; a failure prints how to replay it. docs/proofs.md.
 SEEDS ?= 2000
 sim: setup
 	cargo run --locked --profile test -p dm-sim -- --seeds $(SEEDS) $(SIM_ARGS)
 
-# The crash matrix, whole: an owner killed or frozen at every named point, in 816 cells; `make test` runs 102 of them. SEED draws
+# The crash matrix, whole: an owner killed or frozen at every named point, in 816 cells; `make test-all` runs 102 of them. SEED draws
 # other moments; CELLS='commit kill' runs only cells whose text has that. docs/proofs.md.
 CELLS ?= all
 matrix: setup build
 	DM_MATRIX='$(CELLS)' DM_SEED=$(SEED) cargo test --locked -p dm-faulty --test matrix -- --nocapture nothing_is_lost
 
 # The differential run for TIME seconds: random histories of DDL and rows on every pair of servers in turn, source and target compared.
-# `make test` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/proofs.md.
+# `make test-all` plays a few on six pairs. HISTORY_SEED begins with another seed. docs/proofs.md.
 # Then the DDL that needs a translation runs on every pair.
 HISTORY_SEED ?= 1
 soak: setup

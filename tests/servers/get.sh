@@ -15,9 +15,12 @@ set -eu
 VERSION=${1:?which version?}
 CACHE=${DM_CACHE:-$HOME/.cache/dm}
 FOLDER=$CACHE/servers/$VERSION
-MIRROR=${DM_DEBIAN_MIRROR:-http://deb.debian.org/debian}
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 
+if [ "$VERSION" = mysql-9.7 ] && [ -n "${DM_STABLE_SERVERS:-}" ]; then
+    echo "$VERSION comes from Debian's unstable suite: its tests belong in \`make test-all\` only" >&2
+    exit 3
+fi
 if [ -e "$FOLDER/complete" ]; then
     echo "$FOLDER"
     exit 0
@@ -68,16 +71,24 @@ installed_mariadb() {
         { cat "$FOLDER/install.log" >&2; exit 1; }
 }
 
+# The mirror from which this machine's apt takes Debian's main archive.
+own_mirror() {
+    # shellcheck disable=SC2016  # a field of apt, not a command
+    apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1
+}
+
 # unpacked SUITE PACKAGE…: into root/, and sets RUN to what a command line through the right loader begins with.
 unpacked() {
     suite=$1
     shift
     command -v apt-get >/dev/null && [ -e "$KEYRING" ] || cannot "comes as packages of Debian, and this machine has no apt with Debian's keys"
     echo "$VERSION is not there yet: unpacking it from Debian $suite into $FOLDER (about 65 MB to download)" >&2
+    mirror=${DM_DEBIAN_MIRROR:-$(own_mirror)}
+    [ -n "$mirror" ] || cannot "apt knows no mirror of Debian: run apt-get update, or set DM_DEBIAN_MIRROR"
     apt=$FOLDER/apt
     mkdir -p "$apt/lists/partial" "$apt/cache/archives/partial" "$apt/etc" "$FOLDER/root"
     : >"$apt/status"
-    echo "deb [signed-by=$KEYRING] $MIRROR $suite main" >"$apt/sources.list"
+    echo "deb [signed-by=$KEYRING] $mirror $suite main" >"$apt/sources.list"
     private_apt update
     private_apt install -y --download-only --no-install-recommends "$@"
     for package in "$apt"/cache/archives/*.deb; do

@@ -67,7 +67,7 @@ on_pairs!(only_what_depends_on_a_ddl_waits_for_it:
 );
 
 /// `DM_DDL_SECONDS` sets how long an ALTER waits while clients write to 200 other tables. Their lag must stay below a
-/// second (`DM_DDL_SECONDS=60 make test TEST_ARGS='-- --nocapture lag_of_other_tables'`). Without the variable, the
+/// second (`DM_DDL_SECONDS=60 make test-all TEST_ARGS='--no-capture lag_of_other_tables'`). Without the variable, the
 /// ALTER waits for one second, and the lag is only printed.
 async fn lag_of_other_tables_while_a_ddl_runs(bench: Bench) -> Result<()> {
     const N_TABLES: usize = 200;

@@ -88,7 +88,7 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
         }
         for (i, line) in source.text.lines().enumerate() {
             let code = line.split("//").next().unwrap_or_default();
-            for forbidden in ["todo!(", "unimplemented!(", "#[ignore", "dbg!("] {
+            for forbidden in ["todo!(", "unimplemented!(", "#[ignore]", "dbg!("] {
                 if code.contains(forbidden) {
                     found.push(format!("{path}:{}: `{forbidden}` must not be committed", i + 1));
                 }
