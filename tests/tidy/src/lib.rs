@@ -7,3 +7,4 @@ pub mod dependencies;
 pub mod import_cycles;
 pub mod sizes;
 pub mod tree;
+pub mod type_sizes;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dm_tidy::{citations, code_map, dependencies, import_cycles, sizes, tree};
+use dm_tidy::{citations, code_map, dependencies, import_cycles, sizes, tree, type_sizes};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
@@ -61,6 +61,18 @@ fn cited_pages_and_rules_exist() {
 fn the_code_map_matches_the_folders() {
     let map = std::fs::read_to_string(root().join("docs/code-map.md")).unwrap();
     let found = code_map::violations(&map, &tree::sources(&root()).unwrap(), |path| root().join(path).exists());
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn types_and_folders_stay_small() {
+    let sources = tree::sources(&root()).unwrap();
+    let mut types = Vec::from_iter(type_sizes::measure(&sources));
+    types.sort_by_key(|(_, size)| std::cmp::Reverse(size.n_methods));
+    for ((folder, name), size) in types.iter().take(6) {
+        println!("{folder}: {name}: {} methods, {} fields", size.n_methods, size.n_fields);
+    }
+    let found = type_sizes::violations(&sources);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
