@@ -78,7 +78,6 @@ finds EngineKept regression myisam
 finds OutdatedTableKept regression altered_during_copy
 finds TriggersIgnored regression trigger_in_target
 finds ProgressReplicated regression other_progress
-finds StartsAtNewestFile regression without_meta
 finds StartTimeUsedUp regression start_time_again
 finds EmptyMetaRefused regression start_time_again
 finds SameAdvice regression advice

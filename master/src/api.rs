@@ -17,6 +17,7 @@ pub mod placement;
 pub mod session;
 pub mod source;
 mod source_change;
+mod start_position;
 pub mod start_task;
 pub mod status;
 mod table;

@@ -42,6 +42,8 @@ mod runner;
 mod secrets;
 #[path = "cluster/shards.rs"]
 mod shards;
+#[path = "cluster/start_position.rs"]
+mod start_position;
 #[path = "cluster/stopping.rs"]
 mod stopping;
 #[path = "cluster/stores.rs"]

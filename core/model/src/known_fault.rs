@@ -89,8 +89,6 @@ known_faults! {
     TriggersIgnored,
     /// The progress tables of another migration are replicated.
     ProgressReplicated,
-    /// A task without `meta` leaves out older binlogs.
-    StartsAtNewestFile,
     /// A start time does not count again after `stop-task`.
     StartTimeUsedUp,
     /// An empty `meta` is refused although a start time is given.

@@ -10,7 +10,7 @@ use dm_model::TableName;
 use mysql_async::Conn;
 
 use crate::{
-    Result,
+    Purpose, Result,
     checkpoint::tables::exists,
     fence::{
         FenceTarget, chunk,
@@ -39,6 +39,18 @@ pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resu
     }
     let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
     Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
+}
+
+/// Whether the subtask has a start position, or has ever begun to copy or replicate, even if its progress rows are gone.
+///
+/// # Errors
+/// The meta tables cannot be read.
+pub async fn has_run(target: &FenceTarget) -> Result<bool> {
+    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+    let has_run = has_facts(&mut conn, target).await?
+        && (task_fact::load(&mut conn, target).await?.n_appliers > 0 || !read(&mut conn, target).await?.is_empty());
+    let _closed = conn.disconnect().await;
+    Ok(has_run)
 }
 
 /// The rules and the plan of a full copy after which replication has not begun.

@@ -20,7 +20,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    StateView, password, unfinished_copy,
+    StateView, password, start_position, unfinished_copy,
     wait::{self, Goal},
 };
 use crate::{
@@ -181,6 +181,10 @@ async fn try_start(
         let begun: Vec<SubtaskConfig> =
             parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
         remove_meta(leading, &begun, foreign).await?;
+    }
+    if parsed.start_time.is_none() {
+        let own = going_on(&new, &plans);
+        msg += &Box::pin(start_position::pin(leading, &parsed.task, &parsed.subtasks, &own, foreign)).await?;
     }
     let start = parsed.start_time.map(|time| StartArguments { start_time: Some(time), safe_mode_duration: None });
     let create = CreateTask {

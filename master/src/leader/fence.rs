@@ -6,11 +6,12 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_checkpoint::plan::{ImportPlan, ImportRefusal};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_fence::{ProgressRow, Slicing, StreamId};
-use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
+use dm_model::{ClusterId, Epoch, Flavor, Location, SubtaskId};
 use dm_mysql::{
     Connector, Purpose,
     checkpoint::{self, import},
     fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, take_over},
+    source_position,
 };
 use dm_state::{
     Command, Reply, State,
@@ -94,6 +95,34 @@ pub async fn go_on_from_dm(
         within_limit(&subtask.id, Box::pin(write_plan(&target, plan, options(foreign)))).await?;
     }
     Ok(())
+}
+
+/// Makes `location` of the source `server` the start position of a subtask that does not exist yet. Returns false, and
+/// keeps the progress, if the subtask has run before.
+///
+/// # Errors
+/// The target does not answer, or another cluster or a later epoch owns the subtask's rows.
+pub async fn store_start(
+    leading: &LeaderState,
+    subtask: &SubtaskConfig,
+    location: &Location,
+    server: &str,
+    foreign: Foreign,
+) -> Result<bool, Error> {
+    let mut is_stored = false;
+    for epoch in ownerless_epochs(leading, vec![subtask.id.clone()]).await?.into_values() {
+        let target = target(leading, subtask, epoch);
+        let store = async {
+            // Asked first, because a takeover recreates deleted progress rows, which the worker has to notice.
+            if !source_position::has_run(&target).await? {
+                take_over(&target, options(foreign)).await?;
+                is_stored = import::write_start(&target, location, server).await?;
+            }
+            Ok(())
+        };
+        within_limit(&subtask.id, Box::pin(store)).await?;
+    }
+    Ok(is_stored)
 }
 
 async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOptions) -> Result<(), Error> {

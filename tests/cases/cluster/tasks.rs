@@ -168,11 +168,10 @@ async fn full_ends(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-/// The task begins at the oldest binlog. This source still has all of them.
 async fn incremental_without_meta(bench: &Bench) -> Result<()> {
-    bench.make_rows("incr", 5).await?;
     bench.start_task("incr", "incremental", &["one"], "incr").await?;
     bench.wait_stage("incr", "Running", "Sync").await?;
+    bench.make_rows("incr", 5).await?;
     bench.add_rows("incr", 100, 7).await?;
     bench.same_rows("incr").await?;
     bench.dmctl().ok(&["stop-task", "incr"]).await?;

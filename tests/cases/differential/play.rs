@@ -93,7 +93,7 @@ struct Play<'a> {
 pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
     clean(&pair.source).await?;
     clean(&pair.target).await?;
-    if history.steps.iter().any(|step| matches!(step, Step::Start(Start::WithoutMeta | Start::AtTime))) {
+    if history.steps.iter().any(|step| matches!(step, Step::Start(Start::AtTime))) {
         pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
         pair.source.purge_binlogs_to(&end_of_log(&pair.source).await?.position.file).await?;
     }

@@ -71,8 +71,6 @@ pub(crate) enum Start {
     Copy,
     /// Without a copy: from the place of the dump, or from the first statement of the history.
     Follow,
-    /// Without a copy and without `meta`. The oldest binlog begins with the history.
-    WithoutMeta,
     /// The same with an empty `meta`, and a start time before the history.
     AtTime,
 }
@@ -81,7 +79,6 @@ const FIXED: &[(&str, Step)] = &[
     ("a second source", Step::SecondSource),
     ("copy and follow", Step::Start(Start::Copy)),
     ("follow from the dump or the beginning", Step::Start(Start::Follow)),
-    ("follow without meta", Step::Start(Start::WithoutMeta)),
     ("follow from a start time, with an empty meta", Step::Start(Start::AtTime)),
     ("copy all tables but `late`, and die", Step::CopyPartly),
     ("dump", Step::Dump),

@@ -152,7 +152,6 @@ impl<'a> Workers<'a> {
             None => ("full", None),
             Some(Start::Copy) => ("all", None),
             Some(Start::Follow) => ("incremental", Some(place.as_str())),
-            Some(Start::WithoutMeta) => ("incremental", None),
             Some(Start::AtTime) => ("incremental", Some("{binlog-name: '', binlog-pos: 0}")),
         };
         let (from, by_gtid) = (config_text::database(self.source.port()), self.start != Some(Start::Follow));

@@ -89,29 +89,15 @@ async fn a_start_time_has_the_offset_of_its_season_on_mysql() -> Result<()> {
     a_start_time_has_the_offset_of_its_season(ServerKind::MySql).await
 }
 
-/// The task has no start position, so it replicates everything that the source has, and not only later changes.
-async fn without_meta_all_binlogs_are_replicated(mut bench: Bench) -> Result<()> {
-    bench
-        .on_source(&[
-            "CREATE DATABASE app",
-            "CREATE TABLE app.t (id INT PRIMARY KEY)",
-            "INSERT INTO app.t VALUES (1)",
-            "FLUSH BINARY LOGS",
-            "INSERT INTO app.t VALUES (2)",
-        ])
-        .await?;
+/// `start-task` stores the start position. A worker that finds none must not choose another.
+async fn a_lost_start_position_is_not_guessed(mut bench: Bench) -> Result<()> {
     bench.begins_at = BeginsAt::Unsaid;
-    let run = bench.begin().await?;
-    bench.settle_same(&run, &["app"]).await?;
-    run.drain().await
+    let report = bench.spawn().await?.failure().await?.report;
+    ensure!(report.code == 60820, "{report}");
+    Ok(())
 }
 
-on_pairs!(without_meta_all_binlogs_are_replicated:
-    mariadb_to_mariadb = (MariaDb, MariaDb, true),
-    mariadb_to_mariadb_by_position = (MariaDb, MariaDb, false),
-    mysql_to_mysql = (MySql, MySql, true),
-    mysql_to_mariadb_by_position = (MySql, MariaDb, false),
-);
+on_pairs!(a_lost_start_position_is_not_guessed: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_time_stands_in_for_an_empty_meta() -> Result<()> {

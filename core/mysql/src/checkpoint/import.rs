@@ -1,4 +1,5 @@
-//! Makes a subtask's progress from DM's checkpoint, before the subtask has an owner. DM's tables are only read.
+//! Makes a subtask's progress from DM's checkpoint or a start position, before the subtask has an owner.
+//! DM's tables are only read.
 
 use dm_checkpoint::{
     handover::Handover,
@@ -6,7 +7,7 @@ use dm_checkpoint::{
 };
 use dm_ddl::table::{Checks, Table};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};
-use dm_model::TableName;
+use dm_model::{Location, TableName};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::tables::{execute, global_point, select, store};
@@ -48,6 +49,24 @@ pub async fn write(target: &FenceTarget, plan: &ImportPlan) -> Result<()> {
         store(&mut conn, target, fact).await?;
     }
     commit(conn).await
+}
+
+/// Stores `location` of the source `server` as the start position. Returns false if the progress rows have one already.
+///
+/// # Errors
+/// The target fails, or was not taken over with the epoch of `target`.
+pub async fn write_start(target: &FenceTarget, location: &Location, server: &str) -> Result<bool> {
+    let mut conn = begin(target).await?;
+    let rows = row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Trusted).await?.rows;
+    let is_new = rows.iter().all(|row| row.low_watermark_location.is_empty());
+    if is_new {
+        let first = rows.into_iter().find(|row| row.stream == StreamId::MAIN);
+        let first = first.ok_or(Error::Takeover(TakeoverError::Lost { n_tries: 1 }))?;
+        let first = ProgressRow { low_watermark_location: location.clone(), source_uuid: server.to_owned(), ..first };
+        execute(&mut conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
+    }
+    commit(conn).await?;
+    Ok(is_new)
 }
 
 async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) -> Result<()> {

@@ -1,5 +1,4 @@
-//! Finds a start location in the source's binlog: for a `--start-time` by the timestamps of the events, or the oldest
-//! event.
+//! Finds a start location in the source's binlog: for a `--start-time` by the timestamps of the events.
 //!
 //! First the file is found by the time of its first event, then the location in it, by reading to the first transaction
 //! that is not older. A time after the last event is error 20057. A time before the oldest file starts at the oldest
@@ -10,7 +9,7 @@ use std::time::Duration;
 use dm_binlog::{Body, Decoder};
 use dm_config::start_time::StartTime;
 use dm_model::{
-    BinlogPosition, Flavor, GtidSet, KnownFault, Location, UnixMillis,
+    BinlogPosition, Flavor, GtidSet, Location, UnixMillis,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
     gtid::Gtid,
 };
@@ -19,7 +18,7 @@ use tokio::{sync::mpsc, time::timeout};
 use tracing::warn;
 
 use super::{
-    NO_BINLOG, Source,
+    Source,
     log::{self, FromSource},
     of_ours,
 };
@@ -35,16 +34,6 @@ const TOO_LATE: Code = Code::new(
     Level::High,
     "Please check the `--start-time` is expected or try again later.",
 );
-
-/// The beginning of the source's oldest binlog file.
-pub async fn oldest(source: &Source) -> Result<Location, Report> {
-    let files = source.log_files().await?;
-    let oldest = if KnownFault::StartsAtNewestFile.is_back() { files.last() } else { files.first() };
-    match oldest {
-        Some(first) => scan(source, first, None).await,
-        None => Err(Report::new(NO_BINLOG, Retry::Never, "the source has no binlog files")),
-    }
-}
 
 /// The location of the first transaction that is not older than the given time.
 pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
@@ -63,7 +52,7 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     if low_watermark == 0 && first_time(source, first).await? > wanted {
         warn!(file = %first, "the start time is before the oldest binlog file, starting there");
     }
-    scan(source, &files[low_watermark], Some(wanted)).await
+    scan(source, &files[low_watermark], wanted).await
 }
 
 async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report> {
@@ -128,38 +117,28 @@ pub async fn first_time(source: &Source, file: &str) -> Result<UnixMillis, Repor
     Ok(UnixMillis(0))
 }
 
-/// Reads to the first transaction that is not older than `wanted`, or to the very first one. Returns the end of the
+/// Reads to the first transaction that is not older than `wanted`. Returns the end of the
 /// transaction before it.
-async fn scan(source: &Source, file: &str, wanted: Option<UnixMillis>) -> Result<Location, Report> {
+async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Location, Report> {
     let mut events = open(source, file);
     let mut decoder = Decoder::new(source.flavor);
     let mut place = TransactionBoundary::new(source.flavor, file);
+    let after_last = || too_late("the start time is later than the source's last transaction");
     loop {
         let raw = match next(&mut events).await? {
             NextEvent::Event(raw) => raw,
-            NextEvent::End => return end(place, wanted),
+            NextEvent::End => return Err(after_last()),
         };
         let event = decoder.decode(&raw).map_err(undecodable)?;
         if matches!(event.body, Body::Heartbeat { .. }) {
             // a heartbeat comes when everything was read
-            return end(place, wanted);
+            return Err(after_last());
         }
         let time = UnixMillis(i64::from(event.header.timestamp) * 1_000);
-        if wanted.is_none_or(|wanted| time >= wanted)
-            && !event.header.is_artificial()
-            && place.begins_transaction(&event.body)
-        {
+        if time >= wanted && !event.header.is_artificial() && place.begins_transaction(&event.body) {
             return Ok(place.end);
         }
         place.pass(&event);
-    }
-}
-
-/// The source has no further transaction.
-fn end(place: TransactionBoundary, wanted: Option<UnixMillis>) -> Result<Location, Report> {
-    match wanted {
-        Some(_) => Err(too_late("the start time is later than the source's last transaction")),
-        None => Ok(place.end),
     }
 }
 

@@ -1,5 +1,5 @@
 //! Finds the start location of replication. The first of these that exists is used: a `--start-time` that was not used
-//! yet, the progress rows, the position of the full copy, the task's `meta`, the source's oldest binlog. A new start
+//! yet, the progress rows, the position of the full copy, the task's `meta`. A new start
 //! location is written to the progress rows before anything is read, so that the next owner begins at the same place.
 
 use std::collections::BTreeSet;
@@ -58,6 +58,14 @@ const BAD_META: Code = Code::new(
     Scope::Internal,
     Level::High,
     "Please check `meta` of the source in the task configuration file.",
+);
+
+const NO_START: Code = Code::new(
+    60820,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Run `stop-task`, set `meta` to the binlog position that the target has reached, and run `start-task --remove-meta`.",
 );
 
 /// Everything an engine starts from.
@@ -319,9 +327,10 @@ async fn choose(
     let location = match &ownership.config.meta {
         Some(meta) => of_meta(ownership, meta).await?,
         None => {
-            let location = start_time::oldest(&ownership.source).await?;
-            warn!(%location, "the task has no `meta`: beginning at the oldest binlog of the source");
-            location
+            // `start-task` has stored a position, unless the source had no binlog. Any other one would lose or repeat rows.
+            ownership.source.end_of_log().await?;
+            let message = "the task has no `meta`, and the target has no checkpoint of it";
+            return Err(Report::new(NO_START, Retry::Never, message).into());
         }
     };
     Ok(First::Fresh { location, server: ownership.source.facts.server_uuid.clone() })

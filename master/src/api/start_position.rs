@@ -1,0 +1,61 @@
+//! The start position of an incremental task without `meta` and `--start-time`: the end of the source's binlog.
+//!
+//! The leader stores it in the target's progress row before the subtask exists, so no worker, retry or failover can
+//! choose a later one. Existing progress is never changed.
+
+use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
+use dm_model::{Flavor, Location, SubtaskId, error::Scope};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema};
+use tokio::time::timeout;
+
+use crate::{
+    error::Error,
+    leader::fence::{Foreign, store_start},
+    leader_state::LeaderState,
+    precheck::gather::LIMIT,
+};
+
+/// Stores the start position of each subtask in `new` that needs one, and returns a line about each for the answer.
+pub(super) async fn pin(
+    leading: &LeaderState,
+    task: &TaskConfig,
+    subtasks: &[SubtaskConfig],
+    new: &[SubtaskId],
+    foreign: Foreign,
+) -> Result<String, Error> {
+    let mut lines = String::new();
+    for subtask in subtasks.iter().filter(|subtask| new.contains(&subtask.id)) {
+        let source = &subtask.id.source;
+        if task.mode != TaskMode::Incremental || task.instance(source).is_some_and(|it| it.meta.is_some()) {
+            continue;
+        }
+        let (facts, end) = timeout(LIMIT, binlog_end(subtask))
+            .await
+            .map_err(|_| Error::SourceSilent { source_id: source.clone(), seconds: LIMIT.as_secs() })?
+            .map_err(|error| Error::of_database(Scope::Upstream, error))?;
+        // The precheck reports a source without a binlog; if that is skipped, the worker does.
+        let Some(end) = end else { continue };
+        let subtask = SubtaskConfig { flavor: subtask.flavor.or(Some(facts.flavor)), ..subtask.clone() };
+        lines += &if store_start(leading, &subtask, &end, &facts.server_uuid, foreign).await? {
+            format!("Source {source} has no `meta`, so replication starts at the current end of its binlog: {end}\n")
+        } else {
+            format!("Source {source} continues from the checkpoint in the target.\n")
+        };
+    }
+    Ok(lines)
+}
+
+async fn binlog_end(subtask: &SubtaskConfig) -> dm_mysql::Result<(ServerFacts, Option<Location>)> {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let facts = facts(&mut conn).await?;
+    let mut end = schema::binlog_status(&mut conn, &facts).await?;
+    if let Some(end) = &mut end {
+        if subtask.enable_gtid && facts.flavor == Flavor::MariaDb {
+            // `gtid_binlog_pos` was read after the position, and may include later transactions.
+            end.gtid = Some(probe::gtids_before(&mut conn, facts.flavor, &end.position).await?);
+        }
+        end.gtid = end.gtid.take().filter(|set| subtask.enable_gtid && !set.is_empty());
+    }
+    let _closed = conn.disconnect().await;
+    Ok((facts, end))
+}

@@ -1,0 +1,47 @@
+//! An incremental task without `meta` starts where the source's binlog ends at `start-task`.
+
+use anyhow::{Result, ensure};
+use dm_tests::{ServerKind, cluster::Options, pair::end_of_log};
+
+use crate::fixture::{Bench, says};
+
+async fn only_later_changes_are_replicated(kind: ServerKind) -> Result<()> {
+    let bench = Bench::start(kind, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    bench.create_source("one").await?;
+    let existing = [
+        "CREATE DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
+        "CREATE TABLE app.t (id INT PRIMARY KEY, v VARCHAR(64))",
+        "CREATE TABLE app.bag (v INT)",
+        "INSERT INTO app.bag VALUES (1)",
+    ];
+    bench.at_source(&existing).await?;
+    bench.at_target(&existing).await?;
+    let end = end_of_log(&bench.source).await?;
+    says(&bench.start_task("app", "incremental", &["one"], "app").await?["msg"], &[&end.to_string()])?;
+
+    // A second start keeps the position.
+    bench.dmctl().ok(&["stop-task", "app"]).await?;
+    bench.add_rows("app", 1, 3).await?;
+    says(&bench.start_task("app", "incremental", &["one"], "app").await?["msg"], &["from the checkpoint"])?;
+    bench.same_rows("app").await?;
+
+    // `--remove-meta` takes a new one.
+    bench.dmctl().ok(&["stop-task", "app"]).await?;
+    bench.at_source(&["INSERT INTO app.bag VALUES (2)"]).await?;
+    let file = bench.file("again.yaml", &bench.task("app", "incremental", &["one"], "app"))?;
+    says(&bench.dmctl().ok(&["start-task", "--remove-meta", &file]).await?["msg"], &["current end"])?;
+    bench.add_rows("app", 4, 3).await?;
+    bench.same_rows("app").await?;
+    ensure!(bench.target.number("SELECT COUNT(*) FROM app.bag").await? == 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_later_changes_of_mariadb_are_replicated() -> Result<()> {
+    only_later_changes_are_replicated(ServerKind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_later_changes_of_mysql_are_replicated() -> Result<()> {
+    only_later_changes_are_replicated(ServerKind::MySql).await
+}
