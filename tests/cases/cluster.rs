@@ -8,6 +8,8 @@
 mod availability;
 #[path = "cluster/backup.rs"]
 mod backup;
+#[path = "cluster/binlog_gaps.rs"]
+mod binlog_gaps;
 #[path = "cluster/commands.rs"]
 mod commands;
 #[path = "cluster/cutover.rs"]

@@ -8,6 +8,7 @@
 
 pub mod config;
 pub mod end;
+mod gap_watch;
 pub mod ownership;
 pub mod paused;
 mod schema_defaults;
@@ -109,7 +110,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
         view.unsettled = false;
     });
     let target = Arc::clone(&ownership.target);
-    let ended = run_units(ownership, stop).await;
+    let ended = run_units(ownership, resolved, stop).await;
     // a statement that was interrupted may still reach the target
     if stop.kill.is_cancelled() || !target.is_settled() {
         warn!("the target has not answered all that was sent: it may still take effect");
@@ -118,11 +119,15 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     ended
 }
 
-async fn run_units(mut ownership: Ownership, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
+async fn run_units(mut ownership: Ownership, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
     for unit in units(ownership.config.mode) {
         match unit {
             Unit::Copy => Box::pin(snapshot::run(&mut ownership, stop)).await?,
-            Unit::Replicate => return Box::pin(sync::run(ownership, &snapshot::SingleTables, stop)).await,
+            Unit::Replicate => {
+                let replicate =
+                    |stop| Box::pin(async move { sync::run(ownership, &snapshot::SingleTables, &stop).await });
+                return gap_watch::guard(resolved, stop, replicate).await;
+            }
         }
         crate::fail_point::pass("unit-change");
     }

@@ -91,7 +91,7 @@ pub struct OnlineDdlPatterns {
 }
 
 /// The precheck's items that `ignore-checking-items` can name; `all` skips everything.
-pub const CHECKING_ITEMS: [&str; 23] = [
+pub const CHECKING_ITEMS: [&str; 24] = [
     "all",
     "version",
     "server_id",
@@ -99,6 +99,7 @@ pub const CHECKING_ITEMS: [&str; 23] = [
     "binlog_format",
     "binlog_row_image",
     "binlog_db",
+    "log_replica_updates",
     "dump_privilege",
     "replication_privilege",
     "target_privilege",

@@ -4,6 +4,7 @@
 //! dm-fence decides; this crate executes and returns what happened as values. It does not decode rows or binlog events.
 //! Errors have the server's number and DM's code; `error_number` decides which errors may be retried.
 
+pub mod binlog_gap;
 pub mod capabilities;
 pub mod checkpoint;
 pub mod connector;
@@ -21,6 +22,7 @@ pub mod privileges;
 pub mod probe;
 pub mod redact;
 pub mod replica;
+pub mod replica_status;
 pub mod schema;
 pub mod scratch_schema;
 pub mod script;

@@ -4,6 +4,7 @@ use dm_model::{
     SourceId,
     error::{Chain, Class, Code, Coded, Level, Scope},
 };
+use dm_mysql::replica_status::ReplicaLag;
 use dm_proto::pb;
 
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,8 @@ pub(super) enum Obstacle {
     NoTables,
     #[error("source {id} is another server than before, or its binlog was reset or switched off")]
     OtherBinlog { id: SourceId },
+    #[error("source {id} is a replica and may lack changes: {lag}")]
+    Replica { id: SourceId, lag: ReplicaLag },
     #[error("cannot pause the task: {reason}")]
     NotPaused { reason: String },
 }
@@ -44,6 +47,13 @@ impl Coded for Obstacle {
             }
             Self::NoTables => (60546, "Check the `block-allow-list`, and the SELECT privilege of the source's user."),
             Self::OtherBinlog { .. } => (60547, "Check `from` in the source file, and repeat the command."),
+            Self::Replica { lag: ReplicaLag::Hidden, .. } => {
+                (60822, "GRANT SLAVE MONITOR ON *.* to the source's user.")
+            }
+            Self::Replica { lag: ReplicaLag::Stopped { .. } | ReplicaLag::Behind { .. }, .. } => (
+                60822,
+                "Start the source's replication and let it catch up. If the source was promoted, run RESET REPLICA ALL there.",
+            ),
             Self::NotPaused { .. } => (60548, "Look at `query-status`, and repeat the command."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)

@@ -42,6 +42,8 @@ impl<'a> Watch<'a> {
         let mut obstacles = Vec::new();
         for (source, last) in self.job.sources.iter().zip(&mut self.last) {
             let mut server = source.connect().await?;
+            // First, so that the scan includes what a replica applies meanwhile.
+            obstacles.extend(server.replica_lag().await?.map(|lag| Obstacle::Replica { id: source.id().clone(), lag }));
             let now = BinlogScan::read(&mut server).await?;
             let (id, flavor) = (source.id().clone(), server.facts().flavor);
             let (from, until) = (&last.end.position, &now.end.position);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, db::DbConfig, task::extra_args::ExtraArgs};
 use dm_model::{BinlogPosition, GtidSet, error::Chain};
-use dm_mysql::{Connector, Purpose, probe, schema};
+use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, probe, schema};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
@@ -60,6 +60,8 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
     if subtask.mode.has_sync() {
         let desc = "check whether the source logs the replicated schemas";
         probes.push(("binlog_db", "binlog_do_db/binlog_ignore_db check", desc, binlog_db(subtask, source).boxed()));
+        let desc = "check whether the source logs the changes that it replicates from other servers";
+        probes.push(("log_replica_updates", "replica updates check", desc, replica_updates(subtask, source).boxed()));
     }
     if subtask.meta.is_some() {
         let desc = "check whether the binlog can be read from `meta` on";
@@ -83,21 +85,18 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
 
 async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
-    let [only, ignored] = probe::binlog_schemas(&mut conn, &source.facts).await?;
+    let settings = BinlogSettings::read(&mut conn, &source.facts).await?;
     let _closed = conn.disconnect().await;
-    let has = |list: &[String], schema: &str| {
-        list.iter().any(|name| {
-            name == schema || (source.facts.lower_case_table_names > 0 && name.eq_ignore_ascii_case(schema))
-        })
-    };
-    let mut schemas: BTreeSet<&str> = source.tables.iter().map(|table| table.name.schema.as_str()).collect();
-    // A server with the first list does not look at the second.
-    schemas.retain(|schema| if only.is_empty() { has(&ignored, schema) } else { !has(&only, schema) });
-    let setting = if only.is_empty() { "binlog_ignore_db" } else { "binlog_do_db" };
-    let finding = |schema| {
-        Finding::fail(format!("changes of `{schema}` are not in the binlog because of the source's {setting}"))
-    };
-    Ok(schemas.into_iter().map(finding).collect())
+    let databases: BTreeSet<&str> = source.tables.iter().map(|table| table.name.schema.as_str()).collect();
+    let gaps = databases.into_iter().filter_map(|database| settings.database_gap(database));
+    Ok(gaps.map(|gap| Finding::fail(gap.to_string())).chain(settings.ddl_warning().map(Finding::warn)).collect())
+}
+
+async fn replica_updates(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let gap = BinlogSettings::read(&mut conn, &source.facts).await?.replica_gap(&mut conn, &source.facts).await?;
+    let _closed = conn.disconnect().await;
+    Ok(gap.map(|gap| Finding::fail(gap.to_string())).into_iter().collect())
 }
 
 /// `too_few`: how bad it is if even the server's limit is too small.

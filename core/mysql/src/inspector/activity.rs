@@ -4,7 +4,12 @@ use dm_model::{BinlogPosition, Location};
 use mysql_async::Value;
 
 use super::{Inspector, limited};
-use crate::{Result, schema, text::literal};
+use crate::{
+    Result,
+    replica_status::{self, ReplicaLag},
+    schema,
+    text::literal,
+};
 
 /// Events in one SHOW BINLOG EVENTS. Some servers let no transaction commit while it runs.
 const PAGE_EVENTS: usize = 500;
@@ -18,6 +23,14 @@ impl Inspector {
     /// `None`: the server writes no binlog.
     pub async fn binlog_end(&mut self) -> Result<Option<Location>> {
         limited(schema::binlog_status(&mut self.conn, &self.facts)).await
+    }
+
+    /// `None`: the server is no replica, or has applied everything that it has received. Waits briefly for that.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn replica_lag(&mut self) -> Result<Option<ReplicaLag>> {
+        limited(replica_status::lag(&mut self.conn, &self.facts)).await
     }
 
     /// The first result of `judge`, which gets the type and the description of each event between two positions. It may

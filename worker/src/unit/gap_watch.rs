@@ -1,0 +1,86 @@
+//! Stops replication from a source that applies changes without logging them.
+//!
+//! The precheck is not enough: a source can become a replica, or restart with other settings, while the task exists.
+//! A source that does not answer is asked again; replication reports that failure itself.
+
+use std::{future::pending, pin::pin, time::Duration};
+
+use dm_model::error::{Report, Retry};
+use dm_mysql::{
+    Connector, Purpose,
+    binlog_gap::{BinlogGap, BinlogSettings},
+    facts, schema,
+};
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use super::{EarlyEnd, Stop, UnitEnd, config::ResolvedSubtask};
+
+const PERIOD: Duration = Duration::from_secs(5);
+const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+
+enum Coverage {
+    /// Only a restart of the source can change this, and that also ends replication's run.
+    Complete,
+    CompleteForNow,
+    Gap(BinlogGap),
+}
+
+/// Runs `replicate`. If a gap appears, drains it and fails with the gap.
+pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
+    subtask: &ResolvedSubtask,
+    stop: &Stop,
+    replicate: impl FnOnce(Stop) -> F,
+) -> Result<UnitEnd, EarlyEnd> {
+    let drain = stop.drain.child_token();
+    let mut replication = pin!(replicate(Stop { drain: drain.clone(), kill: stop.kill.clone() }));
+    let gap = tokio::select! {
+        biased;
+        ended = &mut replication => return ended,
+        gap = Box::pin(first_gap(subtask)) => gap,
+    };
+    drain.cancel();
+    match replication.await {
+        fenced @ (Ok(UnitEnd::Fenced) | Err(EarlyEnd::End(UnitEnd::Fenced))) => fenced,
+        Ok(_) | Err(_) => Err(Report::of(&gap, Retry::Never).into()),
+    }
+}
+
+async fn first_gap(subtask: &ResolvedSubtask) -> BinlogGap {
+    loop {
+        match timeout(ANSWER_LIMIT, coverage(subtask)).await {
+            Ok(Ok(Coverage::Gap(gap))) => return gap,
+            Ok(Ok(Coverage::Complete)) => return pending().await,
+            Ok(Ok(Coverage::CompleteForNow)) | Err(_) => {}
+            Ok(Err(error)) => debug!(%error, "cannot read the source's binlog settings"),
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+async fn coverage(subtask: &ResolvedSubtask) -> dm_mysql::Result<Coverage> {
+    // `all` only skips the precheck; accepting lost changes takes the item's own name.
+    let checks = |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
+    let mut conn = Connector::new(&subtask.config.from, Purpose::Check).connect().await?;
+    let facts = facts(&mut conn).await?;
+    let settings = BinlogSettings::read(&mut conn, &facts).await?;
+    let mut gap = if checks("log_replica_updates") { settings.replica_gap(&mut conn, &facts).await? } else { None };
+    if checks("binlog_db") && settings.database_filter().is_some() {
+        let allowed = &subtask.rules.block_allow;
+        for database in schema::schemas(&mut conn).await? {
+            let Some(unlogged) = settings.database_gap(&database).filter(|_| allowed.allows_schema(&database)) else {
+                continue;
+            };
+            let tables = schema::tables(&mut conn, Some(&database)).await?;
+            if tables.iter().any(|entry| entry.is_table() && allowed.allows_table(&entry.name)) {
+                gap.get_or_insert(unlogged);
+            }
+        }
+    }
+    let _closed = conn.disconnect().await;
+    Ok(match gap {
+        Some(gap) => Coverage::Gap(gap),
+        None if settings.logs_everything() => Coverage::Complete,
+        None => Coverage::CompleteForNow,
+    })
+}
