@@ -7,6 +7,7 @@
 mod advice;
 mod comparison;
 mod counters;
+mod duplicates;
 mod inventory;
 mod job;
 mod lag;
@@ -59,6 +60,7 @@ async fn steps(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverRe
 
     let inventory = Inventory::read(job).await?;
     report.warnings.extend(inventory.warnings());
+    report.warnings.extend(duplicates::warnings(job).await?);
     let begun = Instant::now();
     let compared = comparison::compare_all(job, &inventory).await?;
     report.comparison_seconds = begun.elapsed().as_secs();

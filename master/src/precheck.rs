@@ -10,6 +10,7 @@ pub mod dry_run;
 pub mod expressions;
 pub mod from_dm;
 pub mod gather;
+mod key_ranges;
 pub mod layout;
 pub mod probes;
 pub mod progress;

@@ -14,6 +14,8 @@ mod binlog_gaps;
 mod commands;
 #[path = "cluster/cutover.rs"]
 mod cutover;
+#[path = "cluster/duplicate_keys.rs"]
+mod duplicate_keys;
 #[path = "cluster/durability.rs"]
 mod durability;
 #[path = "cluster/fixture.rs"]

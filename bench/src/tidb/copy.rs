@@ -23,9 +23,9 @@ pub(super) async fn run(
     writeln!(out, "copy: {n_rows} rows, {N_CONNECTIONS} connections")?;
     let mut lists: Vec<Vec<String>> =
         (0..N_CONNECTIONS).map(|table| bulk(table, n_rows / N_CONNECTIONS).collect()).collect();
-    // The copy writes with REPLACE by default (`on-duplicate-logical`), and names the columns.
+    // The copy names the columns.
     for sql in lists.iter_mut().flatten() {
-        *sql = sql.replacen("INSERT", "REPLACE", 1).replacen("VALUES", "(`id`,`k`,`name`,`pad`) VALUES", 1);
+        *sql = sql.replacen("VALUES", "(`id`,`k`,`name`,`pad`) VALUES", 1);
     }
     create(&pair.source, N_CONNECTIONS, PRIMARY_KEY).await?;
     clients(&pair.source, &lists).await?;

@@ -140,7 +140,7 @@ errors! {
         "Please check `collation_compatible` in the task file.";
     20053 Config Medium ImportMode { text: String } "`import-mode` `{text}` is not possible",
         "Please use one of logical, physical, import-into, the same for all instances.";
-    20054 Config Medium OnDuplicate { text: String } "`on-duplicate-logical` `{text}` is not one of replace, error, ignore",
+    20054 Config Medium OnDuplicate { text: String } "`on-duplicate-logical` `{text}` is not one of auto, replace, error, ignore",
         "Please check `on-duplicate-logical` in the task file.";
     20055 Config High ValidationMode { text: String } "the validation `mode` `{text}` is not one of none, fast, full",
         "Please check `validators` in the task file.";

@@ -54,7 +54,7 @@ pub use self::rewrite::Subject;
 use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
 use crate::alter::{Change, PartitionChange};
 use crate::statement::{Body, parse};
-use crate::table::{Column, DataType, IndexOn, KeyChanges, Table, parse_create};
+use crate::table::{Column, DataType, KeyChanges, Table, parse_create};
 use crate::{ParseContext, Piece, SqlMode, pieces};
 
 /// What the target executes for one piece of DDL.
@@ -119,16 +119,6 @@ impl Translator {
     pub fn structure(&self, table: &Table) -> Option<Table> {
         let (piece, _) = self.translate_create(&table.to_create_sql(&TableName::new("s", "t")), "s").ok()?;
         parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
-    }
-
-    /// Whether a unique key of the table has a column whose collation the target lacks.
-    pub fn may_merge_keys(&self, table: &Table) -> bool {
-        let collation = |on: &IndexOn| {
-            let IndexOn::Column(name) = on else { return None };
-            self.servers.source.collation_of(table, name)
-        };
-        let mut collations = table.unique_keys().flat_map(|key| &key.parts).filter_map(|part| collation(&part.on));
-        collations.any(|name| !self.servers.target.collations.contains(&name))
     }
 
     /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's structure.

@@ -1,5 +1,7 @@
 //! A chunk of the full copy as the target remembers it, written in the transaction of the chunk's rows.
 
+use std::collections::BTreeMap;
+
 use dm_model::{Location, TableName};
 
 /// How far a chunk is.
@@ -38,8 +40,23 @@ pub struct ChunkRow {
     pub state: ChunkState,
     pub n_rows: u64,
     pub n_bytes: u64,
+    /// Rows that were replaced or ignored because of a duplicate key.
+    pub n_duplicates: u64,
+    /// The copy has stopped at a duplicate key in this chunk.
+    pub has_collided: bool,
     /// The position of the view the chunk was read at; `None` while planned.
     pub snapshot: Option<Location>,
     /// Identity of the server that the position belongs to; empty while planned.
     pub server: String,
+}
+
+impl ChunkRow {
+    /// Sums [`n_duplicates`](Self::n_duplicates) for each source table that has any.
+    pub fn duplicates<'a>(chunks: impl IntoIterator<Item = &'a Self>) -> BTreeMap<TableName, u64> {
+        let mut sums = BTreeMap::new();
+        for chunk in chunks.into_iter().filter(|chunk| chunk.n_duplicates > 0) {
+            *sums.entry(chunk.table.clone()).or_default() += chunk.n_duplicates;
+        }
+        sums
+    }
 }

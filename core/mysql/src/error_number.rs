@@ -114,6 +114,11 @@ pub fn ends_connection(number: u16) -> bool {
     matches!(number, 1053 | 1077 | 1078 | 1079 | 1152 | 1159 | 1161 | 1184 | 1927 | 2006 | 2013 | 3169 | 4031)
 }
 
+/// The row violates a primary or unique key.
+pub fn is_duplicate_key(number: u16) -> bool {
+    matches!(number, 1062 | 1586)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -85,6 +85,9 @@ fn away_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
 
 fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     let mut notes = Vec::new();
+    for it in &subtask.duplicate_rows {
+        notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
+    }
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
     }

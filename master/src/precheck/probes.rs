@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::{
     collisions,
     gather::{Both, GatheredSource, LIMIT},
+    key_ranges,
     verdict::{Check, CheckState, Finding},
 };
 
@@ -41,6 +42,11 @@ pub async fn of_task(
     if subtasks.iter().any(|subtask| subtask.is_sharded() && subtask.mode.has_load()) {
         let (desc, check) = ("check whether shards have the same keys", collisions::find(subtasks, seen).boxed());
         probes.push((("auto_increment_ID", "sharding table key collision checking", desc, check), String::new()));
+    }
+    if subtasks.iter().any(|subtask| subtask.mode.has_load()) {
+        let (desc, check) =
+            ("check whether the key ranges of shards overlap", key_ranges::find(subtasks, seen).boxed());
+        probes.push((("auto_increment_ID", "sharding table key range checking", desc, check), String::new()));
     }
     probes.retain(|((item, ..), _)| !is_ignored(item));
     let mut checks = Vec::new();

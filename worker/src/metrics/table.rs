@@ -172,6 +172,12 @@ pub(super) const READ: &[ReadSeries] = &[
         one(view.load().map_or(0.0, |load| load.total_rows as f64))
     }),
     view("loader_finished_bytes", "bytes that the full copy has written", TSW, |view, _| one(view.copied_bytes as f64)),
+    view(
+        "loader_duplicate_rows",
+        "rows that the full copy has replaced or ignored",
+        &["task", "source_id", "table"],
+        |view, _| view.duplicate_rows.iter().map(|(table, n_rows)| (vec![table.to_string()], *n_rows as f64)).collect(),
+    ),
     view("loader_bytes_per_second", "recent rate of the full copy", TSW, |view, _| {
         one(view.load().map_or(0.0, |load| load.bps as f64))
     }),

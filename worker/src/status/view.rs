@@ -168,6 +168,8 @@ pub struct StatusView {
     pub source_error: Option<Report>,
     /// Bytes that the full copy of this subtask has written. The number stays when replication follows.
     pub copied_bytes: u64,
+    /// Rows that the full copy has replaced or ignored, by source table.
+    pub duplicate_rows: BTreeMap<TableName, u64>,
     /// Rows that replication has written, over all runs on this worker.
     pub n_rows_synced: u64,
     /// Bytes of binlog that replication has read, over all runs on this worker.
@@ -193,6 +195,7 @@ impl StatusView {
             start_time_consumed: false,
             source_error: None,
             copied_bytes: 0,
+            duplicate_rows: BTreeMap::new(),
             n_rows_synced: 0,
             n_bytes_read: 0,
             n_rows_diverged: 0,

@@ -69,8 +69,16 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         resumes_in_seconds,
         // the leader fills it in: it knows when the report came
         report_age_ms: 0,
+        duplicate_rows: duplicate_rows(view),
         status,
     }
+}
+
+fn duplicate_rows(view: &StatusView) -> Vec<pb::DuplicateRows> {
+    let mut tables: Vec<_> = view.duplicate_rows.iter().collect();
+    tables.sort_by_key(|(_, n_rows)| std::cmp::Reverse(**n_rows));
+    let shown = tables.into_iter().take(MAX_TABLES);
+    shown.map(|(table, n_rows)| pb::DuplicateRows { table: table.to_string(), rows: to_i64(*n_rows) }).collect()
 }
 
 /// Rates of a unit count only while the subtask runs.

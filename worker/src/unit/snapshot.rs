@@ -7,6 +7,7 @@
 
 mod copy;
 mod dm_load;
+mod duplicates;
 pub mod error;
 mod identity;
 mod options;
@@ -148,7 +149,9 @@ impl<'a> SnapshotRun<'a> {
         let mut reporter = JoinSet::new();
         reporter.spawn(self.report());
         for n_rounds in 1.. {
-            match self.round().await? {
+            let ended = self.round().await;
+            self.show_duplicates();
+            match ended? {
                 RoundEnd::Complete => break,
                 RoundEnd::Again(error) => {
                     if n_rounds >= MAX_ROUNDS {
@@ -185,6 +188,7 @@ impl<'a> SnapshotRun<'a> {
         // If the connection does not close, the server ends it.
         let _ = conn.disconnect().await;
         *locked(&self.ledger) = Ledger::new(chunks);
+        self.show_duplicates();
         self.is_left = facts.is_copy_left;
         for row in stored {
             let is_planned = locked(&self.ledger).tables().any(|table| *table == row.table);
@@ -338,12 +342,19 @@ impl<'a> SnapshotRun<'a> {
                     let ledger = locked(&ledger);
                     (ledger.counts(), ledger.timeline().ok())
                 };
+                let duplicates = locked(&ledger).duplicates();
+                cell.update(|view| view.duplicate_rows = duplicates);
                 let known = locked(&estimated).clone();
                 let oldest = oldest.as_ref().and_then(Timeline::oldest).unwrap_or(&known.view);
                 let location = oldest.location.clone();
                 show(&cell, meter.view(now_ms, &counts, &known.tables, location));
             }
         }
+    }
+
+    fn show_duplicates(&self) {
+        let duplicates = locked(&self.ledger).duplicates();
+        self.ownership.context.cell.update(|view| view.duplicate_rows = duplicates);
     }
 
     fn show(&self, load: LoadView) {

@@ -10,6 +10,7 @@
 
 pub mod bound;
 pub mod copy;
+pub mod duplicates;
 pub mod family;
 pub mod ledger;
 pub mod probe;

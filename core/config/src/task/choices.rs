@@ -75,6 +75,8 @@ choice!(
 choice!(
     /// What happens to a row that already exists, in a logical import.
     OnDuplicate {
+        /// The default: rows from before the task are replaced, and a collision between copied rows is an error.
+        Auto => "auto",
         Replace => "replace",
         Error => "error",
         Ignore => "ignore",

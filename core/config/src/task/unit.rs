@@ -128,7 +128,7 @@ impl LoadOptions {
             dir,
             sorting_dir_physical,
             import_mode,
-            on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Replace, OnDuplicate::parse)
+            on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Auto, OnDuplicate::parse)
                 .map_err(|text| Error::OnDuplicate { text })?,
             on_duplicate_physical: one_of(
                 raw.on_duplicate_physical,

@@ -24,8 +24,8 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
-         row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server) \
-         VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+         row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided) \
+         VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::CHUNK),
         target.key(),
         literal(&chunk.table.schema),
@@ -41,7 +41,9 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
         literal_or_null(position.map(|position| position.file.as_str())),
         position.map_or_else(|| "NULL".to_owned(), |position| position.offset.to_string()),
         literal_or_null(snap_gtid.as_deref()),
-        literal_or_null(position.map(|_| chunk.server.as_str()))
+        literal_or_null(position.map(|_| chunk.server.as_str())),
+        chunk.n_duplicates,
+        chunk.has_collided
     ))
 }
 
@@ -59,37 +61,39 @@ pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
 /// All chunks of the subtask, by table and number.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
     const TABLE: &str = tables::CHUNK;
+    // Tables of earlier versions lack the last two columns until the next takeover.
     let sql = format!(
-        "SELECT src_schema, src_table, chunk, lower_key, upper_key, last_key, state, row_count, byte_count, snap_file, \
-         snap_off, snap_gtid, snap_server FROM {} WHERE {} ORDER BY src_schema, src_table, chunk",
+        "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, chunk",
         target.table(TABLE),
         target.condition()
     );
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
     rows.iter()
         .map(|row| {
-            let state: String = column(row, TABLE, 6, "state")?;
-            let file: Option<String> = column(row, TABLE, 9, "snap_file")?;
-            let offset: Option<u64> = column(row, TABLE, 10, "snap_off")?;
-            let set = gtid(column(row, TABLE, 11, "snap_gtid")?, target.source_flavor, TABLE)?;
+            let state: String = column(row, TABLE, 9, "state")?;
+            let file: Option<String> = column(row, TABLE, 12, "snap_file")?;
+            let offset: Option<u64> = column(row, TABLE, 13, "snap_off")?;
+            let set = gtid(column(row, TABLE, 14, "snap_gtid")?, target.source_flavor, TABLE)?;
             Ok(ChunkRow {
                 table: TableName::new(
-                    column::<String>(row, TABLE, 0, "src_schema")?,
-                    column::<String>(row, TABLE, 1, "src_table")?,
+                    column::<String>(row, TABLE, 2, "src_schema")?,
+                    column::<String>(row, TABLE, 3, "src_table")?,
                 ),
-                chunk: column(row, TABLE, 2, "chunk")?,
-                lower_key: column(row, TABLE, 3, "lower_key")?,
-                upper_key: column(row, TABLE, 4, "upper_key")?,
-                last_key: column(row, TABLE, 5, "last_key")?,
+                chunk: column(row, TABLE, 4, "chunk")?,
+                lower_key: column(row, TABLE, 6, "lower_key")?,
+                upper_key: column(row, TABLE, 7, "upper_key")?,
+                last_key: column(row, TABLE, 8, "last_key")?,
                 state: ChunkState::parse(&state).ok_or(Error::CorruptMeta {
                     table: TABLE,
                     column: "state",
                     text: state,
                 })?,
-                n_rows: column::<Option<u64>>(row, TABLE, 7, "row_count")?.unwrap_or_default(),
-                n_bytes: column::<Option<u64>>(row, TABLE, 8, "byte_count")?.unwrap_or_default(),
+                n_rows: column::<Option<u64>>(row, TABLE, 10, "row_count")?.unwrap_or_default(),
+                n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),
+                n_duplicates: row.get_opt("duplicate_count").and_then(|count| count.ok()).unwrap_or(0),
+                has_collided: row.get_opt("has_collided").and_then(|flag| flag.ok()).unwrap_or(false),
                 snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
-                server: column::<Option<String>>(row, TABLE, 12, "snap_server")?.unwrap_or_default(),
+                server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
             })
         })
         .collect()

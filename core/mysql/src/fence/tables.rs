@@ -64,6 +64,7 @@ const COLUMNS: [(&str, &str); 11] = [
   epoch BIGINT UNSIGNED, lower_key VARBINARY(3072), upper_key VARBINARY(3072), last_key VARBINARY(3072) NULL,
   state ENUM('planned','copying','done'), row_count BIGINT, byte_count BIGINT,
   snap_file VARCHAR(255), snap_off BIGINT UNSIGNED, snap_gtid MEDIUMTEXT NULL, snap_server VARCHAR(255) NULL,
+  duplicate_count BIGINT, has_collided BOOL,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), chunk)",
     ),
     (
@@ -122,7 +123,9 @@ const COLUMNS: [(&str, &str); 11] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 11] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 13] = [
+    (CHUNK, "duplicate_count", "BIGINT"),
+    (CHUNK, "has_collided", "BOOL"),
     (SESSION, "alias", "VARCHAR(64)"),
     (INTENT, "job_floor", "BIGINT UNSIGNED"),
     (INTENT, "sender", "VARCHAR(300)"),

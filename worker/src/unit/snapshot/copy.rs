@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use dm_fence::ChunkState;
+use dm_fence::{ChunkRow, ChunkState};
 use dm_model::TableName;
 use dm_mysql::{
     error_number,
@@ -30,13 +30,14 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use super::{
+    duplicates::DuplicateRules,
     error::Error,
     identity::{self, TableIdentity},
     read_view,
     source::{MAX_KEY_BYTES, values},
 };
 use crate::unit::{
-    end::{EarlyEnd, Stop},
+    end::{EarlyEnd, Stop, UnitEnd},
     table_snapshot::RowBatch,
     target::writer::{WriteRefusal, Writer},
 };
@@ -71,6 +72,7 @@ pub(super) struct CopyRound {
     /// The position of the view that all readers have.
     pub(super) snapshot_position: SnapshotPosition,
     pub(super) tables: BTreeMap<TableName, TableCopy>,
+    pub(super) duplicates: DuplicateRules,
     pub(super) statement_bytes: usize,
     /// See [`MAX_SHRINKS`].
     pub(super) n_shrinks: u32,
@@ -160,7 +162,7 @@ async fn chunk_pair(
     let (tx, rx) = mpsc::channel(QUEUE);
     let chunk = job.chunk.clone();
     let mut read = pin!(read_chunk(round, table, &chunk, number, reader, tx));
-    let mut write = pin!(write_chunk(round, job, table.copy.key().is_some(), writer, rx));
+    let mut write = pin!(write_chunk(round, job, &table.copy, writer, rx));
     let (read, write) = tokio::select! {
         biased;
         write = &mut write => match write {
@@ -335,13 +337,13 @@ impl OpenBatch {
 async fn write_chunk(
     round: &CopyRound,
     mut job: ChunkJob,
-    is_resumable: bool,
+    copy: &Copy,
     writer: &mut Writer,
     mut rx: mpsc::Receiver<ChunkBatch>,
 ) -> WriteEnd {
     let stop = async {
         round.stop.requested().await;
-        if !is_resumable {
+        if copy.key().is_none() {
             tokio::select! {
                 () = round.stop.kill.cancelled() => {}
                 () = tokio::time::sleep(KEYLESS_GRACE) => {}
@@ -349,6 +351,7 @@ async fn write_chunk(
         }
     };
     let mut stop = pin!(stop);
+    let mut fallback = None;
     loop {
         let batch = tokio::select! {
             biased;
@@ -367,12 +370,11 @@ async fn write_chunk(
         row.state = if batch.is_last { ChunkState::Done } else { ChunkState::Copying };
         row.snapshot = Some(round.snapshot_position.location.clone());
         row.server.clone_from(&round.snapshot_position.server);
-        let mut statements = batch.statements;
-        statements.extend(job.split_from.as_ref().map(|split| checkpoint::put(&round.target, split)));
-        statements.push(checkpoint::put(&round.target, &row));
         crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
-        if let Err(refusal) = writer.write(&statements).await {
+        let written = write_batch(round, copy, &job, &mut row, batch.statements, &mut fallback, writer);
+        if let Err(refusal) = Box::pin(written).await {
             return WriteEnd::Left(match refusal {
+                WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained)) => return WriteEnd::Drained,
                 WriteRefusal::EarlyEnd(early_end) => early_end,
                 WriteRefusal::Data { number, message } => {
                     let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
@@ -394,4 +396,56 @@ async fn write_chunk(
             return WriteEnd::Complete;
         }
     }
+}
+
+/// Commits the INSERT statements of a batch with the chunk checkpoint `row`, to which it adds the batch's duplicates.
+/// `fallback` keeps the result of [`DuplicateRules::verb`] for the rest of the chunk.
+async fn write_batch(
+    round: &CopyRound,
+    copy: &Copy,
+    job: &ChunkJob,
+    row: &mut ChunkRow,
+    mut statements: Vec<SqlWrite>,
+    fallback: &mut Option<Verb>,
+    writer: &mut Writer,
+) -> Result<(), WriteRefusal> {
+    let checkpoints = |row: &ChunkRow| -> Vec<SqlWrite> {
+        job.split_from.iter().chain([row]).map(|row| checkpoint::put(&round.target, row)).collect()
+    };
+    let n_inserts = statements.len();
+    statements.extend(checkpoints(row));
+    let message = match writer.write(&statements).await {
+        Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => message,
+        written => return written.map(drop),
+    };
+    let verb = match *fallback {
+        Some(verb) => Ok(verb),
+        None => tokio::select! {
+            biased;
+            verb = round.duplicates.verb(copy, &job.chunk, message) => verb,
+            () = round.stop.requested() => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained))),
+        },
+    };
+    if matches!(verb, Err(Error::Collision { .. })) {
+        // Otherwise the next run would take the other row for an outdated one from an earlier snapshot position.
+        writer.write(&checkpoints(&ChunkRow { has_collided: true, ..job.row.clone() })).await?;
+    }
+    let verb = *fallback.insert(verb.map_err(|error| WriteRefusal::EarlyEnd(error.into()))?);
+    statements.truncate(n_inserts);
+    let (old, new) = (copy.insert(Verb::Insert), copy.insert(verb));
+    for statement in &mut statements {
+        statement.sql.splice(..old.len(), new.iter().copied());
+    }
+    // One duplicate is certain and is committed with the rows. Only the answer, which may be lost, has their number.
+    row.n_duplicates += 1;
+    statements.extend(checkpoints(row));
+    let affected = writer.write(&statements).await?;
+    // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it skips.
+    let n_sent = row.n_rows - job.row.n_rows;
+    let n_duplicates = affected.get(..n_inserts).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
+    if n_duplicates > 1 {
+        row.n_duplicates += n_duplicates - 1;
+        writer.write(&[checkpoint::put(&round.target, row)]).await?;
+    }
+    Ok(())
 }

@@ -64,6 +64,14 @@ pub const BAD_OPTION: Code = Code::new(
     Level::High,
     "Remove it from `extra-args` in `mydumpers`; `block-allow-list` says which tables are copied.",
 );
+/// The target can keep only one of two rows.
+const COLLISION: Code = Code::new(
+    60823,
+    Class::LoadUnit,
+    Scope::Downstream,
+    Level::High,
+    "To keep both rows, drop this key in the target or extend it by a column in which they differ, then `resume-task`. If the target's row is outdated or one row may be lost, run `stop-task`, set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
+);
 
 const CORRECT_TEXT: &str = "Correct the text in the source, then `resume-task`. `UPDATE … SET c = CONVERT(c USING utf8mb4)` writes `?` for such bytes.";
 
@@ -162,6 +170,8 @@ pub enum Error {
     },
     #[error("the target refused rows of chunk {chunk} of {table} with error {number}{message}")]
     Refused { table: TableName, chunk: u32, number: u16, message: String },
+    #[error("a row of {table} collides with another row in the target table {target}{message}")]
+    Collision { table: TableName, target: TableName, message: String },
     #[error("`{option}` in extra-args cannot be honoured")]
     Option { option: String },
     #[error(transparent)]
@@ -211,6 +221,7 @@ impl Error {
             | Self::NoCharacter { .. }
             | Self::Timestamp { .. }
             | Self::Refused { .. }
+            | Self::Collision { .. }
             | Self::Option { .. }
             | Self::Corrupt(_) => Retry::Never,
         }
@@ -245,6 +256,7 @@ impl Coded for Error {
             Self::Refused { number, .. } => workaround::specific(ROWS_REFUSED, Some(*number)),
             Self::NoCharacter { .. } => Code { workaround: CORRECT_TEXT, ..ROWS_REFUSED },
             Self::Timestamp { .. } => Code { workaround: mapping::USE_DATETIME, ..ROWS_REFUSED },
+            Self::Collision { .. } => COLLISION,
             Self::Option { .. } => BAD_OPTION,
             Self::Corrupt(_) => dm_mysql::error::CORRUPT_META,
         }

@@ -8,7 +8,6 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use dm_config::task::OnDuplicate;
 use dm_ddl::{table::Table, translate::Feature};
 use dm_model::{
     TableName,
@@ -18,7 +17,7 @@ use dm_sync_core::{
     chunk::{
         copy::{Copy, Verb},
         revision,
-        snapshot_positions::{self, PartiallyCopied},
+        snapshot_positions::PartiallyCopied,
     },
     literal::Dialect,
     mapping::Spec,
@@ -30,6 +29,7 @@ use tracing::info;
 use super::{
     SnapshotRun,
     copy::{CopyRound, PairEnd, TableCopy, locked, pair},
+    duplicates::DuplicateRules,
     error::Error,
     identity,
     plan::RoutedTable,
@@ -72,9 +72,9 @@ impl SnapshotRun<'_> {
         if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
             return Err(Error::from(found).into());
         }
-        let copies = match view.readers.first_mut() {
+        let (copies, targets) = match view.readers.first_mut() {
             Some(from) => self.prepare(&tables, from, &mut to).await?,
-            None => BTreeMap::new(),
+            None => Default::default(),
         };
         // If the connection does not close, the server ends it.
         let _ = to.disconnect().await;
@@ -82,7 +82,8 @@ impl SnapshotRun<'_> {
         if self.stop.is_requested() {
             return Err(EarlyEnd::End(UnitEnd::Drained));
         }
-        self.copy(view, copies).await
+        let duplicates = DuplicateRules::new(self, &tables, targets);
+        self.copy(view, copies, duplicates).await
     }
 
     /// Opens a view for which the list of tables is complete.
@@ -130,13 +131,13 @@ impl SnapshotRun<'_> {
         Ok((view, self.route(entries, identities)?))
     }
 
-    /// Plans, and prepares the copy of what is left.
+    /// Plans, and prepares the copy of what is left. Also returns the definition of each such table's target.
     async fn prepare(
         &mut self,
         tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
-    ) -> Result<BTreeMap<TableName, TableCopy>, EarlyEnd> {
+    ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {
         let mut writer = self.writer(0)?;
         let planned = self.plan(tables, from, to, &mut writer).await;
         self.park(writer).await;
@@ -145,7 +146,7 @@ impl SnapshotRun<'_> {
             let ledger = locked(&self.ledger);
             ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
         };
-        let (mut copies, mut changed) = (BTreeMap::new(), Vec::new());
+        let (mut copies, mut targets, mut changed) = (BTreeMap::new(), Vec::new(), Vec::new());
         for name in unfinished {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::structure(from, &name).await?;
@@ -158,11 +159,11 @@ impl SnapshotRun<'_> {
                 continue;
             };
             let target_structure = target::ensure_table(to, &name, &create_sql, &routed.target, self.ownership).await?;
-            let copied = self.copied(&name, routed, tables);
-            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure, copied)?);
+            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure)?);
+            targets.push((name, target_structure));
         }
         self.changed.extend(changed);
-        Ok(copies)
+        Ok((copies, targets))
     }
 
     /// Tables that may be partially copied from an earlier view.
@@ -201,7 +202,6 @@ impl SnapshotRun<'_> {
         routed: &RoutedTable,
         known: &PlannedTable,
         target_structure: &Table,
-        copied: PartiallyCopied,
     ) -> Result<TableCopy, Error> {
         let structure = &known.structure;
         let facts = &self.ownership.takeover.facts;
@@ -224,20 +224,15 @@ impl SnapshotRun<'_> {
         });
         let copy =
             copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;
-        let verb = match self.options.on_duplicate {
-            _ if snapshot_positions::must_replace(structure, target_structure, copied) => Verb::Replace,
-            // Only a substitute collation could make two of these rows equal. That must be an error, not a lost row.
-            _ if routed.is_alone && known.found_empty && self.ownership.translator.may_merge_keys(structure) => {
-                Verb::Insert
-            }
-            OnDuplicate::Replace => Verb::Replace,
-            OnDuplicate::Ignore => Verb::InsertIgnore,
-            OnDuplicate::Error => Verb::Insert,
-        };
-        Ok(TableCopy { copy, identity: routed.identity.clone(), verb })
+        Ok(TableCopy { copy, identity: routed.identity.clone(), verb: Verb::Insert })
     }
 
-    async fn copy(&mut self, view: ReadView, tables: BTreeMap<TableName, TableCopy>) -> Result<RoundEnd, EarlyEnd> {
+    async fn copy(
+        &mut self,
+        view: ReadView,
+        tables: BTreeMap<TableName, TableCopy>,
+        duplicates: DuplicateRules,
+    ) -> Result<RoundEnd, EarlyEnd> {
         let mut jobs = VecDeque::new();
         {
             let ledger = locked(&self.ledger);
@@ -255,6 +250,7 @@ impl SnapshotRun<'_> {
             filter: self.options.filter.clone(),
             snapshot_position: view.snapshot_position,
             tables,
+            duplicates,
             statement_bytes,
             n_shrinks: self.n_shrinks,
             jobs: Mutex::new(jobs),

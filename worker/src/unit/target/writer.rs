@@ -155,7 +155,11 @@ impl Writer {
                     self.applier.execute_ddl(piece, &mut run, update, &[], tell).await
                 }
             };
-            self.is_doubtful |= !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
+            // Refused rows are rolled back, which leaves the progress row as it was.
+            let is_rolled_back = matches!((work, &outcome), (WriteKind::Rows(_), ApplierOutcome::Data { .. }))
+                && self.applier.ahead() == 0;
+            self.is_doubtful |=
+                !is_rolled_back && !matches!(outcome, ApplierOutcome::Committed { resolved: false, .. });
             let ends = outcome.ends_ownership();
             let report = outcome.report();
             match outcome {

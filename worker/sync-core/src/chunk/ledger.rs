@@ -121,6 +121,16 @@ impl Ledger {
         self.chunks(table).map(|row| row.n_rows).sum()
     }
 
+    /// Whether the copy of the table has ever stopped at a duplicate key.
+    pub fn has_collided(&self, table: &TableName) -> bool {
+        self.chunks(table).any(|row| row.has_collided)
+    }
+
+    /// The number of replaced or ignored rows of each source table that has any.
+    pub fn duplicates(&self) -> BTreeMap<TableName, u64> {
+        ChunkRow::duplicates(self.tables.values().flat_map(BTreeMap::values))
+    }
+
     /// What is left of a table, by number.
     pub fn jobs(&self, table: &TableName) -> Result<Vec<ChunkJob>, CorruptPlan> {
         let mut next = self.chunks(table).map(|row| row.chunk + 1).max().unwrap_or(0);
@@ -140,6 +150,7 @@ impl Ledger {
                         state: ChunkState::Planned,
                         n_rows: 0,
                         n_bytes: 0,
+                        n_duplicates: 0,
                         snapshot: None,
                         server: String::new(),
                         ..row.clone()
@@ -253,6 +264,8 @@ pub fn planned(table: &TableName, chunks: &[Chunk]) -> Vec<ChunkRow> {
         state: ChunkState::Planned,
         n_rows: 0,
         n_bytes: 0,
+        n_duplicates: 0,
+        has_collided: false,
         snapshot: None,
         server: String::new(),
     });

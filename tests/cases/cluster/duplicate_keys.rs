@@ -1,0 +1,115 @@
+//! Shards with the same unique key: the full copy stops or counts the rows, and no advice sacrifices a shard's row.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
+use serde_json::{Value, json};
+
+use crate::{
+    fixture::{Bench, says},
+    gauges::wait_gauge,
+};
+
+async fn start() -> Result<Bench> {
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    bench.create_source("one").await?;
+    Ok(bench)
+}
+
+/// Creates the shards `s1` and `s2`; `rows` are those of the second.
+async fn create_shards(bench: &Bench, db: &str, rows: &str) -> Result<()> {
+    bench
+        .at_source(&[
+            &format!("CREATE DATABASE {db}"),
+            &format!("USE {db}"),
+            "CREATE TABLE s1 (id INT PRIMARY KEY, number VARCHAR(9), UNIQUE KEY by_number (number))",
+            "CREATE TABLE s2 LIKE s1",
+            "INSERT INTO s1 VALUES (1, 'A-1'), (2, 'A-2'), (5, 'A-5')",
+            &format!("INSERT INTO s2 VALUES {rows}"),
+        ])
+        .await
+}
+
+/// Merges the shards into `t`, one after the other.
+async fn start_task(bench: &Bench, db: &str, on_duplicate: &str) -> Result<Value> {
+    let text = bench
+        .task(db, "all", &["one"], db)
+        .replace("pool-size: 2", &format!("pool-size: 1, on-duplicate-logical: '{on_duplicate}'"))
+        .replace("    loader-config", "    route-rules: [r]\n    loader-config");
+    let route =
+        format!("routes: {{r: {{schema-pattern: {db}, table-pattern: 's*', target-schema: {db}, target-table: t}}}}");
+    bench.dmctl().json(&["start-task", &bench.file("task.yaml", &(text + &route))?]).await
+}
+
+async fn cutover(bench: &Bench, task: &str) -> Result<Value> {
+    bench.dmctl().json(&["cutover", task, "--quiet-time", "200ms"]).await
+}
+
+async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
+    create_shards(&bench, "stops", "(11, 'A-2')").await?;
+    let answer = start_task(&bench, "stops", "").await?;
+    ensure!(!answer.to_string().contains("overlap in"), "{answer}");
+    for _ in 0..2 {
+        let error = bench.wait_error("stops").await?;
+        says(&error, &["60823", "`stops`.`s2`", "`stops`.`t`", "by_number"])?;
+        ensure!(!error.to_string().contains("A-2"), "{error}");
+        // Now the source shows no collision, as if the first row were from another source.
+        bench.at_source(&["SET sql_log_bin = 0", "DELETE FROM stops.s1 WHERE id = 2"]).await?;
+        bench.dmctl().json(&["resume-task", "stops"]).await?;
+    }
+    bench.wait_error("stops").await?;
+    bench.at_target(&["ALTER TABLE stops.t DROP KEY by_number"]).await?;
+    bench.dmctl().ok(&["resume-task", "stops"]).await?;
+    ensure!(bench.wait_stage("stops", "Running", "Sync").await?["duplicateRows"] == json!([]));
+    ensure!(bench.count_at_target("stops").await? == 4);
+
+    for (db, setting, kept) in [("replaces", "replace", 11), ("ignores", "ignore", 2)] {
+        create_shards(&bench, db, "(3, 'A-1'), (11, 'A-2'), (12, 'B')").await?;
+        if setting == "replace" {
+            start_task(&bench, db, "").await?;
+            says(&bench.wait_error(db).await?, &["on-duplicate-logical: replace"])?;
+            bench.dmctl().ok(&["stop-task", db]).await?;
+        }
+        says(&start_task(&bench, db, setting).await?["checkResult"], &["ranges of `id` overlap in"])?;
+        bench.wait_stage(db, "Running", "Sync").await?;
+        bench.dmctl().ok(&["stop-task", db]).await?;
+        start_task(&bench, db, setting).await?;
+        let (status, table) = (bench.wait_stage(db, "Running", "Sync").await?, format!("`{db}`.`s2`"));
+        ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
+        let series = format!(r#"dm_loader_duplicate_rows{{task="{db}",source_id="one",table="{table}"}}"#);
+        wait_gauge(&bench, "worker1", &series, "2.0").await?;
+        says(&cutover(&bench, db).await?["warnings"], &[&format!("full copy of {table}: 2")])?;
+        ensure!(bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await? == kept);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn collisions_stop_or_are_counted_in_mariadb() -> Result<()> {
+    collisions_stop_or_are_counted(start().await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn collisions_stop_or_are_counted_in_tidb() -> Result<()> {
+    let mut bench = start().await?;
+    bench.target = Server::start(Version::TIDB, ServerOptions::default()).await?;
+    collisions_stop_or_are_counted(bench).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> {
+    let bench = start().await?;
+    for (db, rows) in [("apart", "(11, 'B')"), ("shared", "(11, 'A-2')")] {
+        create_shards(&bench, db, rows).await?;
+        bench
+            .at_target(&[
+                &format!("CREATE DATABASE {db}"),
+                &format!("CREATE TABLE {db}.t (id INT PRIMARY KEY, number VARCHAR(9), UNIQUE KEY by_number (number))"),
+                &format!("INSERT INTO {db}.t VALUES (11, 'old')"),
+            ])
+            .await?;
+        start_task(&bench, db, "").await?;
+    }
+    says(&bench.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;
+    says(&cutover(&bench, "apart").await?, &["the target is ready", "full copy of `apart`.`s2`: 1"])
+}

@@ -1,0 +1,89 @@
+//! Decides what a duplicate key in the full copy means (ADR 35).
+//!
+//! The row in the target is either outdated (it is from before the task, or its key has moved since an earlier snapshot
+//! position), or it is another row that the task has copied. The latter is a collision: replacing it would lose a row.
+
+use dm_ddl::table::{Index, Table};
+use dm_model::{TableName, name::quote_identifier};
+
+use crate::mapping::index_columns;
+
+/// What happens to a batch that the target has refused for a duplicate key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DuplicateAction {
+    Stop,
+    /// Stop if another shard in the source has one of the keys ([`CopiedShard::shared_keys`]), else replace.
+    ReplaceUnlessShared,
+    Replace,
+    Ignore,
+}
+
+/// Where the rows in a target table may come from.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RowOrigins {
+    /// Rows were there when the table was planned, and the task may replace them.
+    pub has_older_rows: bool,
+    /// See [`must_replace`](super::snapshot_positions::must_replace).
+    pub has_earlier_snapshot: bool,
+    /// Copied rows can collide in a way that this source cannot show: with another source, or in a key that only the
+    /// target has.
+    pub hides_collisions: bool,
+    /// The copy into this table has stopped at a collision before.
+    pub has_collided: bool,
+}
+
+impl RowOrigins {
+    /// The action for a task that does not ask for `replace` or `ignore`.
+    pub fn action(self) -> DuplicateAction {
+        let may_be_outdated = self.has_earlier_snapshot || (self.has_older_rows && !self.hides_collisions);
+        if may_be_outdated && !self.has_collided { DuplicateAction::ReplaceUnlessShared } else { DuplicateAction::Stop }
+    }
+}
+
+/// Whether the target has a unique key in which two rows of the source table can be equal.
+pub fn has_stricter_key(source: &Table, target: &Table) -> bool {
+    target.unique_keys().any(|key| !is_unique_in(source, key))
+}
+
+fn is_unique_in(source: &Table, key: &Index) -> bool {
+    let columns = index_columns(key).unwrap_or_default();
+    let is_in_key = |name: &&str| columns.iter().any(|column| column.eq_ignore_ascii_case(name));
+    source
+        .unique_keys()
+        .any(|own| own.parts == key.parts || index_columns(own).is_some_and(|it| it.iter().all(is_in_key)))
+}
+
+/// One of the source tables that feed a target table.
+#[derive(Debug, Clone)]
+pub struct CopiedShard {
+    pub name: TableName,
+    pub structure: Table,
+    /// The columns that its route adds, with their values.
+    pub extracted: Vec<(String, String)>,
+}
+
+impl CopiedShard {
+    /// SQL conditions for the rows of this shard that collide with a row of `other`: one for each unique key of `target`
+    /// that the source can look up by an index, with the key's columns first. `filter` is the task's `where`.
+    pub fn shared_keys(&self, other: &Self, target: &Table, filter: Option<&str>) -> Vec<(String, String)> {
+        let filter = filter.unwrap_or("TRUE");
+        let condition = |key: &Index| {
+            let mut columns = Vec::new();
+            for name in index_columns(key)? {
+                if self.structure.column(name).is_some() && other.structure.column(name).is_some() {
+                    columns.push(quote_identifier(name));
+                } else if self.extracted_value(name)? != other.extracted_value(name)? {
+                    return None;
+                }
+            }
+            let columns = columns.join(",");
+            let sql = format!("({filter}) AND ({columns}) IN (SELECT {columns} FROM {} WHERE ({filter}))", other.name);
+            Some((columns, sql))
+        };
+        target.unique_keys().filter(|key| is_unique_in(&other.structure, key)).filter_map(condition).collect()
+    }
+
+    fn extracted_value(&self, column: &str) -> Option<&str> {
+        self.extracted.iter().find(|(name, _)| name.eq_ignore_ascii_case(column)).map(|(_, value)| value.as_str())
+    }
+}
