@@ -113,3 +113,16 @@ async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> 
     says(&bench.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;
     says(&cutover(&bench, "apart").await?, &["the target is ready", "full copy of `apart`.`s2`: 1"])
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Result<()> {
+    let bench = start().await?;
+    create_shards(&bench, "app", "(11, 'B')").await?;
+    start_task(&bench, "app", "").await?;
+    bench.wait_stage("app", "Running", "Sync").await?;
+    bench.at_source(&["INSERT INTO app.s2 VALUES (12, 'A-2')"]).await?;
+    says(&bench.wait_error("app").await?["Workaround"], &["another shard's and must stay", "extend it"])?;
+    bench.at_target(&["ALTER TABLE app.t DROP KEY by_number, ADD UNIQUE (number, id)"]).await?;
+    bench.dmctl().ok(&["resume-task", "app"]).await?;
+    says(&cutover(&bench, "app").await?, &["the target is ready"])
+}
