@@ -63,11 +63,6 @@ impl BinlogSettings {
         })
     }
 
-    /// True if no gap can arise until the server restarts.
-    pub fn logs_everything(&self) -> bool {
-        self.disabled_replica_updates.is_none() && self.database_filter().is_none()
-    }
-
     /// The name of the filter in effect. A server with `binlog_do_db` disregards `binlog_ignore_db`.
     pub fn database_filter(&self) -> Option<&'static str> {
         let filters = [("binlog_do_db", &self.do_db), ("binlog_ignore_db", &self.ignore_db)];

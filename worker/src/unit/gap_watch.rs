@@ -3,7 +3,7 @@
 //! The precheck is not enough: a source can become a replica, or restart with other settings, while the task exists.
 //! A source that does not answer is asked again; replication reports that failure itself.
 
-use std::{future::pending, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 
 use dm_model::error::{Report, Retry};
 use dm_mysql::{
@@ -18,13 +18,6 @@ use super::{EarlyEnd, Stop, UnitEnd, config::ResolvedSubtask};
 
 const PERIOD: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-
-enum Coverage {
-    /// Only a restart of the source can change this, and that also ends replication's run.
-    Complete,
-    CompleteForNow,
-    Gap(BinlogGap),
-}
 
 /// Runs `replicate`. If a gap appears, drains it and fails with the gap.
 pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
@@ -48,17 +41,16 @@ pub(super) async fn guard<F: Future<Output = Result<UnitEnd, EarlyEnd>>>(
 
 async fn first_gap(subtask: &ResolvedSubtask) -> BinlogGap {
     loop {
-        match timeout(ANSWER_LIMIT, coverage(subtask)).await {
-            Ok(Ok(Coverage::Gap(gap))) => return gap,
-            Ok(Ok(Coverage::Complete)) => return pending().await,
-            Ok(Ok(Coverage::CompleteForNow)) | Err(_) => {}
+        match timeout(ANSWER_LIMIT, current_gap(subtask)).await {
+            Ok(Ok(Some(gap))) => return gap,
+            Ok(Ok(None)) | Err(_) => {}
             Ok(Err(error)) => debug!(%error, "cannot read the source's binlog settings"),
         }
         sleep(PERIOD).await;
     }
 }
 
-async fn coverage(subtask: &ResolvedSubtask) -> dm_mysql::Result<Coverage> {
+async fn current_gap(subtask: &ResolvedSubtask) -> dm_mysql::Result<Option<BinlogGap>> {
     // `all` only skips the precheck; accepting lost changes takes the item's own name.
     let checks = |item: &str| subtask.config.ignore_checking_items.iter().all(|ignored| ignored != item);
     let mut conn = Connector::new(&subtask.config.from, Purpose::Check).connect().await?;
@@ -78,9 +70,5 @@ async fn coverage(subtask: &ResolvedSubtask) -> dm_mysql::Result<Coverage> {
         }
     }
     let _closed = conn.disconnect().await;
-    Ok(match gap {
-        Some(gap) => Coverage::Gap(gap),
-        None if settings.logs_everything() => Coverage::Complete,
-        None => Coverage::CompleteForNow,
-    })
+    Ok(gap)
 }
