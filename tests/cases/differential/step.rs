@@ -71,7 +71,7 @@ pub(crate) enum Start {
     Copy,
     /// Without a copy: from the place of the dump, or from the first statement of the history.
     Follow,
-    /// The same with an empty `meta`, and a start time before the history.
+    /// Without a copy, with an empty `meta` and a start time before the history.
     AtTime,
 }
 
