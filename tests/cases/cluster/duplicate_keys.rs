@@ -4,10 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
 use serde_json::{Value, json};
 
-use crate::{
-    fixture::{Bench, says},
-    gauges::wait_gauge,
-};
+use crate::fixture::{Bench, says};
 
 async fn start() -> Result<Bench> {
     let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
@@ -75,8 +72,6 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
         start_task(&bench, db, setting).await?;
         let (status, table) = (bench.wait_stage(db, "Running", "Sync").await?, format!("`{db}`.`s2`"));
         ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
-        let series = format!(r#"dm_loader_duplicate_rows{{task="{db}",source_id="one",table="{table}"}}"#);
-        wait_gauge(&bench, "worker1", &series, "2.0").await?;
         says(&cutover(&bench, db).await?["warnings"], &[&format!("full copy of {table}: 2")])?;
         ensure!(bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await? == kept);
     }

@@ -132,6 +132,15 @@ fn every_operation_and_every_node_is_there_from_the_start() {
 }
 
 #[test]
+fn duplicate_rows_are_shown_by_table() {
+    let (metrics, board) = process();
+    let cell = board.open(id("s1"), Epoch(7), 1);
+    cell.update(|view| view.duplicate_rows = [(dm_model::TableName::new("a", "t"), 2)].into());
+    let text = metrics.render();
+    assert!(text.contains(r#"dm_loader_duplicate_rows{task="shop",source_id="s1",table="`a`.`t`"} 2.0"#), "{text}");
+}
+
+#[test]
 fn a_copy_is_also_shown_under_the_names_of_dms_tools() {
     let (metrics, board) = process();
     let cell = board.open(id("s1"), Epoch(7), 1);

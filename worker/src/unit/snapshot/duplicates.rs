@@ -5,68 +5,30 @@
 
 use std::collections::BTreeMap;
 
-use dm_config::task::OnDuplicate;
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::Connector;
-use dm_rules::route::Reachability;
 use dm_sync_core::chunk::{
     Chunk,
     copy::{Copy, Verb},
-    duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
-    snapshot_positions,
+    duplicates::{CopiedShard, DuplicateAction},
 };
 use mysql_async::{Row, prelude::Queryable};
 
-use super::{SnapshotRun, copy::locked, error::Error, plan::RoutedTable};
+use super::error::Error;
 
 /// How one round treats duplicate keys.
 #[derive(Debug)]
 pub(super) struct DuplicateRules {
-    source: Connector,
-    filter: Option<String>,
+    pub(super) source: Connector,
+    pub(super) filter: Option<String>,
     /// By source table, with the definition of its target table.
-    actions: BTreeMap<TableName, (DuplicateAction, Table)>,
+    pub(super) actions: BTreeMap<TableName, (DuplicateAction, Table)>,
     /// By target table.
-    shards: BTreeMap<TableName, Vec<CopiedShard>>,
+    pub(super) shards: BTreeMap<TableName, Vec<CopiedShard>>,
 }
 
 impl DuplicateRules {
-    /// `targets`: for each source table that is left to copy, the definition of its target table.
-    pub(super) fn new(
-        run: &SnapshotRun<'_>,
-        tables: &BTreeMap<TableName, RoutedTable>,
-        targets: Vec<(TableName, Table)>,
-    ) -> Self {
-        let mut shards: BTreeMap<TableName, Vec<CopiedShard>> = BTreeMap::new();
-        for (name, routed) in tables {
-            let Some(known) = run.known.get(name) else { continue };
-            let (structure, extracted) = (known.structure.clone(), routed.target.extracted.clone());
-            let shard = CopiedShard { name: name.clone(), structure, extracted };
-            shards.entry(routed.target.table.clone()).or_default().push(shard);
-        }
-        let mut actions = BTreeMap::new();
-        for (name, target) in targets {
-            let (Some(routed), Some(known)) = (tables.get(&name), run.known.get(&name)) else { continue };
-            let copied = run.copied(&name, routed, tables);
-            let mut siblings = shards.get(&routed.target.table).into_iter().flatten();
-            let origins = RowOrigins {
-                has_older_rows: !known.found_empty && run.options.on_duplicate != OnDuplicate::Error,
-                has_earlier_snapshot: snapshot_positions::must_replace(&known.structure, &target, copied),
-                hides_collisions: run.ownership.others.way_to(&routed.target.table) != Reachability::None
-                    || has_stricter_key(&known.structure, &target),
-                has_collided: siblings.any(|shard| locked(&run.ledger).has_collided(&shard.name)),
-            };
-            let action = match run.options.on_duplicate {
-                OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
-                OnDuplicate::Ignore if !origins.has_earlier_snapshot => DuplicateAction::Ignore,
-                OnDuplicate::Ignore | OnDuplicate::Replace => DuplicateAction::Replace,
-            };
-            actions.insert(name, (action, target));
-        }
-        Self { source: run.ownership.source.connector.clone(), filter: run.options.filter.clone(), actions, shards }
-    }
-
     /// The verb with which the refused batches of a chunk are written again. `message` is the target's refusal.
     ///
     /// # Errors

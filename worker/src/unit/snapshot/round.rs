@@ -8,16 +8,19 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use dm_config::task::OnDuplicate;
 use dm_ddl::{table::Table, translate::Feature};
 use dm_model::{
     TableName,
     error::{Report, Retry},
 };
+use dm_rules::route::Reachability;
 use dm_sync_core::{
     chunk::{
         copy::{Copy, Verb},
+        duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
         revision,
-        snapshot_positions::PartiallyCopied,
+        snapshot_positions::{self, PartiallyCopied},
     },
     literal::Dialect,
     mapping::Spec,
@@ -82,7 +85,7 @@ impl SnapshotRun<'_> {
         if self.stop.is_requested() {
             return Err(EarlyEnd::End(UnitEnd::Drained));
         }
-        let duplicates = DuplicateRules::new(self, &tables, targets);
+        let duplicates = self.duplicate_rules(&tables, targets);
         self.copy(view, copies, duplicates).await
     }
 
@@ -225,6 +228,46 @@ impl SnapshotRun<'_> {
         let copy =
             copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;
         Ok(TableCopy { copy, identity: routed.identity.clone(), verb: Verb::Insert })
+    }
+
+    /// `targets`: for each source table that is left to copy, the definition of its target table.
+    fn duplicate_rules(
+        &self,
+        tables: &BTreeMap<TableName, RoutedTable>,
+        targets: Vec<(TableName, Table)>,
+    ) -> DuplicateRules {
+        let mut shards: BTreeMap<TableName, Vec<CopiedShard>> = BTreeMap::new();
+        for (name, routed) in tables {
+            let Some(known) = self.known.get(name) else { continue };
+            let (structure, extracted) = (known.structure.clone(), routed.target.extracted.clone());
+            let shard = CopiedShard { name: name.clone(), structure, extracted };
+            shards.entry(routed.target.table.clone()).or_default().push(shard);
+        }
+        let mut actions = BTreeMap::new();
+        for (name, target) in targets {
+            let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
+            let copied = self.copied(&name, routed, tables);
+            let mut siblings = shards.get(&routed.target.table).into_iter().flatten();
+            let origins = RowOrigins {
+                has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
+                has_earlier_snapshot: snapshot_positions::must_replace(&known.structure, &target, copied),
+                hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
+                    || has_stricter_key(&known.structure, &target),
+                has_collided: siblings.any(|shard| locked(&self.ledger).has_collided(&shard.name)),
+            };
+            let action = match self.options.on_duplicate {
+                OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
+                OnDuplicate::Ignore if !origins.has_earlier_snapshot => DuplicateAction::Ignore,
+                OnDuplicate::Ignore | OnDuplicate::Replace => DuplicateAction::Replace,
+            };
+            actions.insert(name, (action, target));
+        }
+        DuplicateRules {
+            source: self.ownership.source.connector.clone(),
+            filter: self.options.filter.clone(),
+            actions,
+            shards,
+        }
     }
 
     async fn copy(
