@@ -6,10 +6,14 @@
 mod availability;
 #[path = "cluster/backup.rs"]
 mod backup;
+#[path = "cluster/binlog_gaps.rs"]
+mod binlog_gaps;
 #[path = "cluster/commands.rs"]
 mod commands;
 #[path = "cluster/cutover.rs"]
 mod cutover;
+#[path = "cluster/duplicate_keys.rs"]
+mod duplicate_keys;
 #[path = "cluster/durability.rs"]
 mod durability;
 #[path = "cluster/fixture.rs"]
@@ -38,6 +42,8 @@ mod refusals;
 mod secrets;
 #[path = "cluster/shards.rs"]
 mod shards;
+#[path = "cluster/start_position.rs"]
+mod start_position;
 #[path = "cluster/stopping.rs"]
 mod stopping;
 #[path = "cluster/stores.rs"]

@@ -14,9 +14,11 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
+use dm_rules::route::Reachability;
 use dm_sync_core::{
     chunk::{
         copy::{Copy, Verb},
+        duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
         revision,
         snapshot_positions::{self, PartiallyCopied},
     },
@@ -30,6 +32,7 @@ use tracing::info;
 use super::{
     SnapshotRun,
     copy::{CopyRound, PairEnd, TableCopy, locked, pair},
+    duplicates::DuplicateRules,
     error::Error,
     identity,
     plan::RoutedTable,
@@ -72,9 +75,9 @@ impl SnapshotRun<'_> {
         if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
             return Err(Error::from(found).into());
         }
-        let copies = match view.readers.first_mut() {
+        let (copies, targets) = match view.readers.first_mut() {
             Some(from) => self.prepare(&tables, from, &mut to).await?,
-            None => BTreeMap::new(),
+            None => Default::default(),
         };
         // If the connection does not close, the server ends it.
         let _ = to.disconnect().await;
@@ -82,7 +85,8 @@ impl SnapshotRun<'_> {
         if self.stop.is_requested() {
             return Err(EarlyEnd::End(UnitEnd::Drained));
         }
-        self.copy(view, copies).await
+        let duplicates = self.duplicate_rules(&tables, targets);
+        self.copy(view, copies, duplicates).await
     }
 
     /// Opens a view for which the list of tables is complete.
@@ -130,13 +134,13 @@ impl SnapshotRun<'_> {
         Ok((view, self.route(entries, identities)?))
     }
 
-    /// Plans, and prepares the copy of what is left.
+    /// Plans, and prepares the copy of what is left. Also returns the definition of each such table's target.
     async fn prepare(
         &mut self,
         tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
         to: &mut Conn,
-    ) -> Result<BTreeMap<TableName, TableCopy>, EarlyEnd> {
+    ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), EarlyEnd> {
         let mut writer = self.writer(0)?;
         let planned = self.plan(tables, from, to, &mut writer).await;
         self.park(writer).await;
@@ -145,7 +149,7 @@ impl SnapshotRun<'_> {
             let ledger = locked(&self.ledger);
             ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
         };
-        let (mut copies, mut changed) = (BTreeMap::new(), Vec::new());
+        let (mut copies, mut targets, mut changed) = (BTreeMap::new(), Vec::new(), Vec::new());
         for name in unfinished {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::structure(from, &name).await?;
@@ -158,11 +162,11 @@ impl SnapshotRun<'_> {
                 continue;
             };
             let target_structure = target::ensure_table(to, &name, &create_sql, &routed.target, self.ownership).await?;
-            let copied = self.copied(&name, routed, tables);
-            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure, copied)?);
+            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure)?);
+            targets.push((name, target_structure));
         }
         self.changed.extend(changed);
-        Ok(copies)
+        Ok((copies, targets))
     }
 
     /// Tables that may be partially copied from an earlier view.
@@ -201,7 +205,6 @@ impl SnapshotRun<'_> {
         routed: &RoutedTable,
         known: &PlannedTable,
         target_structure: &Table,
-        copied: PartiallyCopied,
     ) -> Result<TableCopy, Error> {
         let structure = &known.structure;
         let facts = &self.ownership.takeover.facts;
@@ -224,20 +227,55 @@ impl SnapshotRun<'_> {
         });
         let copy =
             copy.map_err(|source| Error::Mapping { table: name.clone(), target: routed.target.table.clone(), source })?;
-        let verb = match self.options.on_duplicate {
-            _ if snapshot_positions::must_replace(structure, target_structure, copied) => Verb::Replace,
-            // Only a substitute collation could make two of these rows equal. That must be an error, not a lost row.
-            _ if routed.is_alone && known.found_empty && self.ownership.translator.may_merge_keys(structure) => {
-                Verb::Insert
-            }
-            OnDuplicate::Replace => Verb::Replace,
-            OnDuplicate::Ignore => Verb::InsertIgnore,
-            OnDuplicate::Error => Verb::Insert,
-        };
-        Ok(TableCopy { copy, identity: routed.identity.clone(), verb })
+        Ok(TableCopy { copy, identity: routed.identity.clone(), verb: Verb::Insert })
     }
 
-    async fn copy(&mut self, view: ReadView, tables: BTreeMap<TableName, TableCopy>) -> Result<RoundEnd, EarlyEnd> {
+    /// `targets`: for each source table that is left to copy, the definition of its target table.
+    fn duplicate_rules(
+        &self,
+        tables: &BTreeMap<TableName, RoutedTable>,
+        targets: Vec<(TableName, Table)>,
+    ) -> DuplicateRules {
+        let mut shards: BTreeMap<TableName, Vec<CopiedShard>> = BTreeMap::new();
+        for (name, routed) in tables {
+            let Some(known) = self.known.get(name) else { continue };
+            let (structure, extracted) = (known.structure.clone(), routed.target.extracted.clone());
+            let shard = CopiedShard { name: name.clone(), structure, extracted };
+            shards.entry(routed.target.table.clone()).or_default().push(shard);
+        }
+        let mut actions = BTreeMap::new();
+        for (name, target) in targets {
+            let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
+            let copied = self.copied(&name, routed, tables);
+            let mut siblings = shards.get(&routed.target.table).into_iter().flatten();
+            let origins = RowOrigins {
+                has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
+                has_earlier_snapshot: snapshot_positions::must_replace(&known.structure, &target, copied),
+                hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
+                    || has_stricter_key(&known.structure, &target),
+                has_collided: siblings.any(|shard| locked(&self.ledger).has_collided(&shard.name)),
+            };
+            let action = match self.options.on_duplicate {
+                OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
+                OnDuplicate::Ignore if !origins.has_earlier_snapshot => DuplicateAction::Ignore,
+                OnDuplicate::Ignore | OnDuplicate::Replace => DuplicateAction::Replace,
+            };
+            actions.insert(name, (action, target));
+        }
+        DuplicateRules {
+            source: self.ownership.source.connector.clone(),
+            filter: self.options.filter.clone(),
+            actions,
+            shards,
+        }
+    }
+
+    async fn copy(
+        &mut self,
+        view: ReadView,
+        tables: BTreeMap<TableName, TableCopy>,
+        duplicates: DuplicateRules,
+    ) -> Result<RoundEnd, EarlyEnd> {
         let mut jobs = VecDeque::new();
         {
             let ledger = locked(&self.ledger);
@@ -255,6 +293,7 @@ impl SnapshotRun<'_> {
             filter: self.options.filter.clone(),
             snapshot_position: view.snapshot_position,
             tables,
+            duplicates,
             statement_bytes,
             n_shrinks: self.n_shrinks,
             jobs: Mutex::new(jobs),
