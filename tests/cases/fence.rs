@@ -60,6 +60,8 @@ macro_rules! on_tidb {
 
 #[path = "fence/ddl.rs"]
 mod ddl;
+#[path = "fence/single_statement.rs"]
+mod single_statement;
 #[path = "fence/tidb.rs"]
 mod tidb;
 

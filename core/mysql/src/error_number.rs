@@ -46,6 +46,8 @@ pub fn kind(number: u16) -> FailureKind {
         8002 | 8005 | 8022 | 8027 | 8028 | 8229 | 8245 | 9007 => FailureKind::Conflict,
         // `max_execution_time`. TiDB: the server is out of memory, a resource group is not ready or throttled.
         3024 | 8176 | 8251 | 8252 => FailureKind::Unavailable,
+        // `max_prepared_stmt_count` is reached.
+        1461 => FailureKind::Unavailable,
         // Too many connections, host blocked, shutting down, aborted, gone, connection killed, out of resources.
         1037 | 1040 | 1041 | 1042 | 1043 | 1053 | 1077 | 1078 | 1079 | 1152 | 1158 | 1159 | 1160 | 1161 | 1184
         | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168 | 3169 | 4031 => FailureKind::Unavailable,

@@ -25,6 +25,7 @@ pub mod schema;
 pub mod scratch_schema;
 pub mod script;
 pub mod session_setup;
+pub mod single_statement;
 pub mod source_position;
 pub mod text;
 pub mod time_zone;
@@ -38,5 +39,6 @@ pub use error::Error;
 pub use error_number::retry;
 pub use facts::{Product, ServerFacts, facts};
 pub use session_setup::Purpose;
+pub use single_statement::SingleStatement;
 
 pub type Result<T> = std::result::Result<T, Error>;

@@ -3,10 +3,10 @@
 //! Its name has the time of its creation. If a master dies during a check, a later check drops what it has left.
 
 use dm_model::{TableName, name::quote_identifier};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::{Conn, ServerError, prelude::Queryable};
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
-use crate::{Connector, Error, Purpose, Result, error_number, schema};
+use crate::{Connector, Error, Purpose, Result, SingleStatement, error_number, schema};
 
 const DOING: &str = "try tables in a scratch schema";
 const PREFIX: &str = "dm_precheck_";
@@ -42,10 +42,10 @@ impl Scratch {
         let mut conn = target.for_purpose(Purpose::TargetWrite).connect().await?;
         conn.query_drop("SET SESSION foreign_key_checks = 0").await.map_err(Error::query(DOING))?;
         // Replicas of the target need not repeat the trials. Without the privilege for this, they do.
-        refusal(&mut conn, "SET SESSION sql_log_bin = 0").await?;
+        answer(conn.query_drop("SET SESSION sql_log_bin = 0")).await?.ok();
         let now: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await.map_err(Error::query(DOING))?.unwrap_or(0);
         for name in schema::schemas(&mut conn).await?.iter().filter(|name| is_abandoned(name, now)) {
-            refusal(&mut conn, &format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))).await?;
+            answer(conn.query_drop(format!("DROP DATABASE IF EXISTS {}", quote_identifier(name)))).await?.ok();
         }
         let schema = format!("{PREFIX}{now}_{}", uuid::Uuid::new_v4().simple());
         conn.query_drop(format!("CREATE DATABASE {schema}")).await.map_err(Error::query(DOING))?;
@@ -59,11 +59,10 @@ impl Scratch {
 
     /// Creates [`table`](Self::table) with the statement, and drops it again.
     pub async fn try_create(&mut self, sql: &str) -> Result<CreateAnswer> {
-        if let Some(refused) = refusal(&mut self.conn, sql).await? {
-            return Ok(refused);
-        }
-        let warnings: Vec<(String, u16, String)> =
-            self.conn.query("SHOW WARNINGS").await.map_err(Error::query(DOING))?;
+        let warnings = match answer(SingleStatement::new(sql).execute(&mut self.conn)).await? {
+            Ok(warnings) => warnings,
+            Err(error) => return Ok(CreateAnswer::Refused { number: error.code, message: error.message }),
+        };
         self.conn.query_drop(format!("DROP TABLE {}", self.table())).await.map_err(Error::query(DOING))?;
         if let Some((_, number, message)) = warnings.iter().find(|(level, n, _)| *n == KEY_TOO_LONG && level != "Note")
         {
@@ -81,12 +80,12 @@ impl Scratch {
 }
 
 /// Executes a statement that the server may refuse. The client library would log that as an error.
-async fn refusal(conn: &mut Conn, sql: &str) -> Result<Option<CreateAnswer>> {
-    match conn.query_drop(sql).with_subscriber(NoSubscriber::default()).await {
-        Ok(()) => Ok(None),
-        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => {
-            Ok(Some(CreateAnswer::Refused { number: error.code, message: error.message }))
-        }
+async fn answer<T>(
+    statement: impl Future<Output = mysql_async::Result<T>>,
+) -> Result<std::result::Result<T, ServerError>> {
+    match statement.with_subscriber(NoSubscriber::default()).await {
+        Ok(result) => Ok(Ok(result)),
+        Err(mysql_async::Error::Server(error)) if !error_number::ends_connection(error.code) => Ok(Err(error)),
         Err(error) => Err(Error::query(DOING)(error)),
     }
 }

@@ -54,6 +54,9 @@ pub fn of(number: u16) -> Option<&'static str> {
         1153 => {
             "Raise `max_allowed_packet` of the target above the size in Message (SET GLOBAL max_allowed_packet = …, and in its configuration file for restarts), then `resume-task`."
         }
+        1461 => {
+            "DM executes DDL as prepared statements, and the target allows no more of them: raise its limit (SET GLOBAL max_prepared_stmt_count = …), then `resume-task`."
+        }
         1075 => {
             "The target wants a key on the AUTO_INCREMENT column in the same statement: execute one there that adds both (ALTER TABLE … ADD id … AUTO_INCREMENT, ADD PRIMARY KEY (id)), then leave the source's out with `binlog skip`."
         }

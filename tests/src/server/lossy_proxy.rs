@@ -209,7 +209,10 @@ pub(super) fn take_packet(pending: &mut Vec<u8>) -> Option<Vec<u8>> {
 
 fn fate(script: &Mutex<Script>, packet: &[u8]) -> Loss {
     let mut script = script.lock().expect("invariant: no holder panics");
-    if packet.windows(script.text.len()).any(|window| window == script.text) {
+    let has = |text: &[u8]| packet.windows(text.len()).any(|window| window == text);
+    // The text of a DDL travels in hexadecimal.
+    let in_hex = || has(dm_mysql::text::binary(&script.text).trim_matches(['x', '\'']).as_bytes());
+    if has(&script.text) || (!script.next.is_empty() && has(b";PREPARE ") && in_hex()) {
         script.next.pop_front().unwrap_or(Loss::Pass)
     } else {
         Loss::Pass

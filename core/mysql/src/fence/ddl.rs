@@ -457,9 +457,6 @@ fn settings_sql(settings: &DdlSettings) -> Vec<String> {
     if let Some(schema) = &settings.default_schema {
         sql.push(format!("USE {}", quote_identifier(schema)));
     }
-    if let Some(mode) = &settings.sql_mode {
-        sql.push(format!("SET SESSION sql_mode = {}", literal(mode)));
-    }
     sql.extend(settings.variables.iter().map(|(name, value)| format!("SET SESSION {name} = {value}")));
     sql
 }

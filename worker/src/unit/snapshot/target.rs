@@ -149,8 +149,8 @@ fn translated(ownership: &Ownership, sql: &str, name: &TableName) -> Result<Piec
 }
 
 async fn run(conn: &mut Conn, sql: &str) -> Result<(), dm_mysql::Error> {
-    match conn.query_drop(sql).await {
-        Ok(()) => Ok(()),
+    match dm_mysql::SingleStatement::new(sql).execute(conn).await {
+        Ok(_) => Ok(()),
         // Another worker has created it first.
         Err(mysql_async::Error::Server(error)) if matches!(error.code, 1007 | 1050) => Ok(()),
         Err(source) => Err(dm_mysql::Error::Execute { sql: dm_mysql::text::shorten(sql), source }),

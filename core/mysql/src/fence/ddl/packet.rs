@@ -3,6 +3,7 @@
 //! The statement first commits the fence's UPDATE and `state = sent`, and does not run if that fails. So a former
 //! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`, and
 //! runs after the fence's commit, too. [`row_step`] has the rules for one that writes.
+//! The piece's text enters the packet only as a [`SingleStatement`].
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{DdlPiece, Executed, INTERRUPTED, RunningDdl, settings_sql, watch::watch};
 use crate::{
-    Error, Product, ServerFacts, error_number, fail_point,
+    Error, Product, ServerFacts, SingleStatement, error_number, fail_point,
     fence::{
         ApplierOutcome,
         activity::Activity,
@@ -19,7 +20,7 @@ use crate::{
         intent, row, row_step,
         running_ddl::{self, StatementState},
     },
-    packet,
+    packet, single_statement,
     text::literal,
 };
 use dm_model::{Flavor, KnownFault};
@@ -28,7 +29,7 @@ use dm_model::{Flavor, KnownFault};
 const FOR_EVER: Duration = Duration::from_secs(u32::MAX as u64);
 const SCHEMA_EXISTS: u16 = 1007;
 
-/// The packet's statements, by their place.
+/// The part of the packet that has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Failed {
     /// BEGIN, the fence's UPDATE, or the intent's.
@@ -40,19 +41,57 @@ enum Failed {
     StepEnd,
 }
 
-impl Failed {
-    const FENCE: usize = 1;
+/// The packet's statements, each with the meaning of its failure.
+#[derive(Debug, Default)]
+struct DdlPacket {
+    statements: Vec<(Failed, String)>,
+}
 
-    fn at(place: usize, product: Product, number: u16) -> Self {
-        match place {
+impl DdlPacket {
+    /// `fence`, `sent` and `done`: the UPDATEs of the progress row and of the intent.
+    fn new(sql: &str, mark: &str, facts: &ServerFacts, [fence, sent, done]: [&str; 3]) -> Self {
+        let (dml, is_step, check) = (sql.strip_suffix("; COMMIT"), as_row_step(sql).is_some(), check_sql(facts));
+        // On TiDB a new owner spares marked statements, but could not get the result of a query.
+        let mark = if facts.is_tidb && dml.is_some() && !is_step { "" } else { mark };
+        let statement = SingleStatement::marked(mark, dml.unwrap_or(sql));
+        let mut packet = Self::default();
+        // PREPARE may wait for a metadata lock, so it never runs while the progress row is locked.
+        if dml.is_none() {
+            packet.push(Failed::Ddl, statement.preparation());
+        }
+        packet.push(Failed::Lead, ["BEGIN", fence]);
+        packet.push(Failed::Check, [check]);
+        packet.push(Failed::Lead, [sent]);
+        if dml.is_some() {
+            packet.push(Failed::Ddl, ["COMMIT"]);
+            packet.push(Failed::Ddl, statement.preparation());
+        }
+        if is_step {
+            packet.push(Failed::Ddl, ["BEGIN", statement.execution()]);
+            packet.push(Failed::StepEnd, [done, check, "COMMIT"]);
+        } else {
+            packet.push(Failed::Ddl, [statement.execution()]);
+        }
+        packet
+    }
+
+    fn push<'a>(&mut self, part: Failed, statements: impl IntoIterator<Item = &'a str>) {
+        self.statements.extend(statements.into_iter().map(|sql| (part, sql.to_owned())));
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        self.statements.iter().map(|(_, sql)| sql.as_str()).collect::<Vec<_>>().join(";").into_bytes()
+    }
+
+    /// What has failed if the error `number` follows `n_results` results.
+    fn failed(&self, n_results: usize, product: Product, number: u16) -> Failed {
+        match self.statements.get(n_results) {
             // TiDB parses the whole packet before it executes the first statement.
-            0 if product == Product::TiDb => Self::Ddl,
-            2 => Self::Check,
-            0 | 1 | 3 => Self::Lead,
-            // A step comes after a COMMIT, and a query can also fail after its result has begun.
-            4..=6 => Self::Ddl,
-            _ if error_number::refuses_rows_at_commit(number) => Self::Ddl,
-            _ => Self::StepEnd,
+            _ if n_results == 0 && product == Product::TiDb => Failed::Ddl,
+            Some((Failed::StepEnd, _)) if error_number::refuses_rows_at_commit(number) => Failed::Ddl,
+            Some((part, _)) => *part,
+            // A query can also fail after its result has begun.
+            None => Failed::Ddl,
         }
     }
 }
@@ -101,18 +140,9 @@ impl Applier {
         };
         let fence = row::touch_sql(&self.target, row, row_version, attempt.batch_crc);
         let sent = intent::sent_sql(&self.target, announced);
-        let (step, check) = (as_row_step(&piece.statement), check_sql(facts));
+        let (step, done) = (as_row_step(&piece.statement), row_step::done_sql(&self.target, announced));
         let mark = format!("/* {} */ ", announced.lock_name());
-        let statement = match (step, piece.statement.strip_suffix("; COMMIT")) {
-            (Some(step), _) => {
-                format!("COMMIT;BEGIN;{mark}{step};{};{check};COMMIT", row_step::done_sql(&self.target, announced))
-            }
-            // On TiDB a new owner spares marked statements, but could not get the result of this one.
-            (None, Some(query)) if facts.is_tidb => format!("COMMIT;{query}"),
-            (None, Some(query)) => format!("COMMIT;{mark}{query}"),
-            (None, None) => format!("{mark}{}", piece.statement),
-        };
-        let all = ["BEGIN", &fence, check, &sent, &statement].join(";");
+        let all = DdlPacket::new(&piece.statement, &mark, facts, [&fence, &sent, &done]);
         let (product, id, since) = (facts.product(), session.connection, Instant::now());
         let show = |activity| {
             let connection = (product != Product::TiDb || step.is_some()).then_some(id);
@@ -124,12 +154,12 @@ impl Applier {
         self.waiting.set(true);
         let results = tokio::select! {
             biased;
-            results = fail_point::sent("ddl", packet::run(conn, all.into_bytes(), FOR_EVER)) => results,
+            results = fail_point::sent("ddl", packet::run(conn, all.to_bytes(), FOR_EVER)) => results,
             never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => match never {},
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
-            let is_at_step_end = |number| Failed::at(results.affected.len(), product, number) == Failed::StepEnd;
+            let is_at_step_end = |number| all.failed(results.affected.len(), product, number) == Failed::StepEnd;
             let answer = crate::fence::ddl_waiting::answer(results.error);
             if let Some(answer) = answer.filter(|it| !it.as_ref().is_err_and(|(number, _)| is_at_step_end(*number))) {
                 self.target.left_answers.put(announced, facts.run(), answer);
@@ -149,8 +179,9 @@ impl Applier {
         let executed = match number {
             None => self.unanswered(&attempt, finish, error).await,
             Some(number) => {
-                let affected = results.affected.get(Failed::FENCE).copied().unwrap_or_default();
-                match Failed::at(results.affected.len(), product, number) {
+                // The check follows the fence's UPDATE.
+                let affected = results.affected.last().copied().unwrap_or_default();
+                match all.failed(results.affected.len(), product, number) {
                     Failed::Check => Executed::Open(self.fence_failed(&attempt, affected).await),
                     failed => self.refused(piece, announced, &attempt, failed, (number, error)).await,
                 }
@@ -175,6 +206,7 @@ impl Applier {
     /// The session's settings and the user lock.
     async fn prepare(&mut self, piece: &DdlPiece, announced: &Intent) -> Result<(), ApplierOutcome> {
         self.set_time_zone(&piece.settings.time_zones).await?;
+        let sql_mode = piece.settings.sql_mode.as_deref().map(literal);
         let mut settings = settings_sql(&piece.settings);
         settings.extend(as_row_step(&piece.statement).map(|_| row_step::WAIT_FOR_LOCKS.to_owned()));
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
@@ -191,6 +223,10 @@ impl Applier {
                     Err(source) => return Err(source),
                 }
             }
+            // Not optional: in another mode, strings would end elsewhere than in the source.
+            if let Some(mode) = sql_mode {
+                conn.query_drop(format!("SET SESSION sql_mode = {mode}")).await?;
+            }
             running_ddl::take_lock(conn, announced).await
         };
         match prepared.await {
@@ -206,7 +242,7 @@ impl Applier {
     async fn leave(&mut self, piece: &DdlPiece, announced: &Intent) {
         if let Some(ApplierConnection { conn, .. }) = &mut self.connected {
             let released = conn.query_drop(format!("DO RELEASE_LOCK({})", literal(&announced.lock_name()))).await;
-            if released.is_err() {
+            if released.is_err() || single_statement::release(conn).await.is_err() {
                 self.abandon();
             }
         }
