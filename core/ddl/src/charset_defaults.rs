@@ -40,7 +40,8 @@ impl Piece {
         let options = self.charset_options();
         let kept = self.kept_collation().filter(|_| !self.names_schema_charset());
         if let Some(collation) = &defaults.utf8mb4 {
-            let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !options.contains(token));
+            let is_option = |token: &Token| options.binary_search_by_key(&token.span.start, |it| it.span.start).is_ok();
+            let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !is_option(token));
             edits.extend(bare.map(|token| added(source, token, &format!(" COLLATE {collation}"))));
         }
         if let (Some(KeptCollation::OfConversion(collation)), Some(token)) = (kept, options.last()) {

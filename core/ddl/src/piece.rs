@@ -219,8 +219,9 @@ impl Piece {
         let (source, mut gone) = (&self.statement.source, BTreeSet::new());
         let is_comma = |at: &usize| source.lexed.tokens.get(*at).is_some_and(|it| source.raw(it) == ",");
         for run in items {
-            let previous = (0..run.start).rev().find(|at| !gone.contains(at));
-            gone.extend([Some(run.end), previous].into_iter().flatten().find(is_comma).into_iter().chain(run));
+            let previous = || (0..run.start).rev().find(|at| !gone.contains(at)).filter(is_comma);
+            let comma = Some(run.end).filter(is_comma).or_else(previous);
+            gone.extend(comma.into_iter().chain(run));
         }
         gone.into_iter().filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new()))).collect()
     }

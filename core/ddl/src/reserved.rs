@@ -87,8 +87,10 @@ impl Piece {
             return Vec::new();
         }
         let source = &statement.source;
-        let is_table =
-            |name: Span| statement.tables.iter().any(|t| t.span.start <= name.start && name.end <= t.span.end);
+        let is_table = |name: Span| {
+            let next = statement.tables.partition_point(|t| t.span.end < name.end);
+            statement.tables.get(next).is_some_and(|t| t.span.start <= name.start)
+        };
         let names = source.lexed.tokens.iter().enumerate().filter(|(at, token)| source.is_reserved_name(*at, token));
         let names = names.filter(|(_, token)| !is_table(token.span));
         names.map(|(_, token)| (token.span, format!("`{}`", source.raw(token)))).collect()

@@ -177,7 +177,7 @@ impl Split<'_> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
         for (place, name) in self.statement.tables.iter().zip(&self.names) {
-            if !edits.iter().any(|(span, _)| *span == place.span) {
+            if !more.iter().any(|(span, _)| *span == place.span) {
                 edits.push((place.span, name.to_string()));
             }
         }
@@ -271,17 +271,17 @@ impl Split<'_> {
     }
 
     fn says_copy(&self, hint: &AlterClause) -> bool {
-        self.slice(&(hint.run.end - 1..hint.run.end)).trim_matches('`').eq_ignore_ascii_case("COPY")
+        self.statement.source.slice(hint.run.end - 1..hint.run.end).trim_matches('`').eq_ignore_ascii_case("COPY")
     }
 
     /// The ALTER with these clauses only.
     fn alter_table_with(&self, alter: &AlterTable, clauses: &[&AlterClause]) -> Option<String> {
         let subject = self.names.first()?;
         clauses.first()?;
-        let mut text = head(alter, subject);
+        let (mut text, edits) = (head(alter, subject), self.edits(&[]));
         for (at, clause) in clauses.iter().enumerate() {
             text.push_str(if at == 0 { " " } else { self.separator(clause) });
-            text.push_str(&self.whole_clause(clause));
+            text.push_str(&self.whole_clause(clause, &edits));
         }
         Some(text)
     }
@@ -293,12 +293,12 @@ impl Split<'_> {
         if before.is_some_and(|token| source.raw(token) == ",") { ", " } else { " " }
     }
 
-    fn whole_clause(&self, clause: &AlterClause) -> String {
+    fn whole_clause(&self, clause: &AlterClause, edits: &[(Span, String)]) -> String {
         match &clause.change {
             Change::RenameTable { to } => {
                 self.names.get(*to).map(|name| format!("RENAME TO {name}")).unwrap_or_default()
             }
-            _ => self.slice(&clause.run),
+            _ => self.statement.source.slice_with(clause.run.clone(), edits),
         }
     }
 }

@@ -3,6 +3,8 @@
 //! that an earlier one has already given to something else, as in `RENAME COLUMN a TO b, RENAME COLUMN b TO a` and `ADD
 //! INDEX i (b), DROP INDEX i`.
 
+use std::collections::BTreeMap;
+
 use crate::alter::{AlterClause, Change};
 use crate::column::ColumnDef;
 use crate::create_table::Element;
@@ -10,7 +12,7 @@ use crate::index::{Constraint, IndexDef};
 use crate::table::{IndexKind, IndexOn};
 
 /// Something that has a name in a table; names are in lower case.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum ElementName {
     Column(String),
     Index(String),
@@ -28,30 +30,24 @@ struct ClauseNames {
 /// The clauses in their order, grouped into runs that must stay together.
 pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b AlterClause]> {
     let names: Vec<ClauseNames> = clauses.iter().map(|clause| ClauseNames::of(&clause.change)).collect();
-    let mut runs = Vec::new();
-    let mut start = 0;
-    while start < clauses.len() {
-        let (mut at, mut end) = (start, start + 1);
-        while at < end {
-            let last = (end..clauses.len()).rev().find(|later| names[at].holds(&names[*later]));
-            end = last.map_or(end, |last| last + 1);
-            at += 1;
+    let last_taker: BTreeMap<&ElementName, usize> =
+        names.iter().enumerate().flat_map(|(at, it)| it.taken.iter().map(move |name| (name, at))).collect();
+    let last_primary_key = names.iter().rposition(|it| it.given.contains(&ElementName::PrimaryKey));
+    let (mut runs, mut start, mut last) = (Vec::new(), 0, 0);
+    for (at, own) in names.iter().enumerate() {
+        // Between two statements, an AUTO_INCREMENT column would have no key, which servers refuse.
+        let new_key = last_primary_key.filter(|_| own.taken.contains(&ElementName::PrimaryKey));
+        let takers = own.given.iter().filter_map(|name| last_taker.get(name).copied());
+        last = takers.chain(new_key).fold(last, usize::max);
+        if last <= at {
+            runs.push(&clauses[start..=at]);
+            start = at + 1;
         }
-        runs.push(&clauses[start..end]);
-        start = end;
     }
     runs
 }
 
 impl ClauseNames {
-    /// Whether a later clause must be in the same statement as this one.
-    fn holds(&self, later: &Self) -> bool {
-        // If they were two statements, an AUTO_INCREMENT column would have no key in between, which servers refuse.
-        let moves_primary_key =
-            self.taken.contains(&ElementName::PrimaryKey) && later.given.contains(&ElementName::PrimaryKey);
-        moves_primary_key || self.given.iter().any(|name| later.taken.contains(name))
-    }
-
     fn of(change: &Change) -> Self {
         let column = |name: &str| ElementName::Column(name.to_lowercase());
         let constraint = |name: &str| ElementName::Constraint(name.to_lowercase());

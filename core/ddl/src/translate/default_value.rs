@@ -135,11 +135,20 @@ impl Rewrite<'_> {
         is_now.then(|| if *fsp == 0 { NOW[0].to_owned() } else { format!("{}({fsp})", NOW[0]) })
     }
 
-    fn without_parentheses(&self, mut run: Range<usize>) -> Range<usize> {
-        while self.editor.is(run.start, &["("]) && self.editor.group_end(run.start) == run.end {
-            run = run.start + 1..run.end - 1;
+    /// Strips the pairs of parentheses that enclose the whole run, in one pass.
+    fn without_parentheses(&self, run: Range<usize>) -> Range<usize> {
+        let n_opening = run.clone().take_while(|at| self.editor.is(*at, &["("])).count();
+        let n_closing = run.clone().rev().take_while(|at| self.editor.is(*at, &[")"])).count();
+        let (mut depth, mut n_pairs) = (n_opening, n_opening.min(n_closing));
+        for at in run.start + n_opening..run.end - n_closing {
+            match self.editor.raw(at) {
+                "(" => depth += 1,
+                ")" => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            n_pairs = n_pairs.min(depth);
         }
-        run
+        run.start + n_pairs..run.end - n_pairs
     }
 
     fn is_literal(&self, mut run: Range<usize>) -> bool {

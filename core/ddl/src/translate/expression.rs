@@ -75,24 +75,27 @@ pub(super) fn is_volatile(expression: &str) -> bool {
 /// Whether its value depends on `default_week_format` or `block_encryption_mode`, which the binlog does not have.
 pub(super) fn needs_unlogged_setting(expression: &str) -> bool {
     let tokens = tokens(expression);
-    let has_mode = |call: &[(TokenKind, String)]| {
-        let mut depth = 0;
-        let mut own = call.iter().map(|(_, text)| text.as_str()).filter(|text| {
-            depth += i32::from(*text == "(") - i32::from(*text == ")");
-            depth == 0 || (depth == 1 && *text == ",")
-        });
-        own.next() == Some(",")
-    };
-    let is_week = |at: &usize| tokens[at - 1] == (TokenKind::Word, "week".to_owned()) && tokens[*at].1 == "(";
-    (1..tokens.len()).filter(is_week).any(|at| !has_mode(&tokens[at..]))
-        || functions(expression).iter().any(|name| name.starts_with("aes_"))
+    // For each open parenthesis: whether it belongs to a WEEK() that has no second argument so far.
+    let mut lacks_mode: Vec<bool> = Vec::new();
+    for (at, (_, text)) in tokens.iter().enumerate() {
+        match (text.as_str(), lacks_mode.last_mut()) {
+            ("(", _) => lacks_mode.push(tokens[..at].last().is_some_and(|(_, name)| name == "week")),
+            (",", Some(lacks)) => *lacks = false,
+            (")", Some(true)) => return true,
+            (")", _) => _ = lacks_mode.pop(),
+            _ => {}
+        }
+    }
+    functions(expression).iter().any(|name| name.starts_with("aes_"))
 }
 
 /// Whether a name or a keyword is in the text, outside of strings.
 pub(super) fn mentions(text: &str, name: &str) -> bool {
     let name = name.to_lowercase();
     let is_name = |kind: &TokenKind| matches!(kind, TokenKind::Word | TokenKind::QuotedName);
-    tokens(text).iter().any(|(kind, text)| is_name(kind) && unquote_name(text) == name)
+    // Callers ask for every column of a table, and most names are not in the text at all.
+    let may_occur = !name.is_ascii() || name.contains('`') || text.to_lowercase().contains(&name);
+    may_occur && tokens(text).iter().any(|(kind, text)| is_name(kind) && unquote_name(text) == name)
 }
 
 /// The text up to a keyword, or all of it.
