@@ -21,6 +21,8 @@ mod failover;
 mod failover_after_copy;
 #[path = "sync/fixture.rs"]
 mod fixture;
+#[path = "sync/hostile_ddl.rs"]
+mod hostile_ddl;
 #[path = "sync/keys.rs"]
 mod keys;
 #[path = "sync/large.rs"]
@@ -29,6 +31,8 @@ mod large;
 mod large_file;
 #[path = "sync/later_tables.rs"]
 mod later_tables;
+#[path = "sync/lexer.rs"]
+mod lexer;
 #[path = "sync/long_ddls.rs"]
 mod long_ddls;
 #[path = "sync/names.rs"]

@@ -453,10 +453,10 @@ impl Parser<'_> {
             return self.expected("TO CHARACTER SET");
         }
         self.take_symbol('=');
-        let charset = if self.take(&["DEFAULT"]) { None } else { Some(self.name_or_text()?.to_ascii_lowercase()) };
+        let charset = if self.take(&["DEFAULT"]) { None } else { Some(self.charset_name()?) };
         let collation = if self.take(&["COLLATE"]) {
             self.take_symbol('=');
-            Some(self.name_or_text()?.to_ascii_lowercase()).filter(|c| c != "default")
+            Some(self.charset_name()?).filter(|c| c != "default")
         } else {
             None
         };

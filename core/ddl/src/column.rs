@@ -187,10 +187,10 @@ impl Parser<'_> {
             column.comment = Some(self.text()?).filter(|c| !c.is_empty());
         } else if self.take(&["COLLATE"]) {
             self.take_symbol('=');
-            column.collation = Some(self.name_or_text()?.to_ascii_lowercase());
+            column.collation = Some(self.charset_name()?);
         } else if self.take_charset_words() {
             self.take_symbol('=');
-            column.charset = Some(self.name_or_text()?.to_ascii_lowercase());
+            column.charset = Some(self.charset_name()?);
         } else if self.take(&["BINARY"]) {
             def.binary_collation = true;
         } else if self.take(&["ASCII"]) {
@@ -262,7 +262,7 @@ impl Parser<'_> {
             }
             self.skip_one()?;
         }
-        Ok(self.source.slice(start..self.at))
+        Ok(self.source.portable_slice(start..self.at))
     }
 
     fn generated(&mut self, def: &mut ColumnDef) -> Result<(), Error> {
@@ -278,7 +278,7 @@ impl Parser<'_> {
             return Ok(());
         }
         let inner = self.skip_group()?;
-        let expression = self.source.slice(inner);
+        let expression = self.source.portable_slice(inner);
         let stored = self.take_any(&["STORED", "PERSISTENT"]);
         self.take(&["VIRTUAL"]);
         def.column.generated = Some(Generated { expression, stored });

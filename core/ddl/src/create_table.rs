@@ -86,7 +86,7 @@ impl Parser<'_> {
         while !self.ended() && !self.is_symbol(0, ';') {
             self.skip_one()?;
         }
-        create.tail = self.source.slice(start..self.at);
+        create.tail = self.source.portable_slice(start..self.at);
         Ok(())
     }
 
@@ -127,11 +127,11 @@ impl Parser<'_> {
                 }
             } else if self.is_word(0, "PARTITION") && self.is_word(1, "BY") {
                 self.partition_by()?;
-                tail.push(self.source.slice(start..self.at));
+                tail.push(self.source.portable_slice(start..self.at));
             } else {
                 match self.table_option()? {
                     TableOption::Other(run) => {
-                        tail.push(self.source.slice(run.clone()));
+                        tail.push(self.source.portable_slice(run.clone()));
                         create.options.push(TableOption::Other(run));
                     }
                     option => create.options.push(option),
@@ -162,11 +162,11 @@ impl Parser<'_> {
         let has_default = self.take(&["DEFAULT"]);
         if self.take_charset_words() {
             self.take_symbol('=');
-            return Ok(TableOption::Charset(self.name_or_text()?.to_ascii_lowercase()));
+            return Ok(TableOption::Charset(self.charset_name()?));
         }
         if self.take(&["COLLATE"]) {
             self.take_symbol('=');
-            return Ok(TableOption::Collation(self.name_or_text()?.to_ascii_lowercase()));
+            return Ok(TableOption::Collation(self.charset_name()?));
         }
         if has_default {
             return self.expected("a charset or a collation");

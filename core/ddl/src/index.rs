@@ -152,7 +152,7 @@ impl Parser<'_> {
         loop {
             let on = if self.is_symbol(0, '(') {
                 let inner = self.skip_group()?;
-                IndexOn::Expression(self.source.slice(inner))
+                IndexOn::Expression(self.source.portable_slice(inner))
             } else {
                 IndexOn::Column(self.column_name()?)
             };

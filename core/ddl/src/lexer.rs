@@ -10,6 +10,9 @@ use crate::sql_mode::SqlMode;
 #[cfg(test)]
 mod tests;
 
+/// Like every other control character, it turns a preceding `--` into a comment.
+const DEL: u8 = 0x7f;
+
 /// How a text is to be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParseContext {
@@ -19,6 +22,7 @@ pub struct ParseContext {
     /// what a server itself prints.
     pub version: Option<u32>,
     /// Whether `/*T! … */` and `/*T![feature] … */` are opened. Such comments stay in the text either way.
+    /// [`parse_from_source`](crate::parse_from_source) removes a source's own first.
     pub tidb_comments: bool,
 }
 
@@ -94,6 +98,29 @@ pub fn lex(sql: &str, context: &ParseContext) -> Result<Lexed, Error> {
     Ok(lexer.out)
 }
 
+/// The tokens that a MySQL or MariaDB source has executed, without comments and without the marks of executable comments.
+///
+/// Servers disagree on what a comment is and on which comments they execute. They agree on the result, whatever their
+/// product and version, given the same `sql_mode`.
+///
+/// # Errors
+/// A string, a quoted name or a comment does not end.
+pub fn without_comments(sql: &str, context: &ParseContext) -> Result<String, Error> {
+    let tokens = lex(sql, &ParseContext { tidb_comments: false, ..*context })?.tokens;
+    let mut out = String::with_capacity(sql.len());
+    let mut previous: Option<Token> = None;
+    for token in tokens {
+        if let Some(previous) = previous.replace(token) {
+            let gap = sql.get(previous.span.end..token.span.start).unwrap_or_default();
+            // `1--/**/1` is a subtraction, but `1-- 1` ends with a comment.
+            let are_dashes = [previous.kind, token.kind] == [TokenKind::Symbol('-'); 2];
+            out.push_str(if are_dashes || !gap.trim_ascii().is_empty() { " " } else { gap });
+        }
+        out.push_str(sql.get(token.span.start..token.span.end).unwrap_or_default());
+    }
+    Ok(out)
+}
+
 struct Lexer<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -126,7 +153,9 @@ impl Lexer<'_> {
                 b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c => self.at += 1,
                 0xef if self.at == 0 && self.rest().starts_with("\u{feff}".as_bytes()) => self.at += 3,
                 b'#' => self.skip_line(),
-                b'-' if self.byte(1) == Some(b'-') && self.byte(2).is_none_or(|c| c <= b' ') => self.skip_line(),
+                b'-' if self.byte(1) == Some(b'-') && self.byte(2).is_none_or(|c| c <= b' ' || c == DEL) => {
+                    self.skip_line()
+                }
                 b'/' if self.byte(1) == Some(b'*') => self.comment()?,
                 b'*' if self.byte(1) == Some(b'/') && self.open.is_some() => self.close_comment(),
                 b'\'' => self.text(b'\'')?,
@@ -137,7 +166,10 @@ impl Lexer<'_> {
                     self.text(b'\'')?;
                     self.widen_last(start);
                 }
-                b'x' | b'X' | b'b' | b'B' if self.byte(1) == Some(b'\'') => self.quoted_number()?,
+                b'x' | b'X' | b'b' | b'B' if self.quoted_number_len() > 0 => {
+                    self.at += self.quoted_number_len();
+                    self.push(TokenKind::Number, start);
+                }
                 b'0'..=b'9' => self.number_or_word(),
                 b'.' if self.byte(1).is_some_and(|c| c.is_ascii_digit()) && !self.follows_name() => {
                     self.number_or_word();
@@ -233,17 +265,11 @@ impl Lexer<'_> {
         }
     }
 
-    fn quoted_number(&mut self) -> Result<(), Error> {
-        let start = self.at;
-        self.at += 2;
-        while let Some(b) = self.byte(0) {
-            self.at += 1;
-            if b == b'\'' {
-                self.push(TokenKind::Number, start);
-                return Ok(());
-            }
-        }
-        Err(Error::Unterminated { what: "a hexadecimal or bit literal", at: start })
+    /// The length of `x'1f'` or `b'01'`; 0 if no such literal begins here. `t.x'alias'` is a name and a string.
+    fn quoted_number_len(&self) -> usize {
+        let [_, b'\'', digits @ ..] = self.rest() else { return 0 };
+        let n_digits = digits.iter().take_while(|b| b.is_ascii_hexdigit()).count();
+        if digits.get(n_digits) == Some(&b'\'') { n_digits + 3 } else { 0 }
     }
 
     fn text(&mut self, quote: u8) -> Result<(), Error> {
@@ -286,15 +312,19 @@ impl Lexer<'_> {
     fn comment(&mut self) -> Result<(), Error> {
         let start = self.at;
         let (mark, active) = self.executable_mark();
-        if active && self.open.is_none() {
+        if active {
             self.at += mark;
+            // Servers do not count executable comments: the first `*/` closes all of them.
+            if self.open.is_some() {
+                return Ok(());
+            }
             let first_token = self.out.tokens.len();
             self.open = Some(self.out.comments.len() as u32);
             let open = Span { start, end: self.at };
             self.out.comments.push(Comment { open, close: open, first_token, end_token: first_token });
             return Ok(());
         }
-        // An executable comment that is skipped may contain plain comments; a plain one may not.
+        // An executable comment that is skipped may contain one level of comments; a plain one may not.
         let nests = mark > 0;
         self.at += 2;
         let mut depth = 1;
@@ -304,7 +334,7 @@ impl Lexer<'_> {
                     depth -= 1;
                     self.at += 2;
                 }
-                (Some(b'/'), Some(b'*')) if nests => {
+                (Some(b'/'), Some(b'*')) if nests && depth == 1 => {
                     depth += 1;
                     self.at += 2;
                 }
@@ -319,23 +349,23 @@ impl Lexer<'_> {
     fn executable_mark(&self) -> (usize, bool) {
         let rest = self.rest();
         let mariadb = self.context.flavor == Flavor::MariaDb;
-        if rest.starts_with(b"/*T!") {
-            let features = match rest.get(4) {
-                Some(b'[') => rest.iter().position(|&b| b == b']').map_or(0, |end| end + 1 - 4),
-                _ => 0,
-            };
-            return (4 + features, self.context.tidb_comments);
+        if self.context.tidb_comments && rest.starts_with(b"/*T!") {
+            let [b'[', features @ ..] = &rest[4..] else { return (4, true) };
+            let len = features.iter().take_while(|b| is_word_byte(**b) || **b == b',').count();
+            return (if features.get(len) == Some(&b']') { len + 6 } else { 4 }, true);
         }
-        let (mark, known) = if rest.starts_with(b"/*M!") {
-            (4, mariadb || self.context.version.is_none())
-        } else if rest.starts_with(b"/*!") {
-            (3, true)
-        } else {
-            return (0, false);
+        let may_be_mariadb = mariadb || self.context.version.is_none();
+        let mark = match rest {
+            [_, _, b'M', b'!', ..] if may_be_mariadb => 4,
+            [_, _, b'!', ..] => 3,
+            _ => return (0, false),
         };
-        let digits = rest[mark..].iter().take(6).take_while(|b| b.is_ascii_digit()).count();
+        // MySQL reads a sixth digit since 8.0.34, and only before whitespace.
+        let may_have_six = may_be_mariadb
+            || (self.context.version >= Some(80_034) && matches!(rest.get(mark + 6), Some(b' ' | b'\t'..=b'\r')));
+        let digits = rest[mark..].iter().take(5 + usize::from(may_have_six)).take_while(|b| b.is_ascii_digit()).count();
         if digits < 5 {
-            return (mark, known);
+            return (mark, true);
         }
         let number = rest[mark..mark + digits].iter().fold(0u32, |n, b| n * 10 + u32::from(b - b'0'));
         let active = match self.context.version {
@@ -344,7 +374,7 @@ impl Lexer<'_> {
             Some(_) if mariadb && mark == 3 && (50_700..=99_999).contains(&number) => false,
             Some(version) => number <= version,
         };
-        (mark + digits, known && active)
+        (mark + digits, active)
     }
 
     fn close_comment(&mut self) {
@@ -374,6 +404,28 @@ pub(crate) fn unquote_name(raw: &str) -> String {
     };
     let inner = &raw[1..raw.len() - 1];
     inner.replace(&format!("{quote}{quote}"), &quote.to_string())
+}
+
+/// A quoted token for the default `sql_mode`. In every other mode it still ends at the same quote.
+pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String {
+    if kind == TokenKind::QuotedName {
+        return dm_model::name::quote_identifier(&unquote_name(raw));
+    }
+    if sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) {
+        return raw.replace('\\', r"\\");
+    }
+    let (mut out, mut chars) = (String::with_capacity(raw.len()), raw.chars());
+    while let Some(c) = chars.next() {
+        let escaped = if c == '\\' { chars.next() } else { None };
+        out.push(escaped.filter(|quote| raw.ends_with(*quote)).unwrap_or(c));
+        out.extend(escaped);
+    }
+    out
+}
+
+/// Whether a name is safe in SQL without quotes.
+pub(crate) fn is_plain_word(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 /// The value of a string token.

@@ -12,6 +12,8 @@ pub mod event_kind;
 pub mod fold;
 mod foreign_key;
 mod guards;
+#[cfg(test)]
+mod hostile_tests;
 mod implicit_keys;
 pub mod index;
 pub mod lexer;
@@ -38,6 +40,6 @@ pub use piece::Piece;
 pub use script::statements;
 pub use split::{as_given, pieces, renames_together, split};
 pub use sql_mode::SqlMode;
-pub use statement::{Statement, StatementKind, Treatment, parse};
+pub use statement::{Statement, StatementKind, Treatment, parse, parse_from_source};
 pub use time_zone_use::ZoneUse;
 pub use timestamp::Timestamps;

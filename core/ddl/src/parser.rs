@@ -4,7 +4,9 @@
 use std::ops::Range;
 
 use crate::error::Error;
-use crate::lexer::{Lexed, ParseContext, Span, Token, TokenKind, lex, unquote_name, unquote_text};
+use crate::lexer::{
+    Lexed, ParseContext, Span, Token, TokenKind, is_plain_word, lex, requoted, unquote_name, unquote_text,
+};
 use crate::statement::{TableRef, TableRole};
 
 /// The text of one statement with its tokens.
@@ -30,7 +32,18 @@ impl TokenizedText {
         self.slice_with(run, &[])
     }
 
-    /// The same with replacements put in: spans of the text, in order, that do not overlap.
+    /// As [`slice`](Self::slice), for text that a table definition keeps. Such text is printed into statements of other
+    /// sessions, where the contents of a string must not become SQL.
+    pub(crate) fn portable_slice(&self, run: Range<usize>) -> String {
+        let tokens = self.lexed.tokens.get(run.clone()).unwrap_or_default().iter();
+        let edits: Vec<(Span, String)> = tokens
+            .filter(|it| matches!(it.kind, TokenKind::Text | TokenKind::QuotedName) && self.raw(it).contains('\\'))
+            .map(|it| (it.span, requoted(self.raw(it), it.kind, self.context.sql_mode)))
+            .collect();
+        self.slice_with(run, &edits)
+    }
+
+    /// As [`slice`](Self::slice), with replacements: spans of the text, in order, that do not overlap.
     pub(crate) fn slice_with(&self, run: Range<usize>, edits: &[(Span, String)]) -> String {
         let tokens = self.lexed.tokens.get(run.clone()).unwrap_or_default();
         let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return String::new() };
@@ -51,7 +64,8 @@ impl TokenizedText {
     fn replaced(&self, span: Span, edits: &[(Span, String)]) -> String {
         let mut out = String::new();
         let mut at = span.start;
-        for (place, text) in edits.iter().filter(|(p, _)| p.start >= span.start && p.end <= span.end) {
+        let later = edits.iter().skip(edits.partition_point(|(p, _)| p.start < span.start));
+        for (place, text) in later.take_while(|(p, _)| p.start <= span.end).filter(|(p, _)| p.end <= span.end) {
             out.push_str(self.text.get(at..place.start).unwrap_or_default());
             out.push_str(text);
             at = place.end;
@@ -176,7 +190,17 @@ impl<'a> Parser<'a> {
         Ok(name)
     }
 
-    /// A name that may also be given as a string: charsets, collations, engines.
+    /// The name of a charset or collation, in lower case. It is a plain word, because other SQL embeds it without quotes.
+    pub(crate) fn charset_name(&mut self) -> Result<String, Error> {
+        let (start, name) = (self.at, self.name_or_text()?);
+        if !is_plain_word(&name) {
+            self.at = start;
+            return self.expected("the name of a charset or collation");
+        }
+        Ok(name.to_ascii_lowercase())
+    }
+
+    /// A name that may also be given as a string.
     pub(crate) fn name_or_text(&mut self) -> Result<String, Error> {
         match self.token(0).map(|t| t.kind) {
             Some(TokenKind::Text) => self.text(),

@@ -4,7 +4,7 @@ use crate::alter::AlterTable;
 use crate::create_table::CreateTable;
 use crate::error::Error;
 use crate::index::IndexDef;
-use crate::lexer::{ParseContext, Span};
+use crate::lexer::{ParseContext, Span, without_comments};
 use crate::parser::{Parser, TokenizedText};
 
 mod head;
@@ -267,6 +267,15 @@ impl Statement {
     pub fn fills_by_query(&self) -> bool {
         matches!(&self.body, Body::CreateTable(create) if create.select)
     }
+}
+
+/// Reads a statement that a source has logged or printed. The result has [no comments](without_comments), so no target
+/// executes what the source has skipped, such as `/*T! … */`. Positions refer to that text.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_from_source(sql: &str, context: &ParseContext) -> Result<Statement, Error> {
+    parse(&without_comments(sql, context)?, context)
 }
 
 /// Reads one statement. MariaDB's `SET STATEMENT … FOR` before it is cut off: the settings are the source's, positions

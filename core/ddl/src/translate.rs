@@ -53,9 +53,14 @@ pub use self::renamed_tables::RenamedTable;
 pub use self::rewrite::Subject;
 use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
 use crate::alter::{Change, PartitionChange};
+use crate::lexer::without_comments;
 use crate::statement::{Body, parse};
 use crate::table::{Column, DataType, IndexOn, KeyChanges, Table, parse_create};
 use crate::{ParseContext, Piece, SqlMode, pieces};
+
+/// The translation compares an ALTER's clauses pairwise, and servers accept any number of redundant ones. This is MySQL's
+/// limit for the columns of a table.
+const MAX_CLAUSES: usize = 4096;
 
 /// What the target executes for one piece of DDL.
 #[derive(Debug, Clone, Default)]
@@ -110,7 +115,7 @@ impl Translator {
     /// As [`translate`](Self::translate).
     pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
         let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
-        let piece = pieces(sql, &context, schema)?.pop().ok_or(crate::Error::Empty)?;
+        let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(crate::Error::Empty)?;
         let Translation { steps, warnings } = self.definition(&piece, None)?;
         Ok((steps.into_iter().next().ok_or(crate::Error::Empty)?.piece, warnings))
     }
@@ -239,6 +244,15 @@ impl Translator {
     }
 
     fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        let n_clauses = |it: &Change| if let Change::AddList { elements, .. } = it { elements.len() } else { 1 };
+        if piece.alter_changes().map(n_clauses).sum::<usize>() > MAX_CLAUSES {
+            let message = format!("DM does not translate an ALTER TABLE with more than {MAX_CLAUSES} clauses");
+            return Err(Refusal::Unsupported(Unsupported {
+                message,
+                advice: copy_again::advice(piece),
+                own_errors: &[],
+            }));
+        }
         let piece = match self.servers.target.product {
             Product::MariaDb => Some(piece.clone()),
             Product::MySql | Product::TiDb if self.servers.leaves_mariadb() => {

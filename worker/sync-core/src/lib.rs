@@ -33,6 +33,7 @@ pub mod online_ddl;
 pub mod overlap_filter;
 pub mod postponed;
 pub mod postponed_row;
+pub mod query_text;
 pub mod reconnect;
 pub mod safe_mode;
 pub mod savepoints;

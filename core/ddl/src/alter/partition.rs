@@ -22,7 +22,7 @@ impl Parser<'_> {
             "PARTITION" if self.is_word(1, "BY") => {
                 let start = self.at;
                 self.skip_to_end()?;
-                P::PartitionBy { text: self.source.slice(start..self.at) }
+                P::PartitionBy { text: self.source.portable_slice(start..self.at) }
             }
             "PARTITION" => P::Other,
             "REMOVE" if self.is_word(1, "PARTITIONING") => {

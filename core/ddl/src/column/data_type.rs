@@ -129,7 +129,7 @@ impl Parser<'_> {
                 if self.is_symbol(0, '(') {
                     self.skip_group()?;
                 }
-                DataType::Other { text: self.source.slice(start..self.at) }
+                DataType::Other { text: self.source.portable_slice(start..self.at) }
             }
         };
         Ok(())

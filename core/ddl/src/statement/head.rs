@@ -364,10 +364,10 @@ impl Parser<'_> {
             self.take(&["DEFAULT"]);
             if self.take_charset_words() {
                 self.take_symbol('=');
-                database.charset = Some(self.name_or_text()?.to_ascii_lowercase());
+                database.charset = Some(self.charset_name()?);
             } else if self.take(&["COLLATE"]) {
                 self.take_symbol('=');
-                database.collation = Some(self.name_or_text()?.to_ascii_lowercase());
+                database.collation = Some(self.charset_name()?);
             } else {
                 self.skip_one()?;
             }

@@ -148,7 +148,7 @@ fn errors_name_the_place() {
     let error = parse("ALTER TABLE t ADD COLUMN a INT, DROP", &ParseContext::default()).unwrap_err();
     assert_eq!(error.position(), 36);
     let error = parse("CREATE TABLE t (a int b'", &ParseContext::default()).unwrap_err();
-    assert_eq!(error.position(), 22);
+    assert_eq!(error.position(), 23);
 }
 
 #[test]

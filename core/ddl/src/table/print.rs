@@ -8,6 +8,7 @@ use dm_model::name::quote_identifier;
 
 use crate::column::{CHARSET_GUESSED, LEFT_OUT};
 use crate::index::IMPLICIT;
+use crate::lexer::is_plain_word;
 use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table};
 
 impl Table {
@@ -28,7 +29,9 @@ impl Table {
                 let _ = write!(out, " {name}={value}");
             }
         };
-        option("ENGINE", self.engine.as_deref());
+        // Without NO_ENGINE_SUBSTITUTION a server accepts any string as an engine.
+        let engine = self.engine.as_ref().map(|it| if is_plain_word(it) { it.clone() } else { quote_identifier(it) });
+        option("ENGINE", engine.as_deref());
         option("DEFAULT CHARSET", self.charset.as_deref());
         option("COLLATE", self.collation.as_deref());
         option("COMMENT", self.comment.as_deref().map(quote_text).as_deref());

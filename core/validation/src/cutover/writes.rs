@@ -35,7 +35,7 @@ fn rows(info: &str, scope: &impl Scope) -> Option<String> {
 
 fn statement(info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
     let (schema, sql) = info.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).unwrap_or(("", info));
-    let context = ParseContext { flavor, ..ParseContext::default() };
+    let context = ParseContext { flavor, tidb_comments: false, ..ParseContext::default() };
     let Ok(pieces) = dm_ddl::pieces(sql, &context, &schema.replace("``", "`")) else {
         return Some("a statement that cannot be parsed".to_owned());
     };

@@ -18,7 +18,7 @@ use crate::{
 
 /// `None` for statements that change no table.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
-    let parsed = text.parse(&text.sql, config);
+    let parsed = text.statement(config);
     let is_guarded = parsed.as_ref().is_ok_and(Statement::is_guarded);
     let pieces = match parsed {
         Ok(statement) if statement.treatment() != Treatment::Ddl => return None,
@@ -32,7 +32,7 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
 
 /// A statement that cannot be read shows nothing, so its tables count as they are now.
 fn note_statement(events: &mut FirstEvents, text: &Text, config: &Config) {
-    let statement = text.parse(&text.sql, config).ok().filter(|it| it.treatment() == Treatment::Ddl);
+    let statement = text.statement(config).ok().filter(|it| it.treatment() == Treatment::Ddl);
     if let Some(statement) = statement {
         events.ddl(&statement, &split(&statement, &text.schema).unwrap_or_default(), &config.views);
     }
@@ -184,7 +184,7 @@ impl RollbackSearch {
 
     /// True when it ends the transaction.
     fn statement(&mut self, text: &Text) -> bool {
-        let kind = text.parse(&text.sql, &self.config).ok().map(|statement| statement.kind);
+        let kind = text.statement(&self.config).ok().map(|statement| statement.kind);
         match kind {
             Some(StatementKind::Savepoint) => self.found.extend(self.savepoints.read(&text.sql, ())),
             Some(StatementKind::Rollback) => self.found.push(self.savepoints.whole()),

@@ -117,6 +117,8 @@ pub(crate) fn of_collation_number(number: u16) -> Option<&'static str> {
         95 | 96 => "cp932",
         97 | 98 => "eucjpms",
         248..=250 => "gb18030",
+        // MariaDB's NO PAD collations.
+        1025..=1271 => return of_collation_number(number - 1024),
         _ => return None,
     })
 }

@@ -182,7 +182,7 @@ impl Judge<'_> {
     /// A statement from an operator is executed as it was given. It uses the source's names.
     fn given_parts(&self, sql: &str, text: &Text) -> Result<Option<Part>, DdlRefusal> {
         let refusal = |error| DdlRefusal { error, sql: sql.to_owned() };
-        let statement = text.parse(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
+        let statement = text.parse_given(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         let piece = as_given(&statement, &text.schema).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
         self.given_part(&piece).map_err(refusal)
     }

@@ -1,7 +1,5 @@
 //! Query events: they begin and end transactions, are skipped, stop the run, or contain DDL.
 
-use std::borrow::Cow;
-
 use dm_binlog::{
     Header,
     event::{Query, StatusVars},
@@ -11,15 +9,7 @@ use dm_model::{Flavor, TableName};
 use dm_rules::event_filter::FilterDecision;
 
 use super::{Config, Error, Reader, RunError, Spelling, dml_target, events::Flow};
-use crate::{
-    batch::DdlSession,
-    binlog_operator::Instead,
-    literal::{
-        Dialect,
-        charset::{self, Charset},
-    },
-    stream::source_time,
-};
+use crate::{batch::DdlSession, binlog_operator::Instead, literal::charset, query_text::decode, stream::source_time};
 
 /// The contents of a query event, independent of its bytes.
 #[derive(Debug, Clone)]
@@ -86,7 +76,7 @@ impl Reader {
         let text = Text::of(query, header, &self.config);
         let at = self.operators.at(self.stream.event_start(), self.stream.transaction_start());
         let (before, instead) = (at.before.to_vec(), at.instead.cloned());
-        let parsed = text.parse(&text.sql, &self.config);
+        let parsed = text.statement(&self.config);
         let is_ddl = parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
         if is_ddl || instead.is_some() || !before.is_empty() {
             self.are_savepoints_counted &= !parsed.as_ref().is_ok_and(|it| it.kind == StatementKind::Savepoint);
@@ -230,8 +220,7 @@ impl Text {
             auto_increment: status.auto_increment,
             lc_time_names: status.lc_time_names,
         };
-        let (sql, unreadable) = decode(&query.sql, status.charset.map(|triple| triple.client));
-        let sql = sql.into_owned();
+        let (sql, unreadable) = decode(&query.sql, status.charset.map(|triple| triple.client), &context);
         let updated = status.updated_schemas.iter().flatten();
         let updated_schemas = updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
         let schema = Spelling::new(config).of(query.schema);
@@ -249,13 +238,20 @@ impl Text {
         }
     }
 
-    /// Parses a statement of the event's session. Table names in it are spelled as in rows events.
-    pub(in crate::engine) fn parse(&self, sql: &str, config: &Config) -> Result<Statement, dm_ddl::Error> {
-        let mut statement = dm_ddl::parse(sql, &self.context)?;
+    /// Parses the event's own statement. Table names in it are spelled as in rows events.
+    pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
+        let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
-        if self.implies_if_exists && sql == self.sql {
+        if self.implies_if_exists {
             statement.imply_if_exists();
         }
+        Ok(statement)
+    }
+
+    /// Parses an operator's statement in the event's session. Unlike the source, an operator may use `/*T! … */`.
+    pub(in crate::engine) fn parse_given(&self, sql: &str, config: &Config) -> Result<Statement, dm_ddl::Error> {
+        let mut statement = dm_ddl::parse(sql, &self.context)?;
+        Spelling::new(config).correct(&mut statement);
         Ok(statement)
     }
 
@@ -265,51 +261,6 @@ impl Text {
             None => std::slice::from_ref(&self.sql),
             Some(Instead::Nothing) => &[],
             Some(Instead::Statements(statements)) => statements,
-        }
-    }
-}
-
-/// The statement's text, and the client's charset if the text is not valid in it: then it contains replacement
-/// characters.
-fn decode(sql: &[u8], collation: Option<u16>) -> (Cow<'_, str>, Option<&'static str>) {
-    let name = collation.and_then(charset::of_collation_number).unwrap_or("utf8mb4");
-    let decoded = match std::str::from_utf8(sql) {
-        Ok(text) if text.is_ascii() => Some(Cow::Borrowed(text)),
-        // the dialect only matters for writing literals, which does not happen here
-        Ok(_) | Err(_) => Charset::parse(name, Dialect::TiDb).decode(sql),
-    };
-    match decoded {
-        Some(text) => (text, None),
-        None => (String::from_utf8_lossy(sql), Some(name)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_statement_is_read_in_its_clients_charset() {
-        let texts: [(&[u8], Option<u16>, &str); 8] = [
-            (b"ENUM('\xc4\x8d')", None, "ENUM('č')"),
-            (b"ENUM('\xc4\x8d')", Some(45), "ENUM('č')"),
-            (b"ENUM('\xc4\x8d')", Some(255), "ENUM('č')"),
-            (b"ENUM('\xe8')", Some(9), "ENUM('č')"),
-            (b"ENUM('\xe8')", Some(26), "ENUM('č')"),
-            (b"ENUM('\xfc\x80')", Some(8), "ENUM('ü€')"),
-            (b"ENUM('\xc1')", Some(7), "ENUM('а')"),
-            (b"ENUM('a')", Some(4), "ENUM('a')"),
-        ];
-        for (bytes, collation, want) in texts {
-            assert_eq!(decode(bytes, collation), (want.into(), None), "{collation:?}");
-        }
-    }
-
-    #[test]
-    fn text_that_is_not_valid_is_not_taken_for_text() {
-        for (collation, charset) in [(None, "utf8mb4"), (Some(33), "utf8mb3"), (Some(4), "cp850"), (Some(63), "binary")]
-        {
-            assert_eq!(decode(b"ENUM('\xe8')", collation), ("ENUM('\u{fffd}')".into(), Some(charset)));
         }
     }
 }
