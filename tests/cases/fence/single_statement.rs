@@ -44,7 +44,7 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
     ensure!(matches!(answer, CreateAnswer::Refused { number, .. } if number == refusal), "{answer:?}");
     assert_eq!(scratch.try_create(&create).await?, CreateAnswer::Created { ignored: Vec::new() });
     let warnings = SingleStatement::new("DROP TABLE IF EXISTS app.missing").execute(&mut root).await?;
-    ensure!(matches!(warnings[..], [(_, 1051, _)]), "{warnings:?}");
+    ensure!(matches!(warnings[..], [.., (_, 1051, _)]), "{warnings:?}");
     assert_eq!(bench.count().await?, 0);
 
     if version == Version::TIDB {

@@ -19,7 +19,7 @@ pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (St
     let name = collation.and_then(charset::of_collation_number).unwrap_or("utf8mb4");
     // The dialect only matters for writing literals.
     let charset = if sql.is_ascii() { Charset::Utf8 } else { Charset::parse(name, Dialect::TiDb) };
-    let (text, is_certain) = if matches!(name, "big5" | "cp932" | "gb18030" | "gbk" | "sjis") {
+    let (text, is_certain) = if matches!(name, "big5" | "cp932" | "gb18030" | "gb2312" | "gbk" | "sjis") {
         by_character(sql, name, charset, context.sql_mode)
     } else {
         match charset.decode(sql) {
@@ -28,10 +28,13 @@ pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (St
             Some(text) => (text.into_owned(), true),
         }
     };
-    (text, (!is_certain).then_some(name))
+    // swe7 has Swedish letters at these ASCII codes.
+    let has_other_letters = name == "swe7" && sql.iter().any(|byte| br"@[\]^{|}~".contains(byte));
+    (text, (!is_certain || has_other_letters).then_some(name))
 }
 
-/// For charsets in which the second byte of a character may be a backslash or a backtick.
+/// For charsets in which the second byte of a character may be a backslash or a backtick, and for gb2312, which is
+/// decoded as gbk.
 fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode) -> (String, bool) {
     let (mut text, mut is_valid, mut is_escaped) = (String::with_capacity(sql.len()), true, false);
     // A backslash escapes one byte, even the first one of a character.
@@ -49,6 +52,7 @@ fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode)
 fn character_len(charset: &str, bytes: &[u8]) -> usize {
     match (charset, bytes) {
         ("big5", [0xa1..=0xf9, 0x40..=0x7e | 0xa1..=0xfe, ..])
+        | ("gb2312", [0xa1..=0xf7, 0xa1..=0xfe, ..])
         | ("gbk" | "gb18030", [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe, ..])
         | ("sjis" | "cp932", [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc, ..]) => 2,
         ("gb18030", [0x81..=0xfe, b'0'..=b'9', 0x81..=0xfe, b'0'..=b'9', ..]) => 4,
