@@ -421,6 +421,9 @@ pub(crate) struct UnlockArgs {
     /// lets all shards go on; nothing is executed, and no shard is set aside
     #[arg(short = 'f', long)]
     pub(crate) force_remove: bool,
+    /// allows the target to drop columns or rows as a result, also those of other shards
+    #[arg(long)]
+    pub(crate) drop_data: bool,
     /// refuses unless a shard of this source has come; the lock itself chooses who executes
     #[arg(short = 'o', long)]
     pub(crate) owner: Option<String>,

@@ -47,6 +47,8 @@ pub(crate) enum DdlAuthority {
     OnlyShard,
     /// An operator wants it to run. Only shards whose rows would not fit stop it.
     Operator,
+    /// As `Operator`, and a column that another shard has added with a different default keeps its values.
+    OwnersDefault,
     /// An operator has changed the target. Nothing stops it.
     ByHand,
 }

@@ -21,6 +21,8 @@ pub enum Error {
     Executing(SourceId),
     #[error("no source is left that could change table {0}")]
     NoSource(TableName),
+    #[error("the unlock would make the target drop a column or rows: {statement}")]
+    DropsData { statement: String },
 }
 
 impl Coded for Error {
@@ -34,6 +36,11 @@ impl Coded for Error {
             Self::NotReported(_) => (60603, WAIT),
             Self::Executing(_) => (60604, WAIT),
             Self::NoSource(_) => (60605, "Start the task on a source that has a shard of this table."),
+            Self::DropsData { .. } => (
+                60830,
+                "If that is intended, add `--drop-data`. To keep the data, detach the shard that waits with \
+                 `--gone -s SOURCE -d DB -t TABLE`, or let it go on without the DDL with `--action skip`.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)
     }

@@ -4,6 +4,7 @@
 //! has stored in the target, so a leader that has lost everything goes on from the reports.
 
 mod decide;
+mod forecast;
 mod members;
 mod unlock;
 mod view;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::group::{Group, Members, TaskSettings};
-use crate::operator::{LockView, Mode, Unlock};
+use crate::operator::{DataLoss, LockView, Mode, Unlock, shortened};
 use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, ShardReport};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,17 +133,40 @@ impl Locks {
     /// Returns sentences that say what follows.
     ///
     /// # Errors
-    /// The lock, source or shard does not exist; or a source is silent or executes, and is not declared gone. Nothing
-    /// has changed then.
+    /// The lock, source or shard does not exist; or a source is silent or executes, and is not declared gone; or the
+    /// target would drop a column or rows without [`Unlock::DroppingData`]. Nothing has changed then.
     pub fn unlock(&mut self, target: &TableName, unlock: &Unlock) -> Result<Vec<String>, Error> {
+        let mut next = self.clone();
+        let sentences = next.apply_unlock(target, unlock, DataLoss::Refused)?;
+        if !matches!(unlock, Unlock::DroppingData(_)) {
+            self.check_drops(&next)?;
+        }
+        *self = next;
+        Ok(sentences)
+    }
+
+    /// Refuses a state in which the target drops data that it would otherwise keep.
+    fn check_drops(&self, next: &Self) -> Result<(), Error> {
+        for (name, old) in &self.groups {
+            let Some(new) = next.groups.get(name).filter(|new| *new != old) else { continue };
+            let expected = old.coming_drops(&self.task);
+            if let Some(added) = new.coming_drops(&next.task).iter().find(|it| !expected.contains(it)) {
+                return Err(Error::DropsData { statement: shortened(&added.statement) });
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_unlock(&mut self, target: &TableName, unlock: &Unlock, loss: DataLoss) -> Result<Vec<String>, Error> {
         let name = target.to_string();
         let group = self.groups.get_mut(&name).ok_or_else(|| Error::NoLock(target.clone()));
         let sentences = match unlock {
-            Unlock::Execute { member } => group?.execute(&self.task, member.as_ref()),
+            Unlock::Execute { member } => group?.execute(&self.task, member.as_ref(), loss),
             Unlock::Skip { member } => group?.skip(&self.task, member.as_ref()),
             Unlock::TableGone(shard) => group?.set_aside(shard),
             Unlock::ForceRemove => group?.force_remove(&self.task),
             Unlock::SourceGone(source) => return self.declare_gone(source),
+            Unlock::DroppingData(unlock) => return self.apply_unlock(target, unlock, DataLoss::Accepted),
         }?;
         self.groups.entry(name).and_modify(|group| group.decide(&self.task));
         Ok(sentences)

@@ -71,6 +71,15 @@ pub enum Unlock {
     SourceGone(SourceId),
     /// As `Skip` for all, and the lock is no longer listed even if the shards still differ.
     ForceRemove,
+    /// The same decision, and the target may drop columns or rows because of it (`--drop-data`).
+    DroppingData(Box<Unlock>),
+}
+
+/// Whether an unlock may make the target drop columns or rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DataLoss {
+    Refused,
+    Accepted,
 }
 
 /// Statements can have megabytes, and a reason is repeated for every shard.

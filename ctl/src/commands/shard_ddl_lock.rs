@@ -42,6 +42,7 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         database: args.database.unwrap_or_default(),
         table: args.table.unwrap_or_default(),
         gone: args.gone,
+        drop_data: args.drop_data,
         dry_run: args.dry_run,
     };
     let response = rpc(connect(globals).await?.unlock_ddl_lock(request).await)?;

@@ -38,6 +38,7 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
         return Err(Error::UnlockFlags { why: "no shard of the source in `--owner` has come" });
     }
     let unlock = decision(request, locks.mode()).map_err(|why| Error::UnlockFlags { why })?;
+    let unlock = if request.drop_data { Unlock::DroppingData(Box::new(unlock)) } else { unlock };
     let planned = locks.plan_unlock(&lock.target, &unlock)?;
     if request.dry_run {
         return Ok(planned);
@@ -94,6 +95,7 @@ pub(super) fn command(id: &str, unlock: &Unlock) -> String {
         Unlock::TableGone(shard) => ("--gone", Some(naming(shard))),
         Unlock::SourceGone(source) => ("--gone", Some(format!(" -s {}", quoted(source.as_str())))),
         Unlock::ForceRemove => ("--force-remove", None),
+        Unlock::DroppingData(unlock) => return format!("{} --drop-data", command(id, unlock)),
     };
     format!("dmctl shard-ddl-lock unlock {} {flag}{}", quoted(id), whom.unwrap_or_default())
 }

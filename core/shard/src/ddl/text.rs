@@ -56,6 +56,11 @@ impl Text {
         text
     }
 
+    /// Whether it drops a column, or may delete rows.
+    pub(crate) fn drops_data(&self) -> bool {
+        !self.dropped.is_empty() || self.empties_partitions || self.danger.is_some()
+    }
+
     /// Without the names of new constraints, which have to differ between the shards of one schema.
     pub(super) fn plain(&self, sql: &str) -> String {
         let mut words = plain_words(sql, self.sql_mode);

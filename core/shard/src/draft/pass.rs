@@ -61,6 +61,16 @@ impl<'a> Draft<'a> {
         Ok(next)
     }
 
+    /// The columns that the cohort adds, and in which its rows have other values in the target already.
+    pub(crate) fn filled_differently(&self, cohort: &Cohort<'_>) -> BTreeSet<ElementKey> {
+        let changes = cohort.classes.iter().flat_map(|class| class.ddl.changes.iter().map(move |it| (class, it)));
+        let differing = changes.filter(|(class, change)| {
+            !self.current(&change.element).is_absent()
+                && self.check_added(self, class, change, DdlAuthority::Lock).is_err()
+        });
+        differing.map(|(_, change)| change.element.clone()).collect()
+    }
+
     /// The rows of shards that lack a column all have the same value in it, until these shards have added it.
     pub(super) fn check_filler(
         &mut self,
@@ -196,7 +206,8 @@ impl<'a> Draft<'a> {
         let stale = class.waiters.iter().map(|it| &it.ticket.shard).find(|it| !is_filled(it));
         let in_target = if is_new { next.current(element) } else { current };
         let (own, filler) = (column::filler(added), in_target.as_column().and_then(column::filler));
-        if stale.is_none() && own == filler && (is_new || own.is_some()) {
+        let is_same = own == filler && (is_new || own.is_some());
+        if stale.is_none() && (is_same || authority == DdlAuthority::OwnersDefault) {
             return Ok(());
         }
         let holders = self.writers.iter().filter(|(_, (_, table))| table.column(&added.name).is_some());
@@ -244,7 +255,7 @@ impl<'a> Draft<'a> {
 
 /// An operator overrules the lock, but not shards that still write.
 fn stop(authority: DdlAuthority, shards: Vec<Shard>, reason: String) -> Result<(), CohortObstacle> {
-    if authority == DdlAuthority::ByHand || (authority == DdlAuthority::Operator && shards.is_empty()) {
+    if authority == DdlAuthority::ByHand || (authority >= DdlAuthority::Operator && shards.is_empty()) {
         return Ok(());
     }
     Err(CohortObstacle {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::members::MemberActivity;
-use super::{Group, Orders, TaskSettings};
+use super::{Group, Orders, RunningExecution, TaskSettings};
 use crate::cohort::Cohort;
 use crate::draft::{DdlAuthority, Draft, WaitCause};
 use crate::error::Error;
-use crate::operator::{Mode, Shard, shortened, some_of};
+use crate::operator::{DataLoss, Mode, Shard, shortened, some_of};
 use crate::rollout::shards_of;
 
 const NOTHING_RUNS: &str = "Nothing runs in the target. The lock assumes that you have changed the table as needed.";
@@ -20,7 +20,12 @@ impl Group {
         Ok(vec![is_set_aside(shard)])
     }
 
-    pub(crate) fn execute(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
+    pub(crate) fn execute(
+        &mut self,
+        task: &TaskSettings,
+        member: Option<&Shard>,
+        loss: DataLoss,
+    ) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         if self.running.is_some() {
             let running = self.next_attempt(task).ok_or_else(|| Error::NoSource(self.target.clone()))?;
@@ -29,8 +34,15 @@ impl Group {
         let draft = self.draft(task).ok_or_else(|| Error::NoLock(self.target.clone()))?;
         let cohorts = Cohort::all(&self.target, &draft.record.structure, self.waiters(task));
         let is_chosen = |it: &&Cohort<'_>| member.map_or(!it.is_joining(), |member| it.shards().contains(member));
+        let chosen = cohorts.iter().find(is_chosen).or(cohorts.first());
+        if let Some(cohort) = chosen.filter(|_| member.is_none() && loss == DataLoss::Refused)
+            && let Some((running, sentences)) = self.follow_owner(task, &draft, cohort)
+        {
+            self.running = Some(running);
+            return Ok(sentences);
+        }
         let mut orders = self.orders.clone();
-        let effects = match cohorts.iter().find(is_chosen).or(cohorts.first()) {
+        let effects = match chosen {
             Some(cohort) => self.plan_ddl(&draft, cohort, &mut orders),
             None => plan_contract(&draft, &mut orders),
         };
@@ -103,6 +115,32 @@ impl Group {
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Lets a cohort go on with the columns that another shard has added with different defaults, as DM does. `None` if
+    /// it waits for something else.
+    fn follow_owner<'a>(
+        &self,
+        task: &TaskSettings,
+        draft: &Draft<'a>,
+        cohort: &Cohort<'a>,
+    ) -> Option<(RunningExecution, Vec<String>)> {
+        let columns = Some(draft.filled_differently(cohort)).filter(|it| !it.is_empty())?;
+        let mut next = draft.pass(cohort, DdlAuthority::OwnersDefault).ok()?;
+        if task.mode == Mode::Pessimistic {
+            next.release(cohort);
+        }
+        for rollout in next.record.history.rollouts.iter_mut().filter(|it| columns.contains(&it.element)) {
+            rollout.shown = None;
+        }
+        let shards = cohort.shards();
+        let running = self.start(task, next, shards.first())?;
+        let mut sentences: Vec<String> = running.execution.statements.iter().map(|sql| runs(sql)).collect();
+        sentences.extend(columns.iter().map(|column| format!("The target keeps {column} and its values.")));
+        sentences.extend(shards.iter().map(|shard| {
+            format!("{shard} goes on. Its existing rows differ from the source until you run `table copy` for it.")
+        }));
+        Some((running, sentences))
     }
 
     /// Sets shards aside until the cohort can pass.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Group, TaskSettings};
 use crate::cohort::Cohort;
+use crate::ddl::Text;
 use crate::draft::{CohortObstacle, Draft, WaitCause};
 use crate::operator::{DdlKind, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
@@ -94,8 +95,10 @@ impl Group {
         let Some(run) = &draft.run else {
             return draft.record.history.rollouts.iter().find_map(|it| self.view_of_rollout(&draft, it));
         };
+        let drops_data = Text::read(&self.target, &run.statements, run.sql_mode).drops_data();
         Some(LockView {
             kind: DdlKind::Contract,
+            workaround: if drops_data { Unlock::DroppingData(Box::new(EXECUTE)) } else { EXECUTE },
             statements: run.statements.iter().map(|sql| shortened(sql)).collect(),
             arrived: draft.writers.keys().copied().cloned().collect(),
             reason: "The shards that the change waited for have left, so it runs before the next DDL.".to_owned(),

@@ -209,7 +209,8 @@ impl Explorer {
             Step::Restore { leader } => self.leaders.change(leader, Locks::forget_reports),
             Step::Unlock { leader } => self.leaders.change(leader, |it| {
                 let before = it.clone();
-                assert!(it.unlock(&target(), &Unlock::Execute { member: None }).is_ok() || *it == before);
+                let unlock = Unlock::DroppingData(Box::new(Unlock::Execute { member: None }));
+                assert!(it.unlock(&target(), &unlock).is_ok() || *it == before);
             }),
         }
     }

@@ -91,14 +91,7 @@ impl Stage {
             ["restore"] => self.locks.forget_reports(),
             ["sql_mode", bits] => self.world.sql_mode = bits.parse().unwrap(),
             ["rows", "may", "differ"] => self.world.checks_rows = false,
-            ["unlock", how, ref name @ ..] => self.unlock(&match how {
-                "execute" => Unlock::Execute { member: name.first().copied().map(shard) },
-                "skip" => Unlock::Skip { member: name.first().copied().map(shard) },
-                "table-gone" => Unlock::TableGone(shard(name[0])),
-                "source-gone" => Unlock::SourceGone(source(name[0])),
-                "force-remove" => Unlock::ForceRemove,
-                _ => panic!("no such unlock: {how}"),
-            }),
+            ["unlock", ref words @ ..] => self.unlock(&parse_unlock(words)),
             ref names => names.iter().for_each(|name| self.world.shard(name).todo.push_back(rest.to_owned())),
         }
     }
@@ -159,16 +152,33 @@ impl Stage {
 
 fn describe(view: &LockView) -> Vec<String> {
     let names = |shards: &[Shard]| Vec::from_iter(shards.iter().map(ToString::to_string)).join(" ");
-    let workaround = match &view.workaround {
-        Unlock::Execute { .. } => "execute".to_owned(),
-        Unlock::Skip { .. } => "skip".to_owned(),
-        Unlock::TableGone(shard) => format!("table-gone {shard}"),
-        Unlock::SourceGone(source) => format!("source-gone {source}"),
-        Unlock::ForceRemove => "force-remove".to_owned(),
-    };
+    let workaround = print_unlock(&view.workaround);
     let (kind, arrived, missing) = (view.kind, names(&view.arrived), names(&view.missing));
     vec![
         format!("lock: {kind}, arrived [{arrived}], missing [{missing}], workaround: {workaround}"),
         format!("  {}", view.reason),
     ]
+}
+
+fn parse_unlock(words: &[&str]) -> Unlock {
+    match *words {
+        [ref rest @ .., "drop-data"] => Unlock::DroppingData(Box::new(parse_unlock(rest))),
+        ["execute", ref name @ ..] => Unlock::Execute { member: name.first().copied().map(shard) },
+        ["skip", ref name @ ..] => Unlock::Skip { member: name.first().copied().map(shard) },
+        ["table-gone", name] => Unlock::TableGone(shard(name)),
+        ["source-gone", name] => Unlock::SourceGone(source(name)),
+        ["force-remove"] => Unlock::ForceRemove,
+        _ => panic!("no such unlock: {words:?}"),
+    }
+}
+
+fn print_unlock(unlock: &Unlock) -> String {
+    match unlock {
+        Unlock::Execute { .. } => "execute".to_owned(),
+        Unlock::Skip { .. } => "skip".to_owned(),
+        Unlock::TableGone(shard) => format!("table-gone {shard}"),
+        Unlock::SourceGone(source) => format!("source-gone {source}"),
+        Unlock::ForceRemove => "force-remove".to_owned(),
+        Unlock::DroppingData(unlock) => format!("{} drop-data", print_unlock(unlock)),
+    }
 }

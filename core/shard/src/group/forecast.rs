@@ -1,0 +1,49 @@
+//! Plays a copy of a lock forward, to find the statements that would destroy data in the target.
+//!
+//! It uses the lock's own decisions, so it covers every kind of unlock. DDL that no shard has reached is not foreseen.
+
+use std::collections::BTreeSet;
+
+use super::members::MemberActivity;
+use super::{Group, TaskSettings};
+use crate::ddl::Text;
+
+/// A statement that drops a column or rows.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct DataDrop {
+    pub(crate) statement: String,
+    /// It only runs before the next DDL of a shard.
+    is_deferred: bool,
+}
+
+impl Group {
+    /// What the target drops if all workers obey the lock and every execution succeeds.
+    pub(crate) fn coming_drops(&self, task: &TaskSettings) -> Vec<DataDrop> {
+        let mut group = self.clone();
+        let stopping = std::mem::take(&mut group.orders.set_aside);
+        let entries = group.members.values_mut().flat_map(|members| &mut members.entries);
+        entries.filter(|it| stopping.contains(&it.shard)).for_each(|it| it.state = MemberActivity::SetAside);
+        let mut drops = Vec::new();
+        let mut note = |statements: Vec<String>, sql_mode, is_deferred| {
+            for statement in statements {
+                if Text::read(&self.target, std::slice::from_ref(&statement), sql_mode).drops_data() {
+                    drops.push(DataDrop { statement, is_deferred });
+                }
+            }
+        };
+        // Each execution lets a member pass, or is the contract that precedes one.
+        for _ in 0..2 * (self.n_members() + 1) {
+            group.decide(task);
+            let Some(execution) = group.running.take().map(|it| it.execution) else { break };
+            note(execution.statements, execution.sql_mode, false);
+            group.record = Some(execution.record);
+        }
+        if let Some(mut draft) = group.draft(task).filter(|_| task.silent.is_empty()) {
+            draft.contract(&BTreeSet::new());
+            if let Some(run) = draft.run {
+                note(run.statements, run.sql_mode, true);
+            }
+        }
+        drops
+    }
+}
