@@ -108,7 +108,8 @@ impl ShardClass<'_> {
         let changes = ddl.changes.iter().flat_map(|it| [it.before.to_sql(), it.after.to_sql()]);
         let options =
             [before.comment != after.comment, before.charset != after.charset, before.collation != after.collation];
-        ("change", changes.chain(options.map(|it| it.to_string())).collect())
+        let order = after.columns.iter().filter(|_| ddl.reorders).map(|it| it.name.to_ascii_lowercase());
+        ("change", changes.chain(options.map(|it| it.to_string())).chain(order).collect())
     }
 }
 

@@ -23,6 +23,8 @@ pub(crate) struct AnalyzedDdl {
     pub(crate) switch: BTreeSet<String>,
     /// Only the statements themselves can make the change.
     pub(crate) is_opaque: bool,
+    /// It moves a column without changing it. Rows are written by column name, so no shard waits for that.
+    pub(crate) reorders: bool,
     /// Columns whose values the source may have cut. The target has to do so before the shard goes on.
     pub(crate) cut: BTreeSet<ElementKey>,
     /// Why an operator has to decide.
@@ -146,13 +148,12 @@ impl AnalyzedDdl {
             self.switch.insert(format!("{element} becomes {name}"));
         }
         let (Some(old), Some(new), Some(written)) = (old.as_column(), after.as_column(), &change.text) else { return };
+        let looks_same = column::is_same(old, new) && self.origin(element) == *element;
+        let is_moved = looks_same && old.data_type == new.data_type && text.moved.contains(element);
+        self.reorders |= is_moved;
         // TINYINT(1) is a boolean for many clients.
-        let shows_nothing =
-            column::is_same(old, new) && (text.moved.contains(element) || new.data_type == DataType::TinyInt);
-        if column::has_hidden_details(new)
-            || column::is_json(new)
-            || (shows_nothing && self.origin(element) == *element)
-        {
+        let may_change_width = looks_same && new.data_type == DataType::TinyInt;
+        if column::has_hidden_details(new) || (!is_moved && (column::is_json(new) || may_change_width)) {
             self.add_opaque(text.plain(written));
         }
         if old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. }) {

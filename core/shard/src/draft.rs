@@ -25,6 +25,8 @@ pub(crate) struct Draft<'a> {
     target: &'a TableName,
     /// Shards that have passed are here with their new structures.
     pub(crate) writers: Writers<'a>,
+    /// Shards whose definition is not known yet. They count as having what the target has, and as missing at every DDL.
+    pub(crate) undefined: Vec<&'a Shard>,
     pub(crate) record: Record,
     pub(crate) run: Option<TargetStatements<'a>>,
 }
@@ -77,12 +79,15 @@ pub(crate) enum WaitCause {
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(target: &'a TableName, record: Record, writers: Writers<'a>) -> Self {
-        Self { target, writers, record, run: None }
+        Self { target, writers, undefined: Vec::new(), record, run: None }
     }
 
     /// Takes from the target what no shard needs any more. For the elements in `forced`, only what the shards have
     /// counts, whatever they have announced.
     pub(crate) fn contract(&mut self, forced: &BTreeSet<ElementKey>) {
+        if !self.undefined.is_empty() {
+            return;
+        }
         let from = self.record.structure.clone();
         for rollout in &mut self.record.history.rollouts {
             if forced.contains(&rollout.element) {
@@ -127,9 +132,11 @@ impl<'a> Draft<'a> {
         let Record { structure, history, .. } = &mut self.record;
         history.rollouts.retain(|rollout| {
             let (current, parties) = (rollout.element.of(structure), rollout.parties(&self.writers));
-            parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
+            !self.undefined.is_empty() || parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
         });
-        history.released.retain(|(_, shards)| self.writers.keys().any(|it| !shards.contains(it)));
+        history
+            .released
+            .retain(|(_, shards)| self.writers.keys().chain(&self.undefined).any(|it| !shards.contains(it)));
         history.forget_oldest();
     }
 
@@ -138,7 +145,8 @@ impl<'a> Draft<'a> {
         match cause {
             WaitCause::Switch => {
                 let arrived = cohort.shards();
-                self.writers.keys().copied().filter(|it| arrived.binary_search(it).is_err()).cloned().collect()
+                let all = self.writers.keys().chain(&self.undefined).copied();
+                all.filter(|it| arrived.binary_search(it).is_err()).cloned().collect()
             }
             WaitCause::Turn => self.on_their_way(cohort, waiting).cloned().collect(),
             WaitCause::Shards(shards) => shards.clone(),

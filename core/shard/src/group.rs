@@ -75,10 +75,12 @@ impl Group {
         let old = self.members.remove(source).unwrap_or_default();
         members.remember(&old);
         let is_changed = members != old;
+        // The assumed record is the join of the definitions that were known.
+        self.record.take_if(|it| it.version == 0 && members.n_undefined() < old.n_undefined());
         // A table may be set aside and copied again between two reports.
         let still_writes = |new: &MemberEntry| {
             new.state != MemberActivity::SetAside
-                && (new.structure.is_some() || old.get(&new.shard).is_some_and(|it| it.structure.is_none()))
+                && (new.has_joined() || old.get(&new.shard).is_some_and(|it| !it.has_joined()))
         };
         self.orders.set_aside.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
         self.orders.execute.retain(|it| {
@@ -158,7 +160,7 @@ impl Group {
             None
         } else if self.orders.set_aside.contains(&entry.shard) {
             Some("An operator has ended a shard-DDL lock without this table.")
-        } else if is_left_behind && entry.structure.is_some() {
+        } else if is_left_behind && entry.has_joined() {
             Some("The other shards have changed while this source was gone.")
         } else {
             None

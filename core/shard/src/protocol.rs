@@ -30,7 +30,8 @@ pub struct ShardReport {
 pub struct Member {
     pub table: TableName,
     pub target: TableName,
-    /// The structure of the rows that it has written so far. `None`: it is new, and waits to join the group.
+    /// The structure of the rows that it has written so far. `None` for a member that waits: it is new, and joins the
+    /// group. `None` for an active one: its definition is not known yet, so it may need all that the target has.
     pub structure: Option<StructureId>,
     pub state: MemberState,
 }

@@ -10,7 +10,7 @@ use crate::column;
 use crate::ddl::ElementChange;
 use crate::element::{Definition, ElementKey, is_missed};
 use crate::operator::{Shard, shortened, some_of};
-use crate::rollout::shards_of;
+use crate::rollout::{Party, shards_of};
 
 impl<'a> Draft<'a> {
     pub(crate) fn pass(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
@@ -103,7 +103,7 @@ impl<'a> Draft<'a> {
         {
             return Err(CohortObstacle::for_operator(danger));
         }
-        let (n_arrived, n_shards) = (cohort.waiters().count(), self.writers.len());
+        let (n_arrived, n_shards) = (cohort.waiters().count(), self.writers.len() + self.undefined.len());
         if cohort.ddl().is_switch() && n_arrived < n_shards && authority < DdlAuthority::ByHand {
             let what = shortened(&Vec::from_iter(cohort.ddl().switch.iter().map(String::as_str)).join("; "));
             let reason = format!(
@@ -158,7 +158,11 @@ impl<'a> Draft<'a> {
         let ElementChange { element, after, .. } = change;
         let current = self.current(element);
         let Some(rollout) = self.record.history.rollout(element) else { return Ok(current) };
-        let parties = rollout.parties(&self.writers);
+        let mut parties = rollout.parties(&self.writers);
+        if !self.undefined.is_empty() {
+            let shards = self.undefined.clone();
+            parties.push(Party { announced: current.clone(), actual: current.clone(), is_filled: false, shards });
+        }
         let of_cohort = || cohort.classes.iter().map(|class| (class, element.of(class.waiters[0].after.1)));
         // Shards that an operator has left in conflict with the target do not stop those that fit it.
         let needed = rollout.needed(&current, &parties);
@@ -175,7 +179,7 @@ impl<'a> Draft<'a> {
         }
         let differs = |it: &Definition| if has_join { !it.is_same(after) } else { element.join(after, it).is_none() };
         let others = shards_of(&parties, |it| differs(&it.actual));
-        let other = others.first().map_or(current, |shard| element.of(self.writers[shard].1));
+        let other = others.first().and_then(|shard| self.writers.get(shard)).map_or(current, |it| element.of(it.1));
         let (shard, them) = (&cohort.first().ticket.shard, some_of(&others));
         let why = if has_join { "the source may have cut values" } else { "no table takes the rows of both" };
         stop(
@@ -211,7 +215,8 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         let holders = self.writers.iter().filter(|(_, (_, table))| table.column(&added.name).is_some());
-        let holders: Vec<Shard> = holders.map(|(&shard, _)| shard.clone()).collect();
+        let possible = self.undefined.iter().filter(|_| !is_new);
+        let holders: Vec<Shard> = holders.map(|(shard, _)| shard).chain(possible).copied().cloned().collect();
         let them = some_of(&holders);
         let [own, filler] = [own, filler].map(|it| it.map_or("values that vary".to_owned(), |it| shortened(&it)));
         let shard = stale.unwrap_or(&class.waiters[0].ticket.shard);

@@ -39,10 +39,12 @@ impl<'a> Draft<'a> {
         waiting: &BTreeSet<&Shard>,
     ) -> impl Iterator<Item = &'a Shard> {
         let mut is_behind = BTreeMap::new();
-        self.writers.iter().filter_map(move |(&shard, &(id, table))| {
+        let known = self.writers.iter().filter_map(move |(&shard, &(id, table))| {
             let lacks_it = || cohort.ddl().changes.iter().any(|it| !it.element.of(table).is_same(&it.after));
             (!waiting.contains(shard) && *is_behind.entry(id).or_insert_with(lacks_it)).then_some(shard)
-        })
+        });
+        let is_change = !cohort.ddl().changes.is_empty();
+        known.chain(self.undefined.iter().copied().filter(move |_| is_change))
     }
 
     fn release_for(&self, summary: &str, shard: &Shard) -> Option<usize> {

@@ -25,7 +25,8 @@ impl<'a> Draft<'a> {
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
         let is_maintenance = authority == DdlAuthority::OnlyShard && ddl.changes.is_empty();
-        if generated.0.is_empty() && !ddl.is_switch() && !is_maintenance {
+        let is_optional = generated.0.is_empty() && !ddl.is_switch() && !is_maintenance;
+        if is_optional && (!ddl.reorders || has_order_of(&from, first.after.1)) {
             return Ok(());
         }
         let follow = |statements: &[String], sql_mode| follow(self.target, &from, statements, sql_mode);
@@ -36,6 +37,9 @@ impl<'a> Draft<'a> {
         let mut tried = BTreeSet::new();
         let mut waiters = cohort.classes.iter().map(|class| &class.waiters[0]).filter(|it| tried.insert(it.statements));
         let original = waiters.find_map(|it| Some((it, follow(&own(it).0, it.sql_mode).filter(is_right)?)));
+        if is_optional && original.as_ref().is_none_or(|(_, reached)| !has_order_of(reached, first.after.1)) {
+            return Ok(());
+        }
         let (owner, (statements, sql_mode), reached) = if let Some((waiter, reached)) = original {
             (waiter, own(waiter), Some(reached))
         } else if !ddl.is_switch() {
@@ -71,6 +75,11 @@ impl<'a> Draft<'a> {
         };
         waiter.statements.iter().map(|sql| renamed(sql).unwrap_or_else(|| sql.clone())).collect()
     }
+}
+
+/// Whether the columns that both tables have are in the same order.
+fn has_order_of(merged: &Table, shard: &Table) -> bool {
+    shard.columns.iter().filter_map(|it| merged.column(&it.name)).map(|(at, _)| at).is_sorted()
 }
 
 /// Columns may be wider than needed, and a switch may also change what only the target has.

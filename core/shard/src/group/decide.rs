@@ -48,7 +48,9 @@ impl Group {
     }
 
     pub(super) fn draft<'a>(&'a self, task: &'a TaskSettings) -> Option<Draft<'a>> {
-        Some(Draft::new(&self.target, self.record.clone()?, self.writers(task)))
+        let mut draft = Draft::new(&self.target, self.record.clone()?, self.writers(task));
+        draft.undefined = self.present(task).filter(|it| it.is_undefined()).map(|it| &it.shard).collect();
+        Some(draft)
     }
 
     /// Makes the execution. `preferred` stores it unless the statements are those of a certain shard.
@@ -69,9 +71,7 @@ impl Group {
             !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
         history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
-        history
-            .left_behind
-            .retain(|source| self.present(task).any(|it| it.shard.source == *source && it.structure.is_some()));
+        history.left_behind.retain(|source| self.present(task).any(|it| it.shard.source == *source && it.has_joined()));
         history.left_behind.extend(task.gone.iter().cloned());
         let (from, statements, sql_mode) =
             run.map_or_else(|| (record.structure.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));

@@ -59,7 +59,7 @@ impl Members {
                     }
                 }
             };
-            MemberEntry { shard, has_written: structure.is_some(), structure, state }
+            MemberEntry { shard, has_written: structure.is_some() || state == MemberActivity::Active, structure, state }
         });
         let entries = entries.collect();
         let texts: BTreeMap<usize, Vec<String>> = places.into_iter().map(|(text, at)| (at, text)).collect();
@@ -68,6 +68,10 @@ impl Members {
 
     pub(super) fn get(&self, shard: &Shard) -> Option<&MemberEntry> {
         self.entries.binary_search_by(|it| it.shard.table.cmp(&shard.table)).ok().map(|at| &self.entries[at])
+    }
+
+    pub(super) fn n_undefined(&self) -> usize {
+        self.entries.iter().filter(|it| it.is_undefined()).count()
     }
 
     /// A report does not tell a new table from one that is copied again.
@@ -79,6 +83,16 @@ impl Members {
 }
 
 impl MemberEntry {
+    /// It is a shard, but its worker does not know its definition yet.
+    pub(super) fn is_undefined(&self) -> bool {
+        self.structure.is_none() && self.state == MemberActivity::Active
+    }
+
+    /// False for a table that waits to join the group.
+    pub(super) fn has_joined(&self) -> bool {
+        self.structure.is_some() || self.is_undefined()
+    }
+
     pub(super) fn ticket(&self) -> Option<&Ticket> {
         if let MemberActivity::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
     }

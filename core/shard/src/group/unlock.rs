@@ -184,8 +184,10 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
         if element.of(&pending.record.structure) != element.of(&draft.record.structure) {
             orders.contract.insert(element.clone());
         } else if let Some((_, newest)) = rollout.shown.as_ref().filter(|_| sentences.is_empty()) {
-            let missing = shards_of(&rollout.parties(&draft.writers), |it| !element.covers(newest, &it.actual));
-            if !missing.is_empty() && missing.len() < draft.writers.len() {
+            let mut missing = shards_of(&rollout.parties(&draft.writers), |it| !element.covers(newest, &it.actual));
+            let has_arrivals = missing.len() < draft.writers.len();
+            missing.extend(draft.undefined.iter().copied().cloned());
+            if !missing.is_empty() && has_arrivals {
                 orders.set_aside.extend(missing);
                 orders.contract.insert(element.clone());
                 break;
@@ -199,6 +201,7 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
 fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<String>) {
     let mut draft = draft.clone();
     draft.writers.retain(|shard, _| !orders.set_aside.contains(shard));
+    draft.undefined.retain(|shard| !orders.set_aside.contains(shard));
     draft.contract(&orders.contract);
     let sentences: Vec<String> = draft.run.take().iter().flat_map(|it| &it.statements).map(|sql| runs(sql)).collect();
     if !sentences.is_empty() {

@@ -111,6 +111,15 @@ impl Group {
         let parties = rollout.parties(&draft.writers);
         let arrived = shards_of(&parties, |it| it.actual.is_same(newest));
         let missing = shards_of(&parties, |it| !it.actual.is_same(newest));
+        let (statements, workaround) = (statements.clone(), Unlock::ForceRemove);
+        if missing.is_empty() && rollout.may_contract && !draft.undefined.is_empty() {
+            let (kind, missing) = (DdlKind::Contract, Vec::from_iter(draft.undefined.iter().copied().cloned()));
+            let reason = format!(
+                "No shard waits, and the target does not change {element} while the definition of {} is unknown.",
+                some_of(&missing)
+            );
+            return Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() });
+        }
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
         let (kind, start) = match element.join(newest, &other) {
             None => (DdlKind::Switch, "No table takes the rows of all shards:"),
@@ -121,7 +130,6 @@ impl Group {
         };
         let reason =
             format!("{start} {element} is {newest} in {} and {other} in {}.", some_of(&arrived), some_of(&missing));
-        let (statements, workaround) = (statements.clone(), Unlock::ForceRemove);
         Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() })
     }
 

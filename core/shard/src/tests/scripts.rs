@@ -83,6 +83,8 @@ impl Stage {
                 self.world.shard(name).phase = Phase::Joining;
             }
             ["filtered", ref names @ ..] => names.iter().for_each(|name| self.world.alter_shard(name, rest)),
+            ["undefined", name] => self.world.shard(name).phase = Phase::Undefined,
+            ["defined", name] => self.world.shard(name).phase = Phase::Active,
             ["by", "hand"] => self.world.alter_target(&statements(rest), 0),
             ["offline", name] => self.offline.extend([source(name)]),
             ["online", name] => self.offline.retain(|it| *it != source(name)),

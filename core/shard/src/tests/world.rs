@@ -43,6 +43,8 @@ pub(super) struct Shard {
 pub(super) enum Phase {
     Absent,
     Joining,
+    /// Its worker does not know its definition.
+    Undefined,
     Active,
     Waiting,
     SetAside,
@@ -128,6 +130,7 @@ impl World {
             let (structure, state) = match shard.phase {
                 Phase::Absent => continue,
                 Phase::Joining => (None, waiting(Vec::new(), own)),
+                Phase::Undefined => (None, MemberState::Active),
                 Phase::Active => (Some(own), MemberState::Active),
                 Phase::SetAside => ((!shard.row.is_empty()).then_some(own), MemberState::SetAside),
                 Phase::Waiting => {
@@ -153,7 +156,7 @@ impl World {
                 let clauses = shard.todo.pop_front().unwrap();
                 self.alter_shard(name, &clauses);
             }
-            (Verdict::SetAside { .. }, Phase::Joining | Phase::Active | Phase::Waiting) => {
+            (Verdict::SetAside { .. }, Phase::Joining | Phase::Undefined | Phase::Active | Phase::Waiting) => {
                 shard.phase = Phase::SetAside
             }
             _ => {}

@@ -47,8 +47,9 @@ impl Coordinator {
             ShardReport { merged_tables: self.merged.values().cloned().collect(), ..ShardReport::default() };
         // Shards have few structures, and it is cheaper to compare than to hash them.
         let mut recent: Vec<(&Table, StructureId)> = Vec::new();
-        for (table, structure) in self.existing() {
+        for (table, stored) in self.structures.iter().filter(|(_, it)| !it.existence.is_over()) {
             let Some(target) = self.target_of(table) else { continue };
+            let structure = stored.structure.as_deref();
             let mut id = |structure| identify(structure, &mut recent, &mut report.structures);
             let (structure, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
                 Some((TableState::AtShardDdl(ddl), since)) => {
@@ -62,9 +63,10 @@ impl Coordinator {
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
                 Some((TableState::SetAside(_) | TableState::Copy { can_resume: false, .. }, _)) => {
+                    let Some(structure) = structure else { continue };
                     (Some(id(structure)), MemberState::SetAside)
                 }
-                Some(_) | None => (Some(id(structure)), MemberState::Active),
+                Some(_) | None => (structure.map(id), MemberState::Active),
             };
             report.members.push(Member { table: table.clone(), target, structure, state });
         }

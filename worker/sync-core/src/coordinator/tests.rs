@@ -288,3 +288,13 @@ fn long_ddls_of_merged_tables_make_room_for_others() {
     assert_eq!([has_room(2, 0), has_room(3, 0), has_room(2, 10), has_room(3, 10)], [true, false, true, false]);
     assert_eq!([has_room(0, MAX_MERGED_DDLS - 1), has_room(0, MAX_MERGED_DDLS)], [true, false]);
 }
+
+#[test]
+fn a_shard_without_a_known_definition_is_reported() {
+    let mut core = coordinator(Vec::new());
+    let listed = |table, existence| StoredStructure::without_structure(name(table), SequenceNumber(0), existence);
+    let structures = vec![listed("m3", dm_fence::Existence::Exists), listed("m4", dm_fence::Existence::RowsLeft)];
+    core.committed(Metadata { structures, suspended: Vec::new() });
+    let undefined = core.report().members.into_iter().filter(|it| it.structure.is_none());
+    assert_eq!(Vec::from_iter(undefined.map(|it| (it.table, it.state))), [(name("m3"), dm_shard::MemberState::Active)]);
+}

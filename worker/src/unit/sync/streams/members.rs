@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_fence::Resume;
+use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
 use dm_sync_core::{
     batch::StoredStructure, engine::Config, name_case::Spelling, overlap_filter::Copied, structures::SourceStructure,
@@ -72,7 +72,11 @@ pub(super) async fn learn(
             Ok(None) => {}
             Ok(structure) => learned.push(StoredStructure::new(table, resume.low_watermark, structure)),
             Err(why) => {
-                warn!(%table, %why, "the structure is not known: no shard waits for the table before its first row")
+                warn!(%table, %why, "the table's definition cannot be determined yet");
+                // The lock has to know that the shard exists. Only a task with routes has listed its tables.
+                if config.merges.is_sharded && begin.structures.iter().all(|it| spelling.of_table(&it.table) != table) {
+                    learned.push(StoredStructure::without_structure(table, SequenceNumber(0), Existence::Exists));
+                }
             }
         }
     }
