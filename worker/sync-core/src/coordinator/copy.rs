@@ -28,7 +28,7 @@ const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_se
 /// What the shell has to do next for copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyStep {
-    /// End the table's copy, and write [`Coordinator::without_copy`].
+    /// End the table's copy if it has one, and write [`Coordinator::without_copy`].
     GiveUp(TableName),
     /// Suspend these tables and mark them for a copy. They belong to the family that is due.
     Mark(Vec<TableName>),
@@ -142,6 +142,10 @@ impl Coordinator {
         let can_give_up = |table: &TableName| self.rows.get(table).is_some_and(TableStream::can_give_up_copy);
         if let Some((_, table)) = self.awaited_by_schemas().find(|(_, table)| can_give_up(table)) {
             return Some(CopyStep::GiveUp(table.clone()));
+        }
+        // Neither the lock nor an operator would end the wait of a table that is no longer replicated.
+        if let Some(row) = self.rows().find(|row| !row.goes_on_by_itself() && self.has_left_task(&row.table)) {
+            return Some(CopyStep::GiveUp(row.table.clone()));
         }
         // To copy a schema means to leave out its DDLs. Then none of its tables that are away can go on.
         if let Some(schema) = self.rows().find(|row| is_schema(&row.table) && row.is_to_copy()).map(|row| &row.table) {
@@ -285,6 +289,13 @@ impl Coordinator {
             });
         }
         Ok(order)
+    }
+
+    fn has_left_task(&self, name: &TableName) -> bool {
+        let rules = &self.config.block_allow;
+        let follows_schema = is_schema(name) || self.is_tool_table(name);
+        let is_allowed = !is_schema(name) && rules.allows_table(name);
+        !(is_allowed || (follows_schema && rules.allows_schema(&name.schema)))
     }
 
     fn is_tool_table(&self, table: &TableName) -> bool {

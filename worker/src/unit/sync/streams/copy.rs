@@ -228,7 +228,7 @@ impl Streams {
         self.end_copy_of(std::slice::from_ref(table)).await?;
         let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
         let Some(row) = self.core.without_copy(table, &main.status.reached) else { return Ok(()) };
-        warn!(%table, "the table is not copied: its schema is dropped, or it has left the task");
+        warn!(%table, "the table's pending changes or copy are given up: its schema is dropped, or it has left the task");
         self.commit(vec![row], Vec::new()).await
     }
 
