@@ -90,6 +90,8 @@ pub enum Error {
     LockUnknown { id: String },
     #[error("cannot unlock: {why}")]
     UnlockFlags { why: &'static str },
+    #[error("the subtask has already replicated the binlog up to {reached}, so the command would have no effect")]
+    PositionPassed { reached: dm_model::BinlogPosition },
     #[error("table {table}: {why}")]
     Table { table: String, why: String },
     #[error("operation {op} is not one of {expected}")]
@@ -172,6 +174,9 @@ impl Coded for Error {
             Self::Lock(error) => error.code(),
             Self::LockUnknown { .. } => {
                 master(60622, Level::Medium, "Please take the ID from `shard-ddl-lock`, and put it in single quotes.")
+            }
+            Self::PositionPassed { .. } => {
+                master(60833, Level::Medium, "Use the `startLocation` of the error, and name its source with `-s`.")
             }
             Self::UnlockFlags { .. } => {
                 master(60623, Level::Medium, "`shard-ddl-lock` prints the command for each lock.")
@@ -346,6 +351,7 @@ impl Error {
             | Self::Lock(_)
             | Self::LockUnknown { .. }
             | Self::UnlockFlags { .. }
+            | Self::PositionPassed { .. }
             | Self::Table { .. }
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }

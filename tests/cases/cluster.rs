@@ -40,6 +40,8 @@ mod refusals;
 mod runner;
 #[path = "cluster/secrets.rs"]
 mod secrets;
+#[path = "cluster/shard_locks.rs"]
+mod shard_locks;
 #[path = "cluster/shards.rs"]
 mod shards;
 #[path = "cluster/stopping.rs"]

@@ -1,4 +1,4 @@
-//! Why an unlock is refused.
+//! Why an operator's command is refused.
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 use dm_model::{SourceId, TableName};
@@ -23,6 +23,8 @@ pub enum Error {
     NoSource(TableName),
     #[error("the unlock would make the target drop a column or rows: {statement}")]
     DropsData { statement: String },
+    #[error("the DDL of {0} at this position already waits in a shard-DDL lock, so the command would have no effect")]
+    InLock(Shard),
 }
 
 impl Coded for Error {
@@ -39,7 +41,12 @@ impl Coded for Error {
             Self::DropsData { .. } => (
                 60830,
                 "If that is intended, add `--drop-data`. To keep the data, detach the shard that waits with \
-                 `--gone -s SOURCE -d DB -t TABLE`, or let it go on without the DDL with `--action skip`.",
+                 `--gone -s SOURCE -d DB -t TABLE`, or use `--action skip` if its rows fit the target as it is.",
+            ),
+            Self::InLock(_) => (
+                60831,
+                "If `query-status` shows an error for this DDL, use the source and the position of that error. \
+                 Otherwise use `shard-ddl-lock unlock`.",
             ),
         };
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)

@@ -1,11 +1,13 @@
 //! The lock of one merged table: what its sources have reported, and what was decided.
 //!
-//! At most one execution exists at a time, and it is never taken back. A shard passes a DDL only by a record that a worker
+//! At most one execution exists at a time, and it is only taken back after the target has refused it.
+//! A shard passes a DDL only by a record that a worker
 //! has stored in the target, so a leader that has lost everything goes on from the reports.
 
 mod decide;
 mod forecast;
 mod members;
+mod refusal;
 mod unlock;
 mod view;
 
@@ -94,7 +96,7 @@ impl Group {
 
     pub(crate) fn answer(&self, task: &TaskSettings, source: &SourceId, answer: &mut LockAnswer) {
         let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
-        answer.executions.extend(running.map(|it| it.execution.clone()));
+        answer.executions.extend(running.filter(|it| !self.is_abandoned(it)).map(|it| it.execution.clone()));
         let Some(members) = self.members.get(source) else { return };
         if self.n_members() > 1 || self.version() > 0 {
             answer.versions.push((self.target.clone(), self.version()));
@@ -126,7 +128,9 @@ impl Group {
     }
 
     fn learn(&mut self, source: &SourceId, stored: MergedTable) -> bool {
-        let mut is_changed = false;
+        let is_withdrawn =
+            |it: &mut RunningExecution| it.source == *source && it.refusal.is_some() && stored.executing.is_none();
+        let mut is_changed = self.running.take_if(is_withdrawn).is_some();
         if let Some(record) = stored.record.filter(|it| it.version > self.version()) {
             self.running.take_if(|it| it.execution.record.version <= record.version);
             self.record = Some(record);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dm_model::{Epoch, SourceId, TableName};
+use dm_model::{BinlogPosition, Epoch, SourceId, TableName};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -120,6 +120,14 @@ impl Locks {
     /// Sorted by target.
     pub fn list(&self) -> Vec<LockView> {
         self.groups.values().filter_map(Group::view).cloned().collect()
+    }
+
+    /// Checks that no lock keeps `binlog skip|replace|inject` at this position of the source from taking effect.
+    ///
+    /// # Errors
+    /// A shard waits at that DDL, and it is not the shard whose statements the target has refused.
+    pub fn check_binlog_command(&self, source: &SourceId, position: &BinlogPosition) -> Result<(), Error> {
+        self.groups.values().try_for_each(|group| group.check_binlog_command(source, position))
     }
 
     /// What [`unlock`](Self::unlock) would return.

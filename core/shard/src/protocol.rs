@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
-use dm_model::{TableName, UnixMillis};
+use dm_model::{BinlogPosition, TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
@@ -58,6 +58,9 @@ pub struct Announcement {
     pub after: StructureId,
     /// When the source executed it.
     pub since: UnixMillis,
+    /// The positions by which `binlog skip|replace|inject` can name it: the start of its event and of its transaction.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub positions: Vec<BinlogPosition>,
 }
 
 /// What one subtask keeps in the target about a merged table.
@@ -68,7 +71,7 @@ pub struct MergedTable {
     pub record: Option<Record>,
     /// Stored before its first statement is sent, and replaced by its record after the last one.
     pub executing: Option<Execution>,
-    /// The target's error for `executing`. Nothing runs; the worker waits for another `attempt`, or for none.
+    /// The target's error for `executing`. Nothing runs until the subtask is resumed or gets another `attempt`.
     pub refusal: Option<String>,
 }
 

@@ -83,9 +83,24 @@ async fn one(
         Some(position) => position.clone(),
         None => current_error(leading, state, id)?,
     };
+    if current_error(leading, state, id).as_ref() != Ok(&at) {
+        check_position(state, id, &at).map_err(|error| error.text())?;
+    }
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
     leading.propose(Command::PutOperator(command)).await.map_err(|error| error.text())?;
     resume(leading, id, position).await
+}
+
+/// Refuses a position at which the worker will not look for an operator any more.
+fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<(), Error> {
+    if let Some(locks) = state.task(&id.task).and_then(|task| task.locks.as_ref()) {
+        locks.check_binlog_command(&id.source, at)?;
+    }
+    let watermark = state.subtask(id).and_then(|subtask| subtask.progress.as_ref()?.low_watermark.as_ref());
+    match watermark.map(|it| &it.location.position) {
+        Some(reached) if at < reached => Err(Error::PositionPassed { reached: reached.clone() }),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// The operators reach the worker with its assignment. If the subtask is paused by the error for which they are, it is

@@ -2,13 +2,17 @@
 //!
 //! The answer comes when the decision is in the log. Workers act on it the next time they ask the lock.
 
-use dm_model::{SourceId, TableName};
+use dm_model::{SourceId, SubtaskId, TableName};
 use dm_proto::{
     convert::lock_id,
     pb::{UnlockDdlLockOp as Op, UnlockDdlLockRequest, UnlockDdlLockResponse},
 };
 use dm_shard::{Mode, Shard, Unlock};
-use dm_state::{Command, Reply, command::UnlockShards};
+use dm_state::{
+    Command, Reply,
+    command::{SetDesiredStage, UnlockShards},
+    record::DesiredStage,
+};
 use tracing::info;
 
 use crate::{context::Context, error::Error, leader_state::LeaderState};
@@ -44,10 +48,27 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
         return Ok(planned);
     }
     info!(lock = request.id, ?unlock, "an operator unlocks");
-    match leading.propose(Command::UnlockShards(UnlockShards { task, target: lock.target, unlock })).await?.reply {
-        Reply::Unlocked(done) => Ok(done),
-        reply => Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+    let is_source_gone = request.gone && request.table.is_empty();
+    let owner = lock.owner.filter(|_| !is_source_gone).map(|source| SubtaskId::new(task.clone(), source));
+    let done =
+        match leading.propose(Command::UnlockShards(UnlockShards { task, target: lock.target, unlock })).await?.reply {
+            Reply::Unlocked(done) => done,
+            reply => return Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+        };
+    if let Some(owner) = owner {
+        resume(leading, owner).await?;
     }
+    Ok(done)
+}
+
+/// A refused DDL pauses the lock's owner, which has to carry out the decision. `pause-task` is not overruled.
+async fn resume(leading: &LeaderState, id: SubtaskId) -> Result<(), Error> {
+    let desired_stage = DesiredStage::Running;
+    if leading.cluster.local().subtask(&id).is_some_and(|subtask| subtask.desired_stage == desired_stage) {
+        let resume = SetDesiredStage { task: id.task, sources: vec![id.source], desired_stage };
+        leading.propose(Command::SetDesiredStage(resume)).await?;
+    }
+    Ok(())
 }
 
 /// Without `--action`, a command line that DM takes has DM's default.

@@ -9,7 +9,7 @@ use tokio::{
 
 use super::fixture::{Bench, SOON};
 
-async fn scrape(addr: &str) -> Result<String> {
+pub(crate) async fn scrape(addr: &str) -> Result<String> {
     let mut stream = TcpStream::connect(addr).await?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await?;
     let mut text = String::new();

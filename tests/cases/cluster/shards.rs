@@ -113,6 +113,10 @@ async fn retried(merge: &Merge) -> Result<()> {
     merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await?;
     merge.0.at_source(&["ALTER TABLE s1.retried ADD UNIQUE (v)", "ALTER TABLE s2.retried ADD UNIQUE (v)"]).await?;
     let lock = merge.lock("retried", "1062").await?;
+    wait::until("the owner to pause", SOON, || async {
+        says(&merge.dmctl("query-status merge").await?, &["\"Paused\""]).map(Some)
+    })
+    .await?;
     merge.0.at_target(&["DELETE FROM m.retried WHERE id = 99"]).await?;
     merge.obey(&lock).await?;
     merge.settled("retried", "v").await?;

@@ -297,6 +297,7 @@ impl Group {
                 sql_mode: STRICT_TRANS_TABLES,
                 after,
                 since: UnixMillis(0),
+                positions: Vec::new(),
             });
         }
         Ok(Self { locks, source, report, announcements })

@@ -10,6 +10,7 @@ mod lock;
 mod long_ddls;
 mod meeting;
 mod refusal;
+mod refused_execution;
 #[cfg(test)]
 mod tests;
 
@@ -52,6 +53,8 @@ pub struct Coordinator {
     /// Which of them existed when. Catch-up streams get it.
     history: Arc<History>,
     merged: BTreeMap<TableName, MergedTable>,
+    /// The targets that have refused their execution in this run. A refusal of an earlier run is tried again.
+    refused_targets: BTreeSet<TableName>,
     /// Of merged targets, as the leader has last told them.
     versions: BTreeMap<TableName, u64>,
     /// What the lock says that tables wait for.
@@ -83,6 +86,7 @@ impl Coordinator {
             history: Arc::default(),
             versions: merged.iter().map(|it| (it.target.clone(), 0)).collect(),
             merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
+            refused_targets: BTreeSet::new(),
             waits: BTreeMap::new(),
             ddl_waits: BTreeMap::new(),
             retries: BTreeMap::new(),
@@ -348,6 +352,9 @@ impl Coordinator {
     /// The row after `table resume`.
     pub fn resumed(&mut self, table: &TableName) -> Option<TableStream> {
         self.retries.remove(table);
+        if let Some(target) = self.target_of(table) {
+            self.refused_targets.remove(&target);
+        }
         let mut row = self.rows.get(table).filter(|row| row.stream().is_none())?.clone();
         row.reason.is_paused = false;
         if matches!(row.reason.state, TableState::Refused(_)) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dm_ddl::table::Table;
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
-use dm_model::{TableName, UnixMillis, error::Report};
+use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};
 
 use crate::ddl_session::DdlSession;
@@ -88,6 +88,13 @@ pub struct ShardDdl {
     /// `None` for a new shard.
     pub before: Option<Table>,
     pub after: Table,
+    /// Where its event starts and ends in the binlog.
+    #[serde(default)]
+    pub start: Location,
+    #[serde(default)]
+    pub end: Location,
+    #[serde(default)]
+    pub transaction_start: BinlogPosition,
 }
 
 /// Who applies a table's changes in one transaction, as one stream sees it.

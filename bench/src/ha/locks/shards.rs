@@ -55,6 +55,7 @@ impl Shards {
                 sql_mode: 0,
                 after: after.hash(),
                 since: UnixMillis(0),
+                positions: Vec::new(),
             });
         }
         report.structures.insert(after.hash(), after);

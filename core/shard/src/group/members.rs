@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
-use dm_model::{SourceId, UnixMillis};
+use dm_model::{BinlogPosition, SourceId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use super::{Group, TaskSettings};
@@ -33,7 +33,15 @@ pub(super) struct MemberEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MemberActivity {
     Active,
-    Waiting { ticket: Ticket, text_idx: usize, sql_mode: u64, after: StructureId, since: UnixMillis },
+    Waiting {
+        ticket: Ticket,
+        text_idx: usize,
+        sql_mode: u64,
+        after: StructureId,
+        since: UnixMillis,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        positions: Vec<BinlogPosition>,
+    },
     SetAside,
 }
 
@@ -47,7 +55,7 @@ impl Members {
             let state = match state {
                 MemberState::Active => MemberActivity::Active,
                 MemberState::SetAside => MemberActivity::SetAside,
-                MemberState::Waiting(Announcement { number, statements, sql_mode, after, since }) => {
+                MemberState::Waiting(Announcement { number, statements, sql_mode, after, since, positions }) => {
                     let ticket = Ticket { shard: shard.clone(), number, after: after.chars().take(16).collect() };
                     let n_texts = places.len();
                     MemberActivity::Waiting {
@@ -56,6 +64,7 @@ impl Members {
                         sql_mode,
                         after,
                         since,
+                        positions,
                     }
                 }
             };
@@ -142,7 +151,7 @@ impl Group {
     /// The members that need a decision.
     pub(super) fn waiters<'a>(&'a self, task: &'a TaskSettings) -> Vec<Waiter<'a>> {
         let waiters = self.present(task).filter_map(|entry| {
-            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since } = &entry.state else {
+            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since, .. } = &entry.state else {
                 return None;
             };
             if self.has_passed(task, ticket) || self.dismissal(entry).is_some() {

@@ -140,6 +140,10 @@ impl Stage {
                 Verdict::Suspend { .. } => {}
             }
         }
+        let stored = self.world.stored.get_mut(source).unwrap();
+        if answer.executions.is_empty() && stored.refusal.take().is_some() {
+            stored.executing = None;
+        }
         for execution in answer.executions {
             self.world.begin(source, &execution);
             if self.target_state == "works" || execution.statements.is_empty() {

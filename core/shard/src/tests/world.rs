@@ -125,7 +125,14 @@ impl World {
             let own = id(shard.table.clone());
             let waiting = |statements, after| {
                 let (number, since) = (shard.number, UnixMillis(shard.number as i64));
-                MemberState::Waiting(Announcement { number, statements, sql_mode: self.sql_mode, after, since })
+                MemberState::Waiting(Announcement {
+                    number,
+                    statements,
+                    sql_mode: self.sql_mode,
+                    after,
+                    since,
+                    positions: Vec::new(),
+                })
             };
             let (structure, state) = match shard.phase {
                 Phase::Absent => continue,

@@ -14,7 +14,14 @@ pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command
     let [before, after] = ["CREATE TABLE t (a INT)", "CREATE TABLE t (a INT, b INT)"]
         .map(|sql| parse_create(sql, SqlMode::default()).unwrap().2);
     let statements = vec!["ALTER TABLE `db`.`t` ADD b INT".to_owned()];
-    let announcement = Announcement { number: 1, statements, sql_mode: 0, after: after.hash(), since: UnixMillis(0) };
+    let announcement = Announcement {
+        number: 1,
+        statements,
+        sql_mode: 0,
+        after: after.hash(),
+        since: UnixMillis(0),
+        positions: Vec::new(),
+    };
     let member = Member {
         table: table(),
         target: table(),

@@ -379,7 +379,14 @@ impl Coordinator {
             let (structure, state) = match number {
                 Some(number) => (
                     None,
-                    MemberState::Waiting(Announcement { number, statements: Vec::new(), sql_mode: 0, after, since }),
+                    MemberState::Waiting(Announcement {
+                        number,
+                        statements: Vec::new(),
+                        sql_mode: 0,
+                        after,
+                        since,
+                        positions: Vec::new(),
+                    }),
                 ),
                 None => (Some(after), MemberState::Active),
             };

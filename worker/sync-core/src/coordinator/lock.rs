@@ -15,7 +15,7 @@ use crate::{
     ddl_session::DdlSession,
     keys::ddl_key,
     table_list,
-    table_stream::{TableState, TableStream},
+    table_stream::{ShardDdl, TableState, TableStream},
 };
 
 /// What has to be done because of an answer.
@@ -28,6 +28,8 @@ pub struct LockChanges {
     pub merged: Vec<MergedTable>,
     /// They may be running already.
     pub to_execute: Vec<Execution>,
+    /// Targets that have refused the execution which the leader still wants.
+    pub refused: Vec<TableName>,
     /// Targets whose structure the streams have to read again.
     pub changed: Vec<TableName>,
 }
@@ -59,6 +61,7 @@ impl Coordinator {
                         sql_mode: ddl.session.sql_mode.unwrap_or_default(),
                         after: id(&ddl.after),
                         since,
+                        positions: vec![ddl.start.position.clone(), ddl.transaction_start.clone()],
                     };
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
@@ -126,10 +129,14 @@ impl Coordinator {
         let record = known.and_then(|known| known.record.clone());
         let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
         let is_done = record.as_ref().is_some_and(|record| record.version >= execution.record.version);
-        if is_done || (is_same && known.is_some_and(|known| known.refusal.is_some())) {
+        if is_done {
             return;
         }
-        if !is_same {
+        if is_same && self.refused_targets.contains(&execution.target) {
+            changes.refused.push(execution.target);
+            return;
+        }
+        if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
             let target = execution.target.clone();
             changes.merged.push(MergedTable { target, record, executing: Some(execution.clone()), refusal: None });
         }
@@ -148,14 +155,23 @@ impl Coordinator {
 
     pub fn merged_committed(&mut self, merged: MergedTable) {
         self.revision += 1;
+        if merged.refusal.is_some() {
+            self.refused_targets.insert(merged.target.clone());
+        } else {
+            self.refused_targets.remove(&merged.target);
+        }
         self.merged.insert(merged.target.clone(), merged);
+    }
+
+    /// The shard's DDL for which the statements run. `None` if the lock runs them on its own.
+    pub(super) fn ddl_of(&self, execution: &Execution) -> Option<&ShardDdl> {
+        let row = self.rows.get(execution.member.as_ref()?)?;
+        if let TableState::AtShardDdl(ddl) = &row.reason.state { Some(ddl) } else { None }
     }
 
     /// The session in which the statements run.
     pub fn session_of(&self, execution: &Execution) -> DdlSession {
-        let state = execution.member.as_ref().and_then(|member| self.rows.get(member)).map(|row| &row.reason.state);
-        let session =
-            if let Some(TableState::AtShardDdl(ddl)) = state { ddl.session.clone() } else { DdlSession::default() };
+        let session = self.ddl_of(execution).map(|ddl| ddl.session.clone()).unwrap_or_default();
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 

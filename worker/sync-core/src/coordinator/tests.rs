@@ -222,7 +222,8 @@ fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl(
 #[test]
 fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
     let (number, after) = (SequenceNumber(7), structure("CREATE TABLE t (id INT)"));
-    let ddl = ShardDdl { number, statements: Vec::new(), session: Default::default(), before: None, after };
+    let (statements, session, start, end, transaction_start) = Default::default();
+    let ddl = ShardDdl { number, statements, session, before: None, after, start, end, transaction_start };
     let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
     let waiting = |table| row(table, TableState::Ready, &["m2"]);
     let schema = |name| TableStream { table: TableName::new(name, ""), ..waiting("") };

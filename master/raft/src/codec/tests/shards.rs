@@ -27,6 +27,7 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
         sql_mode: 4,
         after: id.clone(),
         since: UnixMillis(7),
+        positions: Vec::new(),
     };
     let states = [MemberState::Active, MemberState::Waiting(announcement), MemberState::SetAside];
     let member = |(n, state)| Member { table: table(n), target: table(0), structure: Some(id.clone()), state };

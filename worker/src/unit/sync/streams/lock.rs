@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use dm_config::task::OnRefused;
 use dm_fence::{Intent, IntentState, ProgressRow, StreamId, as_row_step};
 use dm_model::{
     BinlogPosition, TableName,
@@ -23,6 +24,7 @@ use dm_mysql::{
 };
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_sync_core::{
+    binlog_operator::Operators,
     coordinator::{MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
     engine::{Input, merged_steps},
     table_copy::give_up_binlog,
@@ -31,9 +33,9 @@ use dm_sync_core::{
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, info, warn};
 
-use super::{BUG, Streams};
+use super::{BUG, Streams, config};
 use crate::unit::{
-    end::EarlyEnd,
+    end::{EarlyEnd, Failure},
     sync::{applier, running_ddls::DdlStatuses},
     target::writer::{WriteRefusal, Writer},
 };
@@ -142,8 +144,8 @@ impl Streams {
                 let refusal = match outcome {
                     Ok(()) => None,
                     Err(WriteRefusal::Data { number: dm_ddl::translate::VALUE_FOUND, .. }) => Some(
-                        "it may convert some values otherwise than the sources: alter the table by hand, skip the DDL, \
-                         and run `table copy` for each shard"
+                        "the target may convert existing values differently from the sources: alter the table by hand, \
+                         skip the DDL, and run `table copy` for each shard"
                             .to_owned(),
                     ),
                     Err(WriteRefusal::Data { number, message }) => Some(format!("error {number}{message}")),
@@ -171,6 +173,15 @@ impl Streams {
                 give_up_binlog(row, TableState::SetAside(why));
             };
             self.suspend(&tables, Vec::new(), set_aside).await?;
+        }
+        // The leader accepts an unlock only after it has heard of the refusal, and a paused subtask sends no report.
+        let reported = &self.lock.report.1.merged_tables;
+        if self.ownership.config.on_refused_ddl != OnRefused::Suspend
+            && let Some(merged) =
+                reported.iter().find(|it| it.refusal.is_some() && changes.refused.contains(&it.target))
+            && let Some(error) = self.core.refusal_of(&merged.target)
+        {
+            return Err(Failure { ddl_at: error.ddl_position(), report: error.report }.into());
         }
         self.lock.postponed.clear();
         for execution in changes.to_execute {
@@ -205,7 +216,9 @@ impl Streams {
     }
 
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
-        let (steps, warnings) = match merged_steps(&self.config, &execution) {
+        let operators = Operators::new(config::operators(&self.desired.borrow().operators));
+        let operators = self.core.operators_for(&execution, &operators);
+        let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
             Ok(translated) => translated,
             Err(error) => {
                 let refusal = Chain(&error).to_string();
@@ -215,13 +228,13 @@ impl Streams {
         applier::log_translation(&warnings);
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
         let fallbacks: Vec<_> = steps.iter().map(|step| (step.n_fallbacks as usize, step.converts_charset)).collect();
-        let pieces: Vec<_> = (0..)
-            .zip(steps)
-            .map(|(piece, step)| DdlPiece {
+        let pieces: Vec<_> = steps
+            .into_iter()
+            .map(|step| DdlPiece {
                 transaction,
-                piece,
+                piece: step.number,
                 statement: step.sql,
-                target: execution.target.clone(),
+                target: step.table.unwrap_or_else(|| execution.target.clone()),
                 effect: step.effect,
                 position: BinlogPosition::default(),
                 gtid: None,

@@ -192,6 +192,10 @@ impl Streams {
                 None => (AwayState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new()),
             },
             TableState::AtShardDdl(_) => {
+                let refusal = self.core.target_of(&row.table).and_then(|target| self.core.refusal_of(&target));
+                if let Some(error) = refusal.filter(|it| it.tables.contains(&row.table)) {
+                    return (AwayState::Suspended, error.to_string(), command("resume"));
+                }
                 let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
                 (AwayState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))
             }

@@ -5,7 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker, translate::Subject};
+use dm_ddl::{
+    ParseContext, Piece, SqlMode, StatementKind, ZoneUse,
+    tracker::Tracker,
+    translate::{Subject, is_rebuild_table},
+};
 use dm_fence::DdlEffect;
 use dm_model::{KnownFault, TableName};
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
@@ -18,17 +22,25 @@ use super::{
     rules::{effect, ignorable},
 };
 use crate::{
-    catalog::TargetKnowledge,
+    binlog_operator::{Instead, OperatorMatch},
+    catalog::{TargetKnowledge, target_of},
     changed_tables::changed_tables,
     engine::{Config, Error},
     sharing::TargetObject,
     table_copy::mark_condition,
 };
 
+/// An operator's statements are numbered below this, so that `binlog inject` does not renumber steps that are done.
+const FIRST_LOCK_STEP: u32 = 1 << 20;
+
 /// One statement of an [`Execution`], in the target's dialect.
 #[derive(Debug, Clone)]
 pub struct MergedStep {
+    /// Identifies the step's intent. It grows from step to step.
+    pub number: u32,
     pub sql: String,
+    /// The table that it changes.
+    pub table: Option<TableName>,
     pub effect: DdlEffect,
     pub zone_use: ZoneUse,
     pub ignorable: &'static [u16],
@@ -37,28 +49,64 @@ pub struct MergedStep {
     pub converts_charset: bool,
 }
 
-/// Translates what the lock has decided. Also returns the warnings of the translation.
-pub fn merged_steps(config: &Config, execution: &Execution) -> Result<(Vec<MergedStep>, Vec<String>), Error> {
+impl MergedStep {
+    fn new(number: u32, piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Self {
+        Self {
+            number,
+            sql: piece.rename(route) + if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
+            table: piece.target().as_ref().map(route),
+            effect: effect(piece),
+            zone_use: piece.zone_use(),
+            // A table that an earlier rebuild has left would have old rows.
+            ignorable: if piece.target().is_some_and(|it| is_rebuild_table(&it)) { &[] } else { ignorable(piece) },
+            n_fallbacks: 0,
+            converts_charset: piece.converts_charset(),
+        }
+    }
+}
+
+/// Translates what the lock has decided. Also returns the warnings of the translation. An operator's statements are
+/// routed and not translated, as for any DDL.
+///
+/// # Errors
+/// A statement cannot be parsed, or the target has no equivalent for it.
+pub fn merged_steps(
+    config: &Config,
+    execution: &Execution,
+    operators: &OperatorMatch<'_>,
+) -> Result<(Vec<MergedStep>, Vec<String>), Error> {
     let target = &execution.target;
     let sql_mode = SqlMode(execution.sql_mode);
     let context = ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), execution.from.clone());
     let (mut steps, mut warnings) = (Vec::new(), Vec::new());
-    for sql in &execution.statements {
+    let (replacement, own): (&[String], &[String]) = match operators.instead {
+        None => (&[], &execution.statements),
+        Some(Instead::Nothing) => (&[], &[]),
+        Some(Instead::Statements(given)) => (given, &[]),
+    };
+    let route = |table: &TableName| {
+        target_of(config, table)
+            .filter(|_| table != target && !is_rebuild_table(table))
+            .unwrap_or_else(|| table.clone())
+    };
+    for (number, sql) in (0..).zip(operators.before.iter().chain(replacement)) {
+        let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
+        steps.push(MergedStep::new(number, &piece, &route));
+    }
+    let mut numbers = FIRST_LOCK_STEP..;
+    for sql in own {
         for piece in dm_ddl::split(&dm_ddl::parse(sql, &context)?, &target.schema)? {
             let subject = Subject { before: tracker.table(target), schema: None, target: Some(target) };
             let translation = config.translator.translate(&piece, subject)?;
             warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
-            steps.extend(translation.steps.iter().map(|step| MergedStep {
-                sql: step.piece.rename(&TableName::clone)
-                    + if step.piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
-                effect: effect(&step.piece),
-                zone_use: step.piece.zone_use(),
-                ignorable: ignorable(&step.piece),
-                n_fallbacks: step.n_fallbacks,
-                converts_charset: step.piece.converts_charset(),
-            }));
+            for (step, number) in translation.steps.iter().zip(&mut numbers) {
+                steps.push(MergedStep {
+                    n_fallbacks: step.n_fallbacks,
+                    ..MergedStep::new(number, &step.piece, &TableName::clone)
+                });
+            }
             tracker.apply(&piece);
         }
     }

@@ -22,7 +22,7 @@ use crate::{
     batch::Metadata,
     catalog::{Route, is_replicated},
     ddl_scope::DdlSubject,
-    engine::Error,
+    engine::{Error, EventSpan},
     family::connects,
     graph::Access,
     name_case::Spelling,
@@ -238,7 +238,10 @@ impl Reader {
         let suspend = |table: TableName| {
             let state = shards.remove(&table).map_or(TableState::Ready, |ShardChange { statements, before, after }| {
                 let session = translation::session(event);
-                TableState::AtShardDdl(Arc::new(ShardDdl { number, statements, session, before, after }))
+                let EventSpan { start, end } = self.stream.span();
+                let transaction_start = self.stream.transaction_start().clone();
+                let ddl = ShardDdl { number, statements, session, before, after, start, end, transaction_start };
+                TableState::AtShardDdl(Arc::new(ddl))
             });
             let mut row = self.suspend(table, number.next(), state, src_ts);
             row.reason.partners.extend(first.clone().filter(|first| *first != row.table));

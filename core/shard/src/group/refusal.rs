@@ -1,0 +1,37 @@
+//! An execution that the target has refused: which `binlog` commands reach it, and when nobody needs it any more.
+
+use dm_model::{BinlogPosition, SourceId};
+
+use super::members::{MemberActivity, MemberEntry};
+use super::{Group, RunningExecution};
+use crate::error::Error;
+use crate::operator::Shard;
+
+impl Group {
+    /// See [`Locks::check_binlog_command`](crate::Locks::check_binlog_command).
+    pub(crate) fn check_binlog_command(&self, source: &SourceId, position: &BinlogPosition) -> Result<(), Error> {
+        let is_there = |entry: &&MemberEntry| {
+            entry.shard.source == *source
+                && matches!(&entry.state, MemberActivity::Waiting { positions, .. } if positions.contains(position))
+        };
+        let refused = self.running.as_ref().filter(|it| it.refusal.is_some()).and_then(RunningExecution::owner);
+        match self.entries().find(is_there) {
+            Some(entry) if refused.as_ref() != Some(&entry.shard) => Err(Error::InLock(entry.shard.clone())),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Whether the target has refused it and its shard has left the lock. It is then left out of the answers, and ends
+    /// when its worker reports that it has withdrawn it.
+    pub(super) fn is_abandoned(&self, running: &RunningExecution) -> bool {
+        let has_left =
+            |shard: Shard| self.entry(&shard).is_none_or(|it| it.ticket().is_none() || self.dismissal(it).is_some());
+        running.refusal.is_some() && running.owner().map_or(!self.members.contains_key(&running.source), has_left)
+    }
+}
+
+impl RunningExecution {
+    fn owner(&self) -> Option<Shard> {
+        Some(Shard { source: self.source.clone(), table: self.execution.member.clone()? })
+    }
+}

@@ -1,0 +1,239 @@
+//! Shard-DDL locks that need an operator: conflicting and refused DDL, a shorter allow list, unknown definitions.
+//!
+//! Source `s1` has the shard `s1.t`, and source `s2` has `s2.t`. They are merged into `m.t`.
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{ServerKind, cluster::Options, wait};
+use serde_json::Value;
+
+use crate::{
+    fixture::{Bench, SOON, refused, rows, says},
+    gauges::scrape,
+};
+
+const PESSIMISTIC: &str = "task-mode: all\nshard-mode: pessimistic";
+const UNLOCK: &str = "shard-ddl-lock unlock merge-`m`.`t`";
+const TABLE: &str = "(id INT PRIMARY KEY, a INT, b INT)";
+const KEYS: &str = "SELECT CONCAT(index_name, ':', non_unique) FROM information_schema.statistics \
+                    WHERE table_schema = 'm' AND index_name <> 'PRIMARY' ORDER BY 1";
+
+struct Merge(Bench);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unlock_drops_data_only_with_its_flag() -> Result<()> {
+    let merge = Merge::start(PESSIMISTIC).await?;
+    merge.at_source("ALTER TABLE s1.t ADD c INT DEFAULT 0; UPDATE s1.t SET c = 1").await?;
+    merge.until("shard-ddl-lock", "has not").await?;
+    merge.at_source("ALTER TABLE s2.t ADD c INT DEFAULT -1; INSERT INTO s2.t (id) VALUES (3)").await?;
+    merge.until("shard-ddl-lock", "has filled it").await?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "0"]).await?;
+    refused(&merge.dmctl(&format!("{UNLOCK} -s s2 -d s2 -t t")).await?, 60830)?;
+    says(&merge.ok(UNLOCK).await?, &["table copy"])?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "0", "-1"]).await?;
+    merge.synced().await?;
+    merge.ok("table copy merge s2.t").await?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "-1", "-1"]).await?;
+    merge.synced().await?;
+
+    merge.at_source("ALTER TABLE s1.t DROP a").await?;
+    merge.until("shard-ddl-lock", "has not").await?;
+    refused(&merge.dmctl(&format!("{UNLOCK} --gone -s s2 -d s2 -t t")).await?, 60830)?;
+    merge.ok(&format!("{UNLOCK} --gone -s s2 -d s2 -t t --drop-data")).await?;
+    merge.target_has("SELECT * FROM m.t WHERE id = 1", &["1", "7", "1"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_shard_ddl_is_an_error_that_binlog_commands_resolve() -> Result<()> {
+    let merge = Merge::start(PESSIMISTIC).await?;
+    let [_, other] = merge.pause_at("ADD UNIQUE skipped (b)").await?;
+    let metrics = scrape(&merge.0.cluster.worker_addr("worker1")?).await?;
+    ensure!(metrics.lines().any(|it| it.starts_with("dm_syncer_exit_with_error_count") && it.ends_with(" 1")));
+    says(&merge.dmctl(&format!("binlog skip merge -s s2 -b {other}")).await?, &["code=60831"])?;
+    merge.ok("binlog skip merge -s s1").await?;
+    merge.synced().await?;
+    merge.target_has(KEYS, &[]).await?;
+    merge.until(&format!("binlog skip merge -s s2 -b {other}"), "code=60833").await?;
+
+    let [own, _] = merge.pause_at("ADD UNIQUE replaced (b)").await?;
+    merge.ok(&format!("binlog replace merge -s s1 -b {own} ALTER TABLE s1.t ADD KEY replaced (b)")).await?;
+    merge.synced().await?;
+    merge.target_has(KEYS, &["replaced:1"]).await?;
+
+    merge.pause_at("ADD UNIQUE unlocked (b)").await?;
+    merge.ok(&format!("{UNLOCK} -a skip")).await?;
+    merge.synced().await?;
+
+    merge.0.at_target(&["ALTER TABLE m.t CHANGE a z INT"]).await?;
+    merge.pause_at("ADD UNIQUE injected (a)").await?;
+    merge.ok("binlog inject merge -s s1 ALTER TABLE m.t CHANGE z a INT").await?;
+    merge.synced().await?;
+
+    merge.pause_at("ADD UNIQUE resumed (b)").await?;
+    merge.at_source("INSERT INTO s1.t VALUES (3, 3, 3); INSERT INTO s2.t VALUES (4, 4, 4)").await?;
+    merge.0.at_target(&["UPDATE m.t SET b = id"]).await?;
+    merge.ok("resume-task merge -s s1").await?;
+    merge.synced().await?;
+    merge.target_has(KEYS, &["injected:0", "replaced:1", "resumed:0"]).await?;
+    merge.target_has("SELECT a FROM m.t ORDER BY id", &["1", "2", "3", "4"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_shard_ddl_suspends_only_its_table_if_the_task_says_so() -> Result<()> {
+    let merge = Merge::start("task-mode: all\nshard-mode: optimistic\non-refused-ddl: suspend").await?;
+    merge.alter("s1", "ADD UNIQUE (b)").await?;
+    merge.until("shard-ddl-lock", "No shard waits").await?;
+    let position = merge.alter("s2", "ADD UNIQUE (b)").await?;
+    says(&merge.until("query-status merge -s s2", "code=60832").await?, &["Running", "Suspended"])?;
+    merge.until("shard-ddl-lock", "1062").await?;
+    merge.ok(&format!("binlog replace merge -s s2 -b {position} ALTER TABLE s2.t ADD KEY (b)")).await?;
+    merge.ok("table resume merge s2.t").await?;
+    merge.synced().await?;
+    merge.target_has(KEYS, &["b:1"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_that_leave_the_allow_list_stop_waiting() -> Result<()> {
+    let merge = Merge::start(PESSIMISTIC).await?;
+    merge
+        .at_source("CREATE TABLE s1.u (id INT PRIMARY KEY); ALTER TABLE s1.t CHANGE a z INT; UPDATE s1.t SET z = 9")
+        .await?;
+    merge.until("shard-ddl-lock", "1 of 2").await?;
+    merge.ok("table suspend merge s1.u").await?;
+    merge.ok("stop-task merge").await?;
+    merge.start_task(PESSIMISTIC, "own", "").await?;
+    merge.at_source("ALTER TABLE s2.t ADD c INT; UPDATE s2.t SET a = 5").await?;
+    merge.target_has("SELECT a FROM m.t ORDER BY id", &["1", "5"]).await?;
+    merge.synced().await?;
+    merge.target_has("SELECT src_table FROM dm_meta.dm_table_stream", &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_shard_ddl_leaves_the_allow_list_with_its_shard() -> Result<()> {
+    let merge = Merge::start(PESSIMISTIC).await?;
+    merge.pause_at("ADD UNIQUE (b)").await?;
+    merge.ok("stop-task merge").await?;
+    merge.start_task(PESSIMISTIC, "own", "").await?;
+    merge.until("query-status merge -s s2", r#""ErrCode":60832"#).await?;
+    merge.ok("binlog skip merge -s s2").await?;
+    merge.synced().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_shard_waits_for_the_order_of_columns() -> Result<()> {
+    let merge = Merge::start("task-mode: all\nshard-mode: optimistic").await?;
+    merge.alter("s1", "ADD c INT AFTER a").await?;
+    merge.until("shard-ddl-lock", "No shard waits").await?;
+    merge.at_source("ALTER TABLE s2.t ADD c INT; ALTER TABLE s2.t MODIFY c INT AFTER a; UPDATE s2.t SET c = 5").await?;
+    merge.target_has("SELECT * FROM m.t WHERE id = 2", &["2", "2", "5", "7"]).await?;
+    merge.at_source("ALTER TABLE s1.t MODIFY b INT FIRST; UPDATE s2.t SET c = 6").await?;
+    merge.target_has("SELECT * FROM m.t WHERE id = 2", &["7", "2", "2", "6"]).await?;
+    merge.synced().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_target_keeps_a_column_while_the_definition_of_a_shard_is_unknown() -> Result<()> {
+    let merge = Merge::servers().await?;
+    merge.0.at_target(&["CREATE DATABASE m", &format!("CREATE TABLE m.t {TABLE}")]).await?;
+    // Neither the target nor the binlog shows where `old` was.
+    merge.at_source("ALTER TABLE s2.t ADD old INT AFTER id").await?;
+    let start = rows(&merge.0.source, "SHOW MASTER STATUS").await?;
+    merge.at_source("INSERT INTO s2.t VALUES (3, 0, 3, 8); ALTER TABLE s2.t DROP old").await?;
+    let meta = format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start[0], start[1]);
+    merge.start_task("task-mode: incremental\nshard-mode: optimistic\non-refused-row: suspend", "s1", &meta).await?;
+    merge.until("query-status merge -s s2", "binlog-schema").await?;
+    merge.at_source("INSERT INTO s1.t VALUES (4, 4, 4)").await?;
+    merge.target_has("SELECT b FROM m.t", &["4"]).await?;
+    merge.at_source("ALTER TABLE s1.t DROP b; UPDATE s1.t SET a = 5 WHERE id = 4").await?;
+    merge.target_has("SELECT a, b FROM m.t", &["5", "4"]).await?;
+    merge.until("shard-ddl-lock", "is unknown").await.map(drop)
+}
+
+impl Merge {
+    async fn servers() -> Result<Self> {
+        let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };
+        let merge = Self(Box::pin(Bench::start(ServerKind::MariaDb, options)).await?);
+        for n in 1..=2 {
+            merge.0.create_source(&format!("s{n}")).await?;
+            merge.at_source(&format!("CREATE DATABASE s{n}; CREATE TABLE s{n}.t {TABLE}")).await?;
+            merge.at_source(&format!("INSERT INTO s{n}.t VALUES ({n}, {n}, 7)")).await?;
+        }
+        merge.at_source("CREATE DATABASE own; CREATE TABLE own.t (id INT PRIMARY KEY)").await?;
+        Ok(merge)
+    }
+
+    async fn start(settings: &str) -> Result<Self> {
+        let merge = Self::servers().await?;
+        merge.start_task(settings, "s1, own", "").await?;
+        merge.synced().await?;
+        Ok(merge)
+    }
+
+    /// `databases` is the allow list of `s1`, and `instance` has more keys for both sources.
+    async fn start_task(&self, settings: &str, databases: &str, instance: &str) -> Result<()> {
+        let [one, two] = ["s1", "s2"].map(|id| {
+            format!("{{source-id: {id}, block-allow-list: {id}, route-rules: [m], syncer-thread: 2{instance}}}")
+        });
+        let text = format!(
+            "name: merge\n{settings}\ntarget-database: {{host: 127.0.0.1, port: {}, user: dm, password: dm}}\n\
+             routes: {{m: {{schema-pattern: 's?', target-schema: m}}}}\nmysql-instances: [{one}, {two}]\n\
+             block-allow-list: {{s1: {{do-dbs: [{databases}]}}, s2: {{do-dbs: [s2]}}}}\n",
+            self.0.target.port()
+        );
+        let answer = self.0.dmctl().json(&["start-task", &self.0.file("merge.yaml", &text)?]).await?;
+        ensure!(answer["result"] == true, "{answer}");
+        Ok(())
+    }
+
+    async fn at_source(&self, script: &str) -> Result<()> {
+        self.0.at_source(&Vec::from_iter(script.split("; "))).await
+    }
+
+    /// Returns the binlog position of the statement.
+    async fn alter(&self, source: &str, clauses: &str) -> Result<String> {
+        let at = rows(&self.0.source, "SHOW MASTER STATUS").await?;
+        self.at_source(&format!("ALTER TABLE {source}.t {clauses}")).await?;
+        let events = rows(&self.0.source, &format!("SHOW BINLOG EVENTS IN '{}' FROM {}", at[0], at[1])).await?;
+        let event = events.chunks(6).find(|event| event[2] == "Query").context("find the event")?;
+        Ok(format!("{}:{}", event[0], event[1]))
+    }
+
+    /// Alters both shards, and waits until the target's refusal has paused `s1`. Returns both binlog positions.
+    async fn pause_at(&self, clauses: &str) -> Result<[String; 2]> {
+        let positions = [self.alter("s1", clauses).await?, self.alter("s2", clauses).await?];
+        let status = self.until("query-status merge -s s1", r#""ErrCode":60832"#).await?;
+        says(&status, &["Paused", "startLocation"]).map(|()| positions)
+    }
+
+    async fn dmctl(&self, line: &str) -> Result<Value> {
+        self.0.dmctl().json(&Vec::from_iter(line.split(' '))).await
+    }
+
+    async fn ok(&self, line: &str) -> Result<Value> {
+        self.0.dmctl().ok(&Vec::from_iter(line.split(' '))).await
+    }
+
+    /// Repeats the command until its answer contains `part`.
+    async fn until(&self, line: &str, part: &str) -> Result<Value> {
+        wait::until(line, SOON, || async {
+            let answer = self.dmctl(line).await?;
+            says(&answer, &[part]).map(|()| Some(answer))
+        })
+        .await
+    }
+
+    async fn synced(&self) -> Result<()> {
+        for source in ["s1", "s2"] {
+            self.until(&format!("query-status merge -s {source}"), r#""synced":true"#).await?;
+        }
+        self.until("shard-ddl-lock", "no DDL lock exists").await.map(drop)
+    }
+
+    async fn target_has(&self, sql: &str, wanted: &[&str]) -> Result<()> {
+        wait::until(sql, SOON, || async {
+            let found = rows(&self.0.target, sql).await?;
+            ensure!(found == wanted, "{found:?} instead of {wanted:?}: {}", self.dmctl("query-status merge").await?);
+            Ok(Some(()))
+        })
+        .await
+    }
+}

@@ -1,0 +1,53 @@
+//! Makes a DDL that a merged table has refused an ordinary DDL error of the subtask that executes it.
+//!
+//! The error has the binlog position of the shard whose statements ran, and `binlog` commands for that position change
+//! what the next attempt sends.
+
+use dm_model::{
+    TableName,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
+use dm_shard::Execution;
+
+use super::Coordinator;
+use crate::{
+    binlog_operator::{OperatorMatch, Operators},
+    stop::{EventSpan, RunError},
+};
+
+const REFUSED: Code = Code::new(
+    60832,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Remove the cause in the target and resume, or use `binlog skip`, `binlog replace` or `binlog inject` on this \
+     source. The command counts for all shards that wait at this DDL.",
+);
+
+const WITHOUT_EVENT: &str = "Remove the cause in the target and run `shard-ddl-lock unlock` with `--action exec`, or \
+                             leave the statement out with `--action skip`.";
+
+impl Coordinator {
+    /// The error of the execution that this merged table has refused, if there is one.
+    pub fn refusal_of(&self, target: &TableName) -> Option<RunError> {
+        let merged = self.merged.get(target)?;
+        let (execution, cause) = merged.executing.as_ref().zip(merged.refusal.as_ref())?;
+        let sql = execution.statements.join("; ");
+        let message = format!("cannot execute the shard DDL on {target}");
+        let report = |message: String| Report::new(REFUSED, Retry::Never, message).with_cause(cause);
+        let error = match self.ddl_of(execution) {
+            Some(ddl) => {
+                let span = EventSpan { start: ddl.start.clone(), end: ddl.end.clone() };
+                RunError::of_ddl_report(report(message), span, &sql)
+            }
+            None => RunError::nowhere(report(format!("{message}: {sql}")).with_workaround(WITHOUT_EVENT)),
+        };
+        Some(error.about(execution.member.clone()))
+    }
+
+    /// The `binlog` commands for an execution. One without statements has none: an unlock may have skipped it.
+    pub fn operators_for<'a>(&self, execution: &Execution, operators: &'a Operators) -> OperatorMatch<'a> {
+        let ddl = self.ddl_of(execution).filter(|_| !execution.statements.is_empty());
+        ddl.map(|ddl| operators.at(&ddl.start.position, &ddl.transaction_start)).unwrap_or_default()
+    }
+}
