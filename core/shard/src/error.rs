@@ -1,4 +1,4 @@
-//! Why an unlock is refused.
+//! Why an operator's command is refused.
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 use dm_model::{SourceId, TableName};
@@ -21,6 +21,10 @@ pub enum Error {
     Executing(SourceId),
     #[error("no source is left that could change table {0}")]
     NoSource(TableName),
+    #[error("the unlock would make the target drop a column or rows: {statement}")]
+    DropsData { statement: String },
+    #[error("the DDL of {0} at this position already waits in a shard-DDL lock, so the command would have no effect")]
+    InLock(Shard),
 }
 
 impl Coded for Error {
@@ -34,6 +38,16 @@ impl Coded for Error {
             Self::NotReported(_) => (60603, WAIT),
             Self::Executing(_) => (60604, WAIT),
             Self::NoSource(_) => (60605, "Start the task on a source that has a shard of this table."),
+            Self::DropsData { .. } => (
+                60830,
+                "If that is intended, add `--drop-data`. To keep the data, detach the shard that waits with \
+                 `--gone -s SOURCE -d DB -t TABLE`, or use `--action skip` if its rows fit the target as it is.",
+            ),
+            Self::InLock(_) => (
+                60831,
+                "If `query-status` shows an error for this DDL, use the source and the position of that error. \
+                 Otherwise use `shard-ddl-lock unlock`.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::Internal, Level::Medium, workaround)
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
-use dm_model::{TableName, UnixMillis};
+use dm_model::{BinlogPosition, TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::history::History;
@@ -30,7 +30,8 @@ pub struct ShardReport {
 pub struct Member {
     pub table: TableName,
     pub target: TableName,
-    /// The structure of the rows that it has written so far. `None`: it is new, and waits to join the group.
+    /// The structure of the rows that it has written so far. `None` for a member that waits: it is new, and joins the
+    /// group. `None` for an active one: its definition is not known yet, so it may need all that the target has.
     pub structure: Option<StructureId>,
     pub state: MemberState,
 }
@@ -57,6 +58,9 @@ pub struct Announcement {
     pub after: StructureId,
     /// When the source executed it.
     pub since: UnixMillis,
+    /// The positions by which `binlog skip|replace|inject` can name it: the start of its event and of its transaction.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub positions: Vec<BinlogPosition>,
 }
 
 /// What one subtask keeps in the target about a merged table.
@@ -67,7 +71,7 @@ pub struct MergedTable {
     pub record: Option<Record>,
     /// Stored before its first statement is sent, and replaced by its record after the last one.
     pub executing: Option<Execution>,
-    /// The target's error for `executing`. Nothing runs; the worker waits for another `attempt`, or for none.
+    /// The target's error for `executing`. Nothing runs until the subtask is resumed or gets another `attempt`.
     pub refusal: Option<String>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
-use dm_model::{SourceId, UnixMillis};
+use dm_model::{BinlogPosition, SourceId, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use super::{Group, TaskSettings};
@@ -33,7 +33,15 @@ pub(super) struct MemberEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MemberActivity {
     Active,
-    Waiting { ticket: Ticket, text_idx: usize, sql_mode: u64, after: StructureId, since: UnixMillis },
+    Waiting {
+        ticket: Ticket,
+        text_idx: usize,
+        sql_mode: u64,
+        after: StructureId,
+        since: UnixMillis,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        positions: Vec<BinlogPosition>,
+    },
     SetAside,
 }
 
@@ -47,7 +55,7 @@ impl Members {
             let state = match state {
                 MemberState::Active => MemberActivity::Active,
                 MemberState::SetAside => MemberActivity::SetAside,
-                MemberState::Waiting(Announcement { number, statements, sql_mode, after, since }) => {
+                MemberState::Waiting(Announcement { number, statements, sql_mode, after, since, positions }) => {
                     let ticket = Ticket { shard: shard.clone(), number, after: after.chars().take(16).collect() };
                     let n_texts = places.len();
                     MemberActivity::Waiting {
@@ -56,10 +64,11 @@ impl Members {
                         sql_mode,
                         after,
                         since,
+                        positions,
                     }
                 }
             };
-            MemberEntry { shard, has_written: structure.is_some(), structure, state }
+            MemberEntry { shard, has_written: structure.is_some() || state == MemberActivity::Active, structure, state }
         });
         let entries = entries.collect();
         let texts: BTreeMap<usize, Vec<String>> = places.into_iter().map(|(text, at)| (at, text)).collect();
@@ -68,6 +77,10 @@ impl Members {
 
     pub(super) fn get(&self, shard: &Shard) -> Option<&MemberEntry> {
         self.entries.binary_search_by(|it| it.shard.table.cmp(&shard.table)).ok().map(|at| &self.entries[at])
+    }
+
+    pub(super) fn n_undefined(&self) -> usize {
+        self.entries.iter().filter(|it| it.is_undefined()).count()
     }
 
     /// A report does not tell a new table from one that is copied again.
@@ -79,6 +92,16 @@ impl Members {
 }
 
 impl MemberEntry {
+    /// It is a shard, but its worker does not know its definition yet.
+    pub(super) fn is_undefined(&self) -> bool {
+        self.structure.is_none() && self.state == MemberActivity::Active
+    }
+
+    /// False for a table that waits to join the group.
+    pub(super) fn has_joined(&self) -> bool {
+        self.structure.is_some() || self.is_undefined()
+    }
+
     pub(super) fn ticket(&self) -> Option<&Ticket> {
         if let MemberActivity::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
     }
@@ -128,7 +151,7 @@ impl Group {
     /// The members that need a decision.
     pub(super) fn waiters<'a>(&'a self, task: &'a TaskSettings) -> Vec<Waiter<'a>> {
         let waiters = self.present(task).filter_map(|entry| {
-            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since } = &entry.state else {
+            let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since, .. } = &entry.state else {
                 return None;
             };
             if self.has_passed(task, ticket) || self.dismissal(entry).is_some() {

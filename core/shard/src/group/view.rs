@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Group, TaskSettings};
 use crate::cohort::Cohort;
+use crate::ddl::Text;
 use crate::draft::{CohortObstacle, Draft, WaitCause};
 use crate::operator::{DdlKind, LockView, Shard, Unlock, shortened, some_of};
 use crate::rollout::{Rollout, shards_of};
@@ -94,8 +95,10 @@ impl Group {
         let Some(run) = &draft.run else {
             return draft.record.history.rollouts.iter().find_map(|it| self.view_of_rollout(&draft, it));
         };
+        let drops_data = Text::read(&self.target, &run.statements, run.sql_mode).drops_data();
         Some(LockView {
             kind: DdlKind::Contract,
+            workaround: if drops_data { Unlock::DroppingData(Box::new(EXECUTE)) } else { EXECUTE },
             statements: run.statements.iter().map(|sql| shortened(sql)).collect(),
             arrived: draft.writers.keys().copied().cloned().collect(),
             reason: "The shards that the change waited for have left, so it runs before the next DDL.".to_owned(),
@@ -108,6 +111,15 @@ impl Group {
         let parties = rollout.parties(&draft.writers);
         let arrived = shards_of(&parties, |it| it.actual.is_same(newest));
         let missing = shards_of(&parties, |it| !it.actual.is_same(newest));
+        let (statements, workaround) = (statements.clone(), Unlock::ForceRemove);
+        if missing.is_empty() && rollout.may_contract && !draft.undefined.is_empty() {
+            let (kind, missing) = (DdlKind::Contract, Vec::from_iter(draft.undefined.iter().copied().cloned()));
+            let reason = format!(
+                "No shard waits, and the target does not change {element} while the definition of {} is unknown.",
+                some_of(&missing)
+            );
+            return Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() });
+        }
         let other = element.of(draft.writers[missing.first().filter(|_| !arrived.is_empty())?].1);
         let (kind, start) = match element.join(newest, &other) {
             None => (DdlKind::Switch, "No table takes the rows of all shards:"),
@@ -118,7 +130,6 @@ impl Group {
         };
         let reason =
             format!("{start} {element} is {newest} in {} and {other} in {}.", some_of(&arrived), some_of(&missing));
-        let (statements, workaround) = (statements.clone(), Unlock::ForceRemove);
         Some(LockView { kind, statements, arrived, missing, reason, workaround, ..self.blank_view() })
     }
 

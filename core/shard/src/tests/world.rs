@@ -43,6 +43,8 @@ pub(super) struct Shard {
 pub(super) enum Phase {
     Absent,
     Joining,
+    /// Its worker does not know its definition.
+    Undefined,
     Active,
     Waiting,
     SetAside,
@@ -123,11 +125,19 @@ impl World {
             let own = id(shard.table.clone());
             let waiting = |statements, after| {
                 let (number, since) = (shard.number, UnixMillis(shard.number as i64));
-                MemberState::Waiting(Announcement { number, statements, sql_mode: self.sql_mode, after, since })
+                MemberState::Waiting(Announcement {
+                    number,
+                    statements,
+                    sql_mode: self.sql_mode,
+                    after,
+                    since,
+                    positions: Vec::new(),
+                })
             };
             let (structure, state) = match shard.phase {
                 Phase::Absent => continue,
                 Phase::Joining => (None, waiting(Vec::new(), own)),
+                Phase::Undefined => (None, MemberState::Active),
                 Phase::Active => (Some(own), MemberState::Active),
                 Phase::SetAside => ((!shard.row.is_empty()).then_some(own), MemberState::SetAside),
                 Phase::Waiting => {
@@ -153,7 +163,7 @@ impl World {
                 let clauses = shard.todo.pop_front().unwrap();
                 self.alter_shard(name, &clauses);
             }
-            (Verdict::SetAside { .. }, Phase::Joining | Phase::Active | Phase::Waiting) => {
+            (Verdict::SetAside { .. }, Phase::Joining | Phase::Undefined | Phase::Active | Phase::Waiting) => {
                 shard.phase = Phase::SetAside
             }
             _ => {}

@@ -222,7 +222,8 @@ fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl(
 #[test]
 fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
     let (number, after) = (SequenceNumber(7), structure("CREATE TABLE t (id INT)"));
-    let ddl = ShardDdl { number, statements: Vec::new(), session: Default::default(), before: None, after };
+    let (statements, session, start, end, transaction_start) = Default::default();
+    let ddl = ShardDdl { number, statements, session, before: None, after, start, end, transaction_start };
     let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
     let waiting = |table| row(table, TableState::Ready, &["m2"]);
     let schema = |name| TableStream { table: TableName::new(name, ""), ..waiting("") };
@@ -287,4 +288,14 @@ fn long_ddls_of_merged_tables_make_room_for_others() {
         |n_new, n_long| has_room_for_merged_ddl(&[vec![LONG_DDL / 2; n_new], vec![LONG_DDL; n_long]].concat());
     assert_eq!([has_room(2, 0), has_room(3, 0), has_room(2, 10), has_room(3, 10)], [true, false, true, false]);
     assert_eq!([has_room(0, MAX_MERGED_DDLS - 1), has_room(0, MAX_MERGED_DDLS)], [true, false]);
+}
+
+#[test]
+fn a_shard_without_a_known_definition_is_reported() {
+    let mut core = coordinator(Vec::new());
+    let listed = |table, existence| StoredStructure::without_structure(name(table), SequenceNumber(0), existence);
+    let structures = vec![listed("m3", dm_fence::Existence::Exists), listed("m4", dm_fence::Existence::RowsLeft)];
+    core.committed(Metadata { structures, suspended: Vec::new() });
+    let undefined = core.report().members.into_iter().filter(|it| it.structure.is_none());
+    assert_eq!(Vec::from_iter(undefined.map(|it| (it.table, it.state))), [(name("m3"), dm_shard::MemberState::Active)]);
 }
