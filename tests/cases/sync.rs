@@ -59,6 +59,8 @@ mod shards;
 mod source_proxy;
 #[path = "sync/start.rs"]
 mod start;
+#[path = "sync/statement_format.rs"]
+mod statement_format;
 #[path = "sync/suspended.rs"]
 mod suspended;
 #[path = "sync/table_copy.rs"]

@@ -6,6 +6,7 @@ pub mod alter;
 mod charset_defaults;
 pub mod column;
 pub mod create_table;
+pub mod effects;
 mod engine_option;
 pub mod error;
 pub mod event_kind;

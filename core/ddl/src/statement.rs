@@ -33,6 +33,13 @@ pub struct TableRef {
     pub span: Span,
 }
 
+impl TableRef {
+    /// The name, in `default_schema` if the text gives it no database.
+    pub fn qualified(&self, default_schema: &str) -> dm_model::TableName {
+        dm_model::TableName::new(self.schema.as_deref().unwrap_or(default_schema), self.table.as_str())
+    }
+}
+
 /// What a statement is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StatementKind {

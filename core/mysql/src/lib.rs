@@ -7,6 +7,7 @@
 pub mod capabilities;
 pub mod checkpoint;
 pub mod connector;
+pub mod consequences;
 pub mod ddl_jobs;
 pub mod error;
 pub mod error_number;

@@ -98,6 +98,20 @@ pub async fn create_table(conn: &mut Conn, table: &TableName) -> Result<Option<S
     }
 }
 
+/// Whether the name is that of a view. Unlike SHOW CREATE TABLE, this does not need the SHOW VIEW privilege.
+///
+/// # Errors
+/// The query fails.
+pub async fn is_view(conn: &mut Conn, name: &TableName) -> Result<bool> {
+    let sql = format!(
+        "SELECT table_type FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        text::literal(&name.schema),
+        text::literal(&name.table)
+    );
+    let kind: Option<Option<String>> = conn.query_first(sql).await.map_err(Error::query("read a table's type"))?;
+    Ok(kind.flatten().is_some_and(|kind| kind == "VIEW"))
+}
+
 /// The CREATE DATABASE statement; `None` when there is no such schema.
 pub async fn create_schema(conn: &mut Conn, schema: &str) -> Result<Option<String>> {
     let sql = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));

@@ -13,6 +13,7 @@ use std::{
 use dm_ddl::{
     Piece, StatementKind,
     alter::{Change, PartitionChange},
+    effects::Removed,
     statement::TableRole,
     table::{Column, DataType, Table},
     tracker::{Tracked, Tracker},
@@ -48,6 +49,8 @@ pub struct LaterStatement {
     pub(crate) pieces: Option<Arc<[Piece]>>,
     /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
     pub(crate) is_guarded: bool,
+    /// The definitions that it removes. A statement about a view or a stored program has no pieces.
+    pub(crate) removed: Arc<[Removed]>,
     /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.
     pub renamed_table: Option<Arc<Table>>,
 }
@@ -61,6 +64,7 @@ impl LaterStatement {
             end: BinlogPosition::default(),
             sql: sql.into(),
             pieces: statement.as_ref().map(|it| dm_ddl::split(it, "d").unwrap().into()),
+            removed: statement.iter().flat_map(|it| it.removed("d")).collect(),
             is_guarded: statement.is_some_and(|it| it.is_guarded()),
             renamed_table: None,
         }

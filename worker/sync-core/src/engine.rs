@@ -136,6 +136,7 @@ impl Engine {
                 return Err(self.committer.applier_failed(applier, report));
             }
             Input::SourceTable { table, structure, later } => self.reader.source_table(table, structure, later),
+            Input::Consequences { effect, current, later } => self.reader.tracer.answer(effect, current, &later),
             Input::TargetTable { table, structure } => self.reader.target_table(table, structure),
             Input::Sharing { object, is_shared } => self.reader.sharing_told(object, is_shared),
             Input::Rollbacks { start, server_uuid, found } => self.reader.rollbacks_told(&start, &server_uuid, found),

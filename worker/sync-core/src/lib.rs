@@ -39,6 +39,7 @@ pub mod savepoints;
 pub mod schema_versions;
 pub mod sharing;
 pub mod sqlgen;
+pub mod statement_format;
 pub mod stop;
 pub mod stream;
 pub mod structures;

@@ -46,8 +46,8 @@ pub enum Error {
     PartialImage { table: TableName },
     #[error("a row event comes without its table map")]
     NoTableMap,
-    #[error("only binlog_format = ROW can be replicated: a statement that changes rows is in the binlog as text")]
-    StatementFormat,
+    #[error("only binlog_format = ROW can be replicated: this statement is in the binlog as text, and {0}")]
+    StatementFormat(crate::statement_format::Refusal),
     #[error("a transaction was rolled back, but its rows in {table} stay, because the table has no transactions")]
     RolledBack { table: TableName },
     #[error("a transaction of several slices was rolled back when its first slices were on their way to the target")]
@@ -176,14 +176,7 @@ impl Coded for Error {
                 "set `binlog_row_image` = FULL in the source; events written before must be passed by a new start",
             ),
             Self::NoTableMap => Code::new(11038, Functional, Upstream, Level::High, "restart the task"),
-            Self::StatementFormat => Code::new(
-                36014,
-                SyncUnit,
-                Upstream,
-                Level::High,
-                "set `binlog_format` = ROW in the source, for every session, and copy the rows this statement changed, \
-                 then go on after it with `binlog skip`",
-            ),
+            Self::StatementFormat(refusal) => refusal.code(),
             Self::RolledBack { .. } | Self::RolledBackTooLate => Code::new(
                 60028,
                 SyncUnit,

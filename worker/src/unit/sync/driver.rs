@@ -46,7 +46,7 @@ use super::{
     prepare_search,
     running_ddls::DdlStatuses,
     sharing,
-    structures::{self, ServerSide, StructureQuestion},
+    structures::{self, StructureQuestion},
     xa_archive,
 };
 use crate::unit::{
@@ -366,12 +366,7 @@ impl Driver {
 
     fn on_structure(&mut self, answer: structures::StructureAnswer) -> Result<(), EarlyEnd> {
         self.meter.told();
-        let structure = answer.structure.map_err(Failure::new)?;
-        let table = answer.table;
-        self.feed(match answer.side {
-            ServerSide::Source => Input::SourceTable { table, structure, later: answer.later },
-            ServerSide::Target => Input::TargetTable { table, structure },
-        })
+        self.feed(answer.map_err(Failure::new)?)
     }
 
     fn tell_if_held(&mut self) {
@@ -450,7 +445,10 @@ impl Driver {
     /// Executes everything the engine asks for.
     fn execute(&mut self) -> Result<(), EarlyEnd> {
         while let Some(command) = self.engine.poll() {
-            if matches!(command, Command::ReadSource { .. } | Command::ReadTarget { .. }) {
+            if matches!(
+                command,
+                Command::ReadSource { .. } | Command::ReadTarget { .. } | Command::ReadConsequences { .. }
+            ) {
                 self.meter.asked();
             }
             match command {
@@ -464,6 +462,9 @@ impl Driver {
                 // the service lives as long as this driver
                 Command::ReadSource { table, from, server_uuid } => {
                     drop(self.questions.send(StructureQuestion::Source { table, from, server_uuid }));
+                }
+                Command::ReadConsequences { effect, from, server_uuid } => {
+                    drop(self.questions.send(StructureQuestion::Consequences { effect, from, server_uuid }));
                 }
                 Command::ReadTarget { table } => drop(self.questions.send(StructureQuestion::Target { table })),
                 Command::ReadSharing { object } => drop(self.sharing_questions.send(object)),

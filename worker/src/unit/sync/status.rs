@@ -211,6 +211,7 @@ fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
 fn blocked_text(blocked: &Blocked) -> String {
     match blocked {
         Blocked::SourceStructure(table) => format!("the source's answer about the structure of {table}"),
+        Blocked::Consequences(object) => format!("the source's answer about the definition and triggers of {object}"),
         Blocked::TargetStructure(table) => format!("the target's answer about the structure of {table}"),
         Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),

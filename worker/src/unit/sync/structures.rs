@@ -4,6 +4,7 @@
 //! text of a table cannot be read, or if a target table cannot roll back, only that question gets an error.
 
 use dm_ddl::{
+    effects::Effect,
     sql_mode::SqlMode,
     table::{Table, parse_create},
 };
@@ -12,15 +13,17 @@ use dm_model::{
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{
-    Connector, Purpose,
+    Connector, Purpose, consequences,
     fence::{FenceTarget, SqlWrite, structure, table_check, table_stream},
     schema,
 };
 use dm_sync_core::{
     as_of::{LaterStatement, Whereabouts},
     batch::{ObsoleteVersions, StoredStructure},
+    engine::Input,
     table_stream::TableStream,
 };
+use futures::future::BoxFuture;
 use mysql_async::Conn;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -51,13 +54,6 @@ const UNREADABLE: Code = Code::new(
     "The structure has a form this version does not read: filter the table, or report the statement.",
 );
 
-/// Which side a question is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ServerSide {
-    Source,
-    Target,
-}
-
 #[derive(Debug)]
 pub(super) enum StructureQuestion {
     /// With what the log of this server says of tables from this place on.
@@ -66,19 +62,18 @@ pub(super) enum StructureQuestion {
         from: Location,
         server_uuid: String,
     },
+    /// With the same part of the log.
+    Consequences {
+        effect: Effect,
+        from: Location,
+        server_uuid: String,
+    },
     Target {
         table: TableName,
     },
 }
 
-#[derive(Debug)]
-pub(super) struct StructureAnswer {
-    pub(super) side: ServerSide,
-    pub(super) table: TableName,
-    pub(super) structure: Result<Option<Table>, Report>,
-    /// Statements in the source's log from the asked place on; empty for the target.
-    pub(super) later: Vec<LaterStatement>,
-}
+pub(super) type StructureAnswer = Result<Input, Report>;
 
 /// Answers questions until a channel closes. When the driver has ended, it does not wait for a server any more.
 pub(super) async fn serve(
@@ -94,7 +89,15 @@ pub(super) async fn serve(
         let answer = async {
             match question {
                 StructureQuestion::Source { table, from, server_uuid } => {
-                    of_source(&mut source, &mut log, table, (&from, &server_uuid)).await
+                    let (structure, later) =
+                        with_later_statements(&mut source, &mut log, &table, (&from, &server_uuid)).await?;
+                    Ok(Input::SourceTable { table, structure, later })
+                }
+                StructureQuestion::Consequences { effect, from, server_uuid } => {
+                    // The definitions first: whatever has removed one by then is in the log.
+                    let current =
+                        source.query(&effect, |conn, effect| Box::pin(consequences::read(conn, effect))).await?;
+                    Ok(Input::Consequences { effect, current, later: log.statements(&from, &server_uuid).await? })
                 }
                 StructureQuestion::Target { table } => of_target(&mut target, table).await,
             }
@@ -116,19 +119,6 @@ async fn unless_gone(
         () = answers.closed() => None,
         answer = answer => Some(answer),
     }
-}
-
-async fn of_source(
-    reader: &mut StructureReader,
-    log: &mut LogAhead,
-    table: TableName,
-    from: (&Location, &str),
-) -> StructureAnswer {
-    let (structure, later) = match with_later_statements(reader, log, &table, from).await {
-        Ok((structure, later)) => (Ok(structure), later),
-        Err(report) => (Err(report), Vec::new()),
-    };
-    StructureAnswer { side: ServerSide::Source, table, structure, later }
 }
 
 /// The structure first: what changes it afterwards is in the log then. If the log has news about the table, the structure may be
@@ -162,8 +152,8 @@ async fn of_target(reader: &mut StructureReader, table: TableName) -> StructureA
         refuse_engine(&table, &structure).map_err(|error| Report::of(&error, Retry::Never))?;
         Ok(Table { check_names: dm_ddl::table::check_names(&text), ..structure })
     };
-    let structure = reader.read_text(&table).await.and_then(|text| text.map(with_checks).transpose());
-    StructureAnswer { side: ServerSide::Target, table, structure, later: Vec::new() }
+    let structure = reader.read_text(&table).await?.map(with_checks).transpose()?;
+    Ok(Input::TargetTable { table, structure })
 }
 
 #[derive(Debug)]
@@ -182,12 +172,25 @@ impl StructureReader {
     }
 
     async fn read_text(&mut self, table: &TableName) -> Result<Option<String>, Report> {
+        self.query(table, |conn, table| Box::pin(show(conn, table))).await
+    }
+
+    /// Repeats the query on a new connection after a transient error.
+    async fn query<A, T>(
+        &mut self,
+        argument: &A,
+        query: impl for<'a> Fn(&'a mut Conn, &'a A) -> BoxFuture<'a, dm_mysql::Result<T>>,
+    ) -> Result<T, Report> {
         let mut tries = 0;
         let mut pauses = PAUSES;
         loop {
             tries += 1;
-            match self.show(table).await {
-                Ok(text) => return Ok(text),
+            let answer = match self.connection().await {
+                Ok(conn) => query(conn, argument).await,
+                Err(error) => Err(error),
+            };
+            match answer {
+                Ok(answer) => return Ok(answer),
                 Err(error) if tries < TRIES && error.retry() == Retry::Backoff => {
                     self.conn = None;
                     tokio::time::sleep(pauses.after_failure()).await;
@@ -197,16 +200,20 @@ impl StructureReader {
         }
     }
 
-    async fn show(&mut self, table: &TableName) -> dm_mysql::Result<Option<String>> {
-        if self.conn.is_none() {
-            self.conn = Some(self.connector.connect().await?);
-        }
-        match &mut self.conn {
-            Some(conn) if table.table.is_empty() => schema::create_schema(conn, &table.schema).await,
-            Some(conn) => schema::create_table(conn, table).await,
-            None => Ok(None),
-        }
+    async fn connection(&mut self) -> dm_mysql::Result<&mut Conn> {
+        let conn = match self.conn.take() {
+            Some(conn) => conn,
+            None => self.connector.connect().await?,
+        };
+        Ok(self.conn.insert(conn))
     }
+}
+
+async fn show(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<Option<String>> {
+    if table.table.is_empty() {
+        return schema::create_schema(conn, &table.schema).await;
+    }
+    schema::create_table(conn, table).await
 }
 
 fn parse(table: &TableName, text: &str) -> Result<Table, Report> {

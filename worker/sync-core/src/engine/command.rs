@@ -1,6 +1,7 @@
 //! What the engine asks its driver to do. A driver executes commands in the order in which it polls them; commands of
 //! different appliers run in parallel.
 
+use dm_ddl::effects::Effect;
 use dm_fence::{Progress, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName};
 
@@ -33,6 +34,8 @@ pub enum Command {
     /// Read a source table's structure, then the log of the server `server_uuid` from `from` to its end; answer `SourceTable`. Asked
     /// once until answered. An empty table name stands for the defaults of the schema.
     ReadSource { table: TableName, from: Location, server_uuid: String },
+    /// Read the source's definitions behind an effect of a statement, then the log as for `ReadSource`; answer `Consequences`.
+    ReadConsequences { effect: Effect, from: Location, server_uuid: String },
     /// Read a target table's structure; answer `TargetTable`. Asked once until answered.
     ReadTarget { table: TableName },
     /// Look whether other sources of the task have something that goes there; answer `Sharing`. Asked once until

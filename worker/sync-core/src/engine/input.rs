@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use dm_ddl::table::Table;
+use dm_ddl::{
+    effects::{Consequences, Effect},
+    table::Table,
+};
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
 
@@ -36,6 +39,8 @@ pub enum Input {
     /// Answer to `ReadSource`: the structure in the source now, `None` when there is no such table, and what a
     /// [`LookAhead`](super::LookAhead) found between the asked place and the log's end after the structure was read.
     SourceTable { table: TableName, structure: Option<Table>, later: Vec<LaterStatement> },
+    /// Answer to `ReadConsequences`; `later` is as in `SourceTable`. Late and repeated ones are ignored.
+    Consequences { effect: Effect, current: Consequences, later: Vec<LaterStatement> },
     /// Answer to `ReadTarget`: the structure in the target now, `None` when there is no such table.
     TargetTable { table: TableName, structure: Option<Table> },
     /// Answer to `ReadSharing`. Late and repeated ones are ignored.

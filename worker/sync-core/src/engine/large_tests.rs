@@ -103,6 +103,7 @@ impl Slow {
                         inputs.push_back(Input::Rollbacks { start, server_uuid, found: Vec::new() });
                     }
                     Command::ReadSharing { .. }
+                    | Command::ReadConsequences { .. }
                     | Command::LeftOut { .. }
                     | Command::ReadArchived { .. }
                     | Command::FindPrepare(_)

@@ -16,18 +16,27 @@ use crate::{
     table_list::FirstEvents,
 };
 
-/// `None` for statements that change no table.
+/// `None` for statements that change no table and remove no definition.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
     let parsed = text.parse(&text.sql, config);
     let is_guarded = parsed.as_ref().is_ok_and(Statement::is_guarded);
+    let removed: Arc<[_]> = parsed.iter().flat_map(|statement| statement.removed(&text.schema)).collect();
     let pieces = match parsed {
-        Ok(statement) if statement.treatment() != Treatment::Ddl => return None,
-        Ok(statement) => split(&statement, &text.schema),
+        Ok(statement) if statement.treatment() == Treatment::Ddl => split(&statement, &text.schema),
+        Ok(_) if removed.is_empty() => return None,
+        Ok(_) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
     let rule = text.session.timestamps;
     let pieces = pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
-    Some(LaterStatement { end, sql: text.sql.as_str().into(), pieces: pieces.ok(), is_guarded, renamed_table: None })
+    Some(LaterStatement {
+        end,
+        sql: text.sql.as_str().into(),
+        pieces: pieces.ok(),
+        is_guarded,
+        removed,
+        renamed_table: None,
+    })
 }
 
 /// A statement that cannot be read shows nothing, so its tables count as they are now.

@@ -9,7 +9,6 @@ mod away;
 mod backlog;
 mod before_ddl;
 mod children;
-mod dml_target;
 mod events;
 mod foreign_keys;
 mod ignored_drops;
@@ -65,6 +64,7 @@ use crate::{
     safe_mode::SafeMode,
     savepoints::Savepoints,
     sharing::{Sharing, TargetObject},
+    statement_format::Tracer,
     stream::Stream,
     structures::Structures,
     table_check::Unchecked,
@@ -227,6 +227,7 @@ pub(super) struct Reader {
     safe_mode: SafeMode,
     pub(super) sharing: Sharing,
     pub(super) views: Views,
+    pub(super) tracer: Tracer,
     pub(super) overlap: OverlapFilter,
     running_ddls: RunningDdls,
     postponed: PostponedTransactions,
@@ -255,6 +256,7 @@ impl Reader {
         let has_foreign_keys = children.iter().any(|table| config.block_allow.allows_table(table));
         let mut reader = Self {
             views: config.views.clone(),
+            tracer: Tracer::default(),
             operators: Operators::new(config.operators.clone()),
             backlog: Backlog::new(config.flavor),
             tables: Tables::new(),
@@ -487,6 +489,7 @@ impl Reader {
                 let is_changing = self.catalog.uses(table).iter().any(|it| self.running_ddls.change(*it));
                 !is_changing && !self.postponed.holds(table)
             }
+            Blocked::Consequences(_) => !self.tracer.is_waiting(),
             Blocked::Archived => self.from_archive.is_some(),
             Blocked::Rollbacks => !self.waits_for_rollbacks(),
             Blocked::Prepare => !matches!(self.lookup, Lookup::Asked(_)),

@@ -428,6 +428,7 @@ fn note(command: Command) -> Option<Todo> {
         Command::ReadRollbacks { start, server_uuid } => Todo::Rollbacks(start, server_uuid),
         // no run has other sources here
         Command::ReadSharing { .. }
+        | Command::ReadConsequences { .. }
         | Command::LeftOut { .. }
         | Command::ReadArchived { .. }
         | Command::FindPrepare(_)

@@ -144,6 +144,8 @@ pub struct Lag {
 pub enum Blocked {
     /// The answer to `ReadSource`.
     SourceStructure(TableName),
+    /// The answer to `ReadConsequences` about this table, view or routine.
+    Consequences(TableName),
     /// The answer to `ReadTarget`.
     TargetStructure(TableName),
     /// The answer to `ReadSharing`.

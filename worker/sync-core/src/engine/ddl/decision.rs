@@ -20,6 +20,7 @@ use crate::{
     engine::{Config, Error, reader::Text},
     overlap_filter::OverlapFilter,
     sharing::Sharing,
+    statement_format::Refusal,
     structures::Trial,
     views::Views,
 };
@@ -107,8 +108,11 @@ impl Judge<'_> {
             if statement.treatment() != Treatment::Ddl {
                 return Ok(());
             }
-            if statement.fills_by_query() {
-                return Err(Error::StatementFormat);
+            if statement.fills_by_query()
+                && let Some(table) = statement.tables.first().map(|it| it.qualified(&event.text.schema))
+                && self.config.block_allow.allows_table(&table)
+            {
+                return Err(Error::StatementFormat(Refusal::Changes { table }));
             }
         }
         let pieces = event.pieces(statement).map_err(Error::ParseDdl)?;

@@ -79,7 +79,7 @@ impl Reader {
             | Body::StartEncryption(_)
             | Body::Heartbeat(_)
             | Body::Ignorable
-            // These belong to a statement in STATEMENT format, which stops the run when it is read.
+            // These belong to a statement in STATEMENT format, which is either ignored or stops the run.
             | Body::Intvar(_)
             | Body::Rand(_)
             | Body::UserVar(_)
@@ -130,7 +130,7 @@ impl Reader {
                 let message = String::from_utf8_lossy(incident.message).into_owned();
                 Err(self.error(&Error::Incident { message }))
             }
-            Body::ExecuteLoadQuery(_) => Err(self.error(&Error::StatementFormat)),
+            Body::ExecuteLoadQuery(load) => self.query(&load.query, &event.header),
             Body::Unknown { event_type, ignorable: false } => {
                 Err(self.error(&Error::UnknownEvent { event_type: event_type.0 }))
             }

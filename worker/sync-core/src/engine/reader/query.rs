@@ -10,7 +10,7 @@ use dm_ddl::{CharsetDefaults, ParseContext, Piece, SqlMode, Statement, Statement
 use dm_model::{Flavor, TableName};
 use dm_rules::event_filter::FilterDecision;
 
-use super::{Config, Error, Reader, RunError, Spelling, dml_target, events::Flow};
+use super::{Blocked, Command, Config, Error, Reader, RunError, Spelling, events::Flow};
 use crate::{
     batch::DdlSession,
     binlog_operator::Instead,
@@ -18,6 +18,7 @@ use crate::{
         Dialect,
         charset::{self, Charset},
     },
+    statement_format::Verdict,
     stream::source_time,
 };
 
@@ -87,6 +88,14 @@ impl Reader {
         let at = self.operators.at(self.stream.event_start(), self.stream.transaction_start());
         let (before, instead) = (at.before.to_vec(), at.instead.cloned());
         let parsed = text.parse(&text.sql, &self.config);
+        if let Ok(statement) = &parsed
+            && (statement.kind == StatementKind::Dml || statement.fills_by_query())
+            && instead.is_none()
+            && let Flow::Wait(blocked) = self.check_dml(statement, &text)?
+        {
+            return Ok(Flow::Wait(blocked));
+        }
+        self.tracer.follow(parsed.as_ref().ok(), &text.schema, &self.config);
         let is_ddl = parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
         if is_ddl || instead.is_some() || !before.is_empty() {
             self.are_savepoints_counted &= !parsed.as_ref().is_ok_and(|it| it.kind == StatementKind::Savepoint);
@@ -120,12 +129,6 @@ impl Reader {
                 self.savepoint(&text.sql)?;
                 return self.skipped_statement(header);
             }
-            StatementKind::Dml => {
-                if !self.is_dml_ignored(text)? {
-                    return Err(self.ddl_error(&Error::StatementFormat, &text.sql));
-                }
-                return self.skipped_statement(header);
-            }
             StatementKind::XaCommit => return self.commit_prepared(&text.sql, header),
             StatementKind::XaRollback => return self.roll_back_prepared(&text.sql, header),
             StatementKind::CreateView => {
@@ -155,28 +158,27 @@ impl Reader {
         Ok(Flow::Done)
     }
 
-    /// A statement that changes rows may only be ignored if all tables that it changes are known and none is
-    /// replicated.
-    fn is_dml_ignored(&self, text: &Text) -> Result<bool, RunError> {
-        let rules = &self.config.block_allow;
+    /// Fails unless a statement-format event can be ignored.
+    fn check_dml(&mut self, statement: &Statement, text: &Text) -> Result<Flow, RunError> {
+        // MySQL's list includes the databases that triggers, views and routines use.
         let schemas = &text.updated_schemas;
-        if !schemas.is_empty() && schemas.iter().all(|schema| !rules.allows_schema(schema)) {
-            return Ok(true);
+        let is_elsewhere = !schemas.is_empty() && !schemas.iter().any(|it| self.config.block_allow.allows_schema(it));
+        let filtered = self.config.event_filter.judge("", "", None, Some(&text.sql));
+        if is_elsewhere || filtered == FilterDecision::Drop {
+            return Ok(Flow::Done);
         }
-        let table = dml_target::changed_table(&text.sql, text.context.sql_mode);
-        if let Some((schema, table)) = table {
-            let table = TableName::new(schema.unwrap_or_else(|| text.schema.clone()), table);
-            if !rules.allows_table(&Spelling::new(&self.config).of_table(&table)) {
-                return Ok(true);
+        let error = match (self.tracer.trace(statement, &text.schema, &self.config), filtered) {
+            (Verdict::Ignore, _) => return Ok(Flow::Done),
+            (Verdict::LookUp(effect), _) => {
+                let blocked = Blocked::Consequences(effect.object().clone());
+                let (from, server_uuid) = (self.stream.transaction_location(), self.stream.server_uuid().to_owned());
+                self.ask(Command::ReadConsequences { effect, from, server_uuid });
+                return Ok(Flow::Wait(blocked));
             }
-        }
-        match self.config.event_filter.judge("", "", None, Some(&text.sql)) {
-            FilterDecision::Keep => Ok(false),
-            FilterDecision::Drop => Ok(true),
-            FilterDecision::Error(rule, event) => {
-                Err(self.ddl_error(&Error::Filter { rule: rule.to_owned(), event }, &text.sql))
-            }
-        }
+            (Verdict::Stop(_), FilterDecision::Error(rule, event)) => Error::Filter { rule: rule.to_owned(), event },
+            (Verdict::Stop(refusal), FilterDecision::Keep | FilterDecision::Drop) => Error::StatementFormat(refusal),
+        };
+        Err(self.ddl_error(&error, &text.sql))
     }
 
     pub(in crate::engine) fn ddl_error(&self, error: &Error, sql: &str) -> RunError {

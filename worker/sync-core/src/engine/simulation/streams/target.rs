@@ -113,6 +113,7 @@ impl Target {
             Command::ReadSource { table, .. } => return Err(format!("the structure of {table} is lost")),
             Command::ReadTarget { table } => Input::TargetTable { table, structure: Some(self.widest.clone()) },
             Command::ReadRollbacks { start, server_uuid } => Input::Rollbacks { start, server_uuid, found: Vec::new() },
+            Command::ReadConsequences { .. } => unreachable!("the source logs only rows"),
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: false },
             // As if the binlog were purged: the archive must be enough.
             Command::FindPrepare(commit) => Input::Prepared { commit, found: Default::default() },

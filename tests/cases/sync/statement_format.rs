@@ -1,0 +1,132 @@
+//! Statement-format events are ignored if they cannot change a replicated table, and stop the task otherwise.
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::ServerKind;
+use dm_worker::assignment::{Operator, OperatorKind};
+
+use crate::{fixture::Bench, on_pairs};
+
+const OBJECTS: &[&str] = &[
+    "SET GLOBAL log_bin_trust_function_creators = 1",
+    "CREATE DATABASE app",
+    "CREATE DATABASE ops",
+    "CREATE TABLE mysql.rds_heartbeat2 (id INT PRIMARY KEY, value BIGINT)",
+    "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)",
+    "INSERT INTO app.t VALUES (1, 1)",
+    "CREATE TABLE ops.log (id INT)",
+    "CREATE TABLE ops.inbox (id INT)",
+    "CREATE TABLE ops.parent (id INT PRIMARY KEY)",
+    "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES ops.parent (id) ON DELETE CASCADE)",
+    "CREATE TRIGGER ops.audit AFTER INSERT ON ops.inbox FOR EACH ROW INSERT INTO log VALUES (NEW.id)",
+    "CREATE PROCEDURE ops.bump() BEGIN SET @a = 'it''s'; UPDATE app.t SET v = v + 1; SET @a = 'it''s'; END",
+    "CREATE TRIGGER ops.changed AFTER UPDATE ON ops.inbox FOR EACH ROW CALL bump()",
+    "CREATE FUNCTION ops.writes() RETURNS INT BEGIN CALL bump(); RETURN 1; END",
+    "CREATE FUNCTION ops.counts() RETURNS INT RETURN (SELECT COUNT(*) FROM app.t)",
+    "CREATE VIEW ops.of_app AS SELECT * FROM app.t",
+    "CREATE VIEW ops.of_log AS SELECT * FROM ops.log",
+];
+
+async fn prepare(bench: &mut Bench) -> Result<()> {
+    bench.mode = "all";
+    bench.instance = "block-allow-list: b".to_owned();
+    bench.sections = "block-allow-list: {b: {ignore-dbs: [ops]}}".to_owned();
+    bench.on_source(OBJECTS).await
+}
+
+async fn log_statements(bench: &Bench, statements: &[&str]) -> Result<()> {
+    bench.source.execute_as_root(&[&["SET SESSION binlog_format = STATEMENT", "USE ops"], statements].concat()).await
+}
+
+async fn statements_are_traced(mut bench: Bench) -> Result<()> {
+    prepare(&mut bench).await?;
+    bench.begin().await?.drain().await?;
+    let file = bench.source.dir().join("rows.txt");
+    std::fs::write(&file, "7\n")?;
+    let load = |table| format!("LOAD DATA INFILE '{}' INTO TABLE {table} (id)", file.display());
+    let harmless = [
+        "/* job */ INSERT INTO inbox SELECT id FROM app.t",
+        "UPDATE log l JOIN app.t USING (id) SET l.id = t.v + counts()",
+        "INSERT INTO of_log SELECT id FROM app.t",
+        &load("log"),
+        "CREATE TABLE scratch SELECT * FROM app.t",
+        "INSERT INTO scratch SELECT * FROM app.t",
+        "DROP TABLE scratch",
+        "INSERT INTO parent VALUES (1)",
+    ];
+    log_statements(&bench, &harmless).await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    // The task has looked up the triggers of this table already.
+    let trigger = "CREATE TRIGGER late AFTER INSERT ON inbox FOR EACH ROW UPDATE app.t SET v = v + 1";
+    log_statements(&bench, &[trigger, "INSERT INTO inbox VALUES (2)"]).await?;
+    let mut failure = run.failure().await?;
+    ensure!(failure.report.message.contains("`app`.`t` through `ops`.`inbox`"), "{failure:#?}");
+    let harmful: [(&[&str], &str); 7] = [
+        (&["UPDATE inbox SET id = 3"], "`app`.`t` through `ops`.`bump`"),
+        (&["INSERT INTO log VALUES (writes())"], "`app`.`t` through `ops`.`bump`"),
+        (&["DO writes()"], "`app`.`t` through `ops`.`bump`"),
+        (&["UPDATE of_app SET v = 0"], "`app`.`t` through `ops`.`of_app`"),
+        (&["DELETE FROM parent"], "`app`.`child` through `ops`.`parent`"),
+        (&[&load("app.t")], "it changes `app`.`t`"),
+        (&["INSERT INTO inbox VALUES (4)", "DROP TRIGGER late"], "removed since"),
+    ];
+    for (id, (statements, why)) in (1..).zip(harmful) {
+        log_statements(&bench, statements).await?;
+        let skip = Operator { id, kind: OperatorKind::Skip, position: failure.ddl_at.context("a position")? };
+        failure = bench.spawn_with(vec![skip]).await?.failure().await.with_context(|| statements.join("; "))?;
+        ensure!(failure.report.code == 36014 && failure.report.message.contains(why), "{statements:?}: {failure:#?}");
+    }
+    Ok(())
+}
+
+on_pairs!(statements_are_traced:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mariadb = (MySql, MariaDb, false),
+);
+
+async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result<()> {
+    prepare(&mut bench).await?;
+    let grants = [
+        "REVOKE ALL PRIVILEGES, GRANT OPTION FROM dm",
+        "GRANT RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO dm",
+        "GRANT SELECT ON app.* TO dm",
+    ];
+    bench.source.execute_as_root(&grants).await?;
+    let run = bench.begin().await?;
+    let prefix =
+        if bench.source.kind() == ServerKind::MariaDb { "SET STATEMENT max_statement_time=60 FOR" } else { "" };
+    let tools = [
+        &format!("{prefix} INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) ON DUPLICATE KEY UPDATE value = 2"),
+        "CREATE DATABASE IF NOT EXISTS percona",
+        "CREATE TABLE IF NOT EXISTS percona.checksums (db CHAR(64) PRIMARY KEY, this_cnt INT, this_crc CHAR(40))",
+        "USE app",
+        "REPLACE INTO `percona`.`checksums` (db, this_cnt, this_crc) SELECT 'app', COUNT(*) AS cnt, \
+         COALESCE(LOWER(CONV(BIT_XOR(CAST(CRC32(CONCAT_WS('#', `id`, `v`, CONCAT(ISNULL(`v`)))) AS UNSIGNED)), 10, 16)), 0) \
+         AS crc FROM `app`.`t` FORCE INDEX(`PRIMARY`) WHERE ((`id` >= '1')) AND ((`id` <= '9')) /*checksum chunk*/",
+        "DELETE FROM `percona`.`checksums` WHERE db = 'app'",
+    ];
+    log_statements(&bench, &tools).await?;
+    let report = run.failure().await?.report;
+    ensure!(report.workaround.contains("Leave the database `percona` out"), "{report}");
+    bench.sections = bench.sections.replace("[ops]", "[ops, percona]");
+    bench.created += 1;
+
+    for (sql, grant) in [
+        ("INSERT INTO inbox SELECT id FROM app.t", "GRANT TRIGGER ON `ops`.*"),
+        ("INSERT INTO of_log SELECT id FROM app.t", "GRANT SELECT, SHOW VIEW ON `ops`.*"),
+        ("INSERT INTO log VALUES (counts())", "GRANT SELECT ON *.*"),
+    ] {
+        log_statements(&bench, &[sql]).await?;
+        let report = bench.spawn().await?.failure().await?.report;
+        ensure!(report.code == 60840 && report.message.ends_with(grant), "{report}");
+        bench.source.execute_as_root(&[&format!("{grant} TO dm")]).await?;
+    }
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(workarounds_work_with_the_documented_grants:
+    mariadb_to_mariadb = (MariaDb, MariaDb, true),
+    mysql_to_mariadb = (MySql, MariaDb, true),
+);

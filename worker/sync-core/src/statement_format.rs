@@ -1,0 +1,187 @@
+//! Decides whether a statement-format event can have changed a replicated table (docs/adr/0037-statement-events-are-traced.md).
+//!
+//! The statement's writes and calls are followed through the source's triggers, views, routines and foreign keys. It is
+//! ignored only if every step is known and none reaches a replicated table.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::{
+    Statement, StatementKind, Treatment,
+    effects::{Consequences, Effect, Operation, Removed},
+    statement::TableRole,
+};
+use dm_model::{
+    TableName,
+    error::{Class, Code, Coded, Level, Scope},
+};
+use dm_rules::{EventName, event_filter::FilterDecision};
+
+use crate::{as_of::LaterStatement, config::Config, name_case::Spelling};
+
+/// Why a statement cannot be ignored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("it changes {table}")]
+    Changes { table: TableName },
+    #[error("it can change {table} through {through}")]
+    Reaches { table: TableName, through: TableName },
+    #[error("whether it changes replicated tables through {object} cannot be determined without GRANT {grant}")]
+    Hidden { object: TableName, grant: String },
+    #[error("it uses {object}, whose definition or triggers may have been removed since")]
+    Redefined { object: TableName },
+    #[error("the tables that it changes cannot be determined")]
+    Unreadable,
+}
+
+impl Coded for Refusal {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Changes { table } if is_checksum_table(table) => (
+                36014,
+                "pt-table-checksum always logs statements. Leave the database `percona` out in `block-allow-list` \
+                 (`ignore-dbs`, or narrower `do-dbs`), then `stop-task` and `start-task`",
+            ),
+            Self::Hidden { .. } => (
+                60840,
+                "grant the source's user the privilege in the message, then `resume-task`; or use `binlog skip` if the \
+                 statement has changed no replicated table",
+            ),
+            Self::Changes { .. } | Self::Reaches { .. } | Self::Redefined { .. } | Self::Unreadable => (
+                36014,
+                "set `binlog_format` = ROW in the source, for every session, and copy the rows this statement changed, \
+                 then go on after it with `binlog skip`. If only a tool uses the table, leave it out in `block-allow-list`",
+            ),
+        };
+        Code::new(number, Class::SyncUnit, Scope::Upstream, Level::High, workaround)
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Ignore,
+    /// Trace the statement again when the consequences of this effect are known.
+    LookUp(Effect),
+    Stop(Refusal),
+}
+
+/// The source's definitions as of the event that is being read, as far as statements have needed them.
+#[derive(Debug, Default)]
+pub(crate) struct Tracer {
+    known: BTreeMap<Effect, Result<BTreeSet<Effect>, Refusal>>,
+    asked: Option<Effect>,
+    /// Tables that are not replicated, and were created after the last trigger or foreign key. A later DROP of such a
+    /// table hides nothing.
+    plain_tables: BTreeSet<TableName>,
+}
+
+impl Tracer {
+    /// `schema`: the database of the statement's session.
+    pub(crate) fn trace(&mut self, statement: &Statement, schema: &str, config: &Config) -> Verdict {
+        let Some(direct) = statement.effects(schema) else { return Verdict::Stop(Refusal::Unreadable) };
+        if let Some(table) = replicated_table(&direct, config) {
+            return Verdict::Stop(Refusal::Changes { table });
+        }
+        let (mut pending, mut seen) = (Vec::from_iter(&direct), BTreeSet::new());
+        while let Some(effect) = pending.pop() {
+            // Servers allow no triggers in `mysql` (error 1465).
+            if matches!(effect, Effect::Write(table, _) if table.schema == "mysql") || !seen.insert(effect) {
+                continue;
+            }
+            let effect = spelled(effect, config);
+            match self.known.get(&effect) {
+                None => return Verdict::LookUp(self.asked.insert(effect).clone()),
+                Some(Err(refusal)) => return Verdict::Stop(refusal.clone()),
+                Some(Ok(next)) => match replicated_table(next, config) {
+                    Some(table) => return Verdict::Stop(Refusal::Reaches { table, through: effect.object().clone() }),
+                    None => pending.extend(next),
+                },
+            }
+        }
+        Verdict::Ignore
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.asked.is_some()
+    }
+
+    /// The answer to [`Verdict::LookUp`], with the DDL since the statement. Late and repeated ones are ignored.
+    pub(crate) fn answer(&mut self, effect: Effect, current: Consequences, later: &[LaterStatement]) {
+        if self.asked.take_if(|asked| *asked == effect).is_none() {
+            return;
+        }
+        let object = effect.object().clone();
+        let is_write = matches!(effect, Effect::Write(..));
+        let is_redefined = later.iter().flat_map(|it| it.removed.iter()).any(|removed| hides(removed, &effect));
+        let found = match current {
+            Consequences::Known(effects) if !is_redefined => Ok(effects),
+            _ if is_write && (is_checksum_table(&object) || self.plain_tables.contains(&object)) => Ok(BTreeSet::new()),
+            Consequences::Hidden { grant } if !is_redefined => Err(Refusal::Hidden { object, grant }),
+            Consequences::Known(_) | Consequences::Hidden { .. } => Err(Refusal::Redefined { object }),
+            Consequences::Unreadable => Err(Refusal::Unreadable),
+        };
+        self.known.insert(effect, found);
+    }
+
+    /// Forgets what a statement of the binlog may have outdated. `None`: it cannot be parsed. A repetition does no harm.
+    pub(crate) fn follow(&mut self, statement: Option<&Statement>, schema: &str, config: &Config) {
+        use StatementKind::{AlterView, CreateTable, CreateView, DropView, Function, Procedure, Trigger};
+        let adds_foreign_key = |it: &Statement| it.tables.iter().any(|table| table.role == TableRole::ForeignKeyParent);
+        let Some(statement) = statement.filter(|it| it.kind != Trigger && !adds_foreign_key(it)) else {
+            *self = Self::default();
+            return;
+        };
+        if statement.treatment() == Treatment::Ddl
+            || matches!(statement.kind, CreateView | AlterView | DropView | Function | Procedure)
+        {
+            self.known.clear();
+        }
+        for removed in statement.removed(schema) {
+            match removed {
+                Removed::Table(table) => drop(self.plain_tables.take(&table)),
+                Removed::Database(name) => self.plain_tables.retain(|table| table.schema != name),
+                Removed::View(_) | Removed::Routine(_) | Removed::Trigger(_) => {}
+            }
+        }
+        if statement.kind == CreateTable && !statement.is_guarded() {
+            let table = statement.tables.first().map(|it| it.qualified(schema));
+            self.plain_tables.extend(table.filter(|it| !config.block_allow.allows_table(it)));
+        }
+    }
+}
+
+/// pt-table-checksum creates this table itself, without triggers.
+fn is_checksum_table(table: &TableName) -> bool {
+    table.schema == "percona" && table.table == "checksums"
+}
+
+fn spelled(effect: &Effect, config: &Config) -> Effect {
+    let name = Spelling::new(config).of_table(effect.object());
+    match effect {
+        Effect::Write(_, operation) => Effect::Write(name, *operation),
+        Effect::Call(_) => Effect::Call(name),
+    }
+}
+
+fn replicated_table(effects: &BTreeSet<Effect>, config: &Config) -> Option<TableName> {
+    effects.iter().find_map(|effect| {
+        let Effect::Write(table, operation) = spelled(effect, config) else { return None };
+        let event = match operation {
+            Operation::Insert => EventName::Insert,
+            Operation::Update => EventName::Update,
+            Operation::Delete => EventName::Delete,
+        };
+        let is_filtered = config.event_filter.judge_dml(&table, event) == FilterDecision::Drop;
+        (config.block_allow.allows_table(&table) && !is_filtered).then_some(table)
+    })
+}
+
+/// Whether the source may no longer show what the effect led to. DROP TRIGGER does not name its table.
+fn hides(removed: &Removed, effect: &Effect) -> bool {
+    let fold = Spelling::with_case(false);
+    let object = fold.of_table(effect.object());
+    match removed {
+        Removed::Database(schema) => fold.of(schema) == object.schema,
+        Removed::Trigger(name) => matches!(effect, Effect::Write(..)) && fold.of(&name.schema) == object.schema,
+        Removed::Table(name) | Removed::View(name) | Removed::Routine(name) => fold.of_table(name) == object,
+    }
+}
