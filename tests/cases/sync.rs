@@ -33,6 +33,8 @@ mod later_tables;
 mod long_ddls;
 #[path = "sync/names.rs"]
 mod names;
+#[path = "sync/needless_stops.rs"]
+mod needless_stops;
 #[path = "sync/new_numbers.rs"]
 mod new_numbers;
 #[path = "sync/non_strict.rs"]

@@ -22,9 +22,9 @@ pub struct OnlineDdl {
 }
 
 impl OnlineDdl {
-    /// DM's default patterns.
+    /// DM's default patterns, and the timestamp that spirit appends to an old table that it keeps.
     pub const GHOST: &'static str = "^_(.+)_(?:new|gho)$";
-    pub const TRASH: &'static str = "^_(.+)_(?:ghc|del|old)$";
+    pub const TRASH: &'static str = "^_(.+)_(?:ghc|del|old|old_[0-9]{8}_[0-9]{6})$";
 
     /// Compiles patterns; an empty list means DM's default pattern.
     pub fn compile(ghost: &[String], trash: &[String]) -> Result<Self, regex::Error> {

@@ -1,5 +1,6 @@
 //! Checks of a task's top level, one function per rule.
 
+use dm_rules::online_ddl::OnlineDdl;
 use dm_rules::{CaseSensitivity, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
 use regex::Regex;
 
@@ -54,12 +55,8 @@ pub(super) fn online_ddl(raw: &mut raw::Task) -> Result<OnlineDdlPatterns, Error
     };
     Ok(OnlineDdlPatterns {
         enabled: forced || raw.online_ddl.unwrap_or(true),
-        shadow_table_rules: name_patterns("shadow-table-rules", raw.shadow_table_rules.take(), r"^_(.+)_(?:new|gho)$")?,
-        trash_table_rules: name_patterns(
-            "trash-table-rules",
-            raw.trash_table_rules.take(),
-            r"^_(.+)_(?:ghc|del|old)$",
-        )?,
+        shadow_table_rules: name_patterns("shadow-table-rules", raw.shadow_table_rules.take(), OnlineDdl::GHOST)?,
+        trash_table_rules: name_patterns("trash-table-rules", raw.trash_table_rules.take(), OnlineDdl::TRASH)?,
     })
 }
 

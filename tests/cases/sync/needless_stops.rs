@@ -1,0 +1,30 @@
+//! Ordinary statements and values that must not stop a task.
+
+use anyhow::{Result, ensure};
+
+use crate::{fixture::Bench, on_pairs};
+
+async fn spirit_keeps_the_old_table(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "USE app",
+            "CREATE TABLE t (id INT PRIMARY KEY)",
+            "INSERT INTO t VALUES (1)",
+            "CREATE TABLE _t_new LIKE t",
+            "ALTER TABLE _t_new ADD v INT DEFAULT 5",
+            "CREATE TABLE _t_chkpnt (id INT PRIMARY KEY)",
+            "INSERT IGNORE INTO _t_new (id) SELECT id FROM t",
+            "ANALYZE TABLE _t_new",
+            "RENAME TABLE t TO _t_old_20260102_030405, _t_new TO t",
+            "INSERT INTO t VALUES (2, 2)",
+            "DROP TABLE _t_chkpnt, _t_old_20260102_030405",
+        ])
+        .await?;
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(bench.number_on_target("SELECT SUM(v) FROM app.t").await? == 7);
+    run.drain().await
+}
+
+on_pairs!(spirit_keeps_the_old_table: mariadb_to_mariadb = (MariaDb, MariaDb, true));
