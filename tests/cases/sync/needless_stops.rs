@@ -28,3 +28,40 @@ async fn spirit_keeps_the_old_table(bench: Bench) -> Result<()> {
 }
 
 on_pairs!(spirit_keeps_the_old_table: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+
+async fn create_table_finds_a_view(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    bench
+        .on_source(&[
+            "CREATE DATABASE app",
+            "CREATE VIEW app.v AS SELECT 1 a",
+            "CREATE TABLE IF NOT EXISTS app.v (id INT)",
+        ])
+        .await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await?;
+    // The task is behind, its user cannot read views, and the target has one of them.
+    bench.on_target(&["CREATE VIEW app.v AS SELECT 1 a"]).await?;
+    bench
+        .source
+        .execute_as_root(&[
+            "REVOKE SHOW VIEW ON *.* FROM dm",
+            "USE app",
+            "CREATE TABLE IF NOT EXISTS v (id INT)",
+            "CREATE VIEW was_view AS SELECT 1 a",
+            "CREATE TABLE IF NOT EXISTS was_view (id INT)",
+            "DROP VIEW was_view",
+            "CREATE TABLE was_view (a INT, b INT)",
+            "INSERT INTO was_view VALUES (1, 2)",
+            "CREATE TABLE IF NOT EXISTS was_table (id INT)",
+            "INSERT INTO was_table VALUES (1)",
+            "RENAME TABLE was_table TO renamed",
+            "CREATE VIEW was_table AS SELECT * FROM renamed",
+        ])
+        .await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(create_table_finds_a_view: mysql_to_mariadb = (MySql, MariaDb, true));

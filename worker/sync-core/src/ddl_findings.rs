@@ -18,6 +18,8 @@ pub(crate) struct DdlFindings {
     pub(crate) ignored_drops: Vec<String>,
     /// The tables that its IF EXISTS has not found.
     pub(crate) missing_tables: Vec<TableName>,
+    /// It is a CREATE TABLE IF NOT EXISTS that has found a view, and has done nothing.
+    pub(crate) has_found_view: bool,
 }
 
 /// What is not known about the table of the DDL.

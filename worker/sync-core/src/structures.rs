@@ -29,6 +29,7 @@ use crate::{
     ddl_findings::DdlFindings,
     table_stream::is_schema,
     tool_table::ToolTable,
+    views::is_removed_as_view,
 };
 
 pub(crate) const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
@@ -55,6 +56,8 @@ pub struct SourceStructure {
     pub(crate) lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub(crate) change_of_schema: Option<String>,
+    /// See [`is_removed_as_view`].
+    pub(crate) is_removed_as_view: Option<bool>,
 }
 
 impl SourceStructure {
@@ -67,6 +70,7 @@ impl SourceStructure {
             foreign_keys,
             lineage: Lineage::of(table, now.as_ref(), later),
             change_of_schema: change_of_schema(&table.schema, later),
+            is_removed_as_view: is_removed_as_view(table, later),
             now,
         }
     }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use dm_ddl::effects::Removed;
 use dm_model::TableName;
+
+use crate::as_of::LaterStatement;
 
 /// What the source had at the start of the run, and what its binlog has told since.
 #[derive(Debug, Clone, Default)]
@@ -30,6 +33,10 @@ impl Views {
         self.others.iter()
     }
 
+    pub(crate) fn contains(&self, name: &TableName) -> bool {
+        self.views.contains(name)
+    }
+
     pub fn created(&mut self, view: TableName) {
         self.others.remove(&view);
         self.views.insert(view);
@@ -40,6 +47,16 @@ impl Views {
     pub fn has_renamed(&self, from: &TableName, to: &TableName) -> bool {
         self.views.contains(to) || (self.views.contains(from) && !self.others.contains(to))
     }
+}
+
+/// Whether the first later statement that removes the object treats it as a view; `None` if there is none.
+pub(crate) fn is_removed_as_view(name: &TableName, later: &[LaterStatement]) -> Option<bool> {
+    later.iter().flat_map(|statement| statement.removed.iter()).find_map(|removed| match removed {
+        Removed::View(view) => (view == name).then_some(true),
+        Removed::Table(table) => (table == name).then_some(false),
+        Removed::Database(schema) => (*schema == name.schema).then_some(false),
+        Removed::Routine(_) | Removed::Trigger(_) => None,
+    })
 }
 
 #[cfg(test)]

@@ -209,11 +209,18 @@ impl StructureReader {
     }
 }
 
+/// A view counts as a table that does not exist.
 async fn show(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<Option<String>> {
     if table.table.is_empty() {
         return schema::create_schema(conn, &table.schema).await;
     }
-    schema::create_table(conn, table).await
+    let shown = schema::create_table(conn, table).await;
+    // For a view the server returns CREATE VIEW, or an error about SHOW VIEW or the view's own tables.
+    let may_be_view = match &shown {
+        Ok(text) => text.as_ref().is_some_and(|text| !text.starts_with("CREATE TABLE")),
+        Err(error) => error.retry() != Retry::Backoff,
+    };
+    if may_be_view && schema::is_view(conn, table).await? { Ok(None) } else { shown }
 }
 
 fn parse(table: &TableName, text: &str) -> Result<Table, Report> {

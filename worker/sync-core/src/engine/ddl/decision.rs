@@ -115,6 +115,9 @@ impl Judge<'_> {
                 return Err(Error::StatementFormat(Refusal::Changes { table }));
             }
         }
+        if self.structures.found().has_found_view {
+            return Ok(());
+        }
         let pieces = event.pieces(statement).map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
         self.structures.include(named.iter().cloned());

@@ -14,7 +14,7 @@ use dm_ddl::{
     translate::{Product, Translator},
 };
 use dm_fence::{Existence, StreamId};
-use dm_model::{KnownFault, Location, TableName};
+use dm_model::{Flavor, KnownFault, Location, TableName};
 
 use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::{
@@ -288,6 +288,12 @@ impl Reader {
             return Ok(());
         }
         let answer = self.answer_from(table, self.after_event())?;
+        // MariaDB does not log the statement if it finds a view.
+        let is_view_now = answer.now.is_none() && self.views.contains(table);
+        if self.config.flavor == Flavor::MySql && answer.is_removed_as_view.unwrap_or(is_view_now) {
+            self.structures.found.has_found_view = true;
+            return Ok(());
+        }
         let mut tracker = Tracker::new(true);
         for (_, like) in piece.tables().filter(|(role, _)| *role == TableRole::LikeSource) {
             self.structures.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
