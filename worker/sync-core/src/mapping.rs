@@ -23,7 +23,11 @@ pub use crate::mapping_spec::Spec;
 pub(crate) use crate::mapping_spec::index_columns;
 use crate::{
     keys::RowKeys,
-    literal::{Dialect, LiteralPlan, text::push_quoted},
+    literal::{
+        Dialect, LiteralPlan,
+        charset::{Charset, CharsetName},
+        text::push_quoted,
+    },
     literal_row::{Edit, Identity, LiteralRow, RowKey},
 };
 
@@ -40,8 +44,8 @@ pub(crate) struct MappedColumn {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ColumnComparison {
     Plain,
-    /// Text that the target does not compare by its bytes.
-    Collated,
+    /// Text that the target does not compare by its bytes. These are compared in the given charset.
+    Collated(CharsetName),
     /// The literal needs a cast.
     Json,
     /// JSON that MariaDB holds as text, in which `1` may stand for `1.0`.
@@ -56,7 +60,7 @@ impl ColumnComparison {
         } else if source == Some(&DataType::Json) && is_mariadb && spec.rewrites_json_doubles {
             Self::JsonText
         } else if plan::is_collated(spec.target_structure, target, spec.dialect) {
-            Self::Collated
+            Self::Collated(Charset::of_column(spec.target_structure, target, spec.dialect).for_comparison())
         } else {
             Self::Plain
         }

@@ -59,6 +59,12 @@ impl CharsetName {
     }
 }
 
+impl std::fmt::Display for CharsetName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.as_bytes().escape_ascii().fmt(f)
+    }
+}
+
 /// The charset's name of a column: its own, its collation's, or the table's.
 pub(crate) fn name_of<'a>(table: &'a Table, column: &'a Column) -> Option<&'a str> {
     let of_collation = |collation: &'a Option<String>| {
@@ -161,6 +167,12 @@ impl Charset {
         // MySQL and MariaDB convert the charsets that they have; TiDB takes only UTF-8.
         let transcode = dialect == Dialect::TiDb || (dialect == Dialect::MariaDb && lower == "gb18030");
         Self::Other { name: CharsetName::new(&lower), decode, transcode }
+    }
+
+    /// A charset in which the target can compare the bytes of such a column. Charsets like gbk have codes without a
+    /// Unicode character: MariaDB refuses to convert them (error 1977), and MySQL makes `?` of them all.
+    pub(crate) fn for_comparison(self) -> CharsetName {
+        if let Self::Other { name, transcode: false, .. } = self { name } else { CharsetName::new("utf8mb4") }
     }
 
     /// Appends the literal of a column's bytes.

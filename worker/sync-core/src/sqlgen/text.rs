@@ -211,14 +211,12 @@ fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
                 WITHOUT_POINT_ZERO,
             ),
             // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
-            ColumnComparison::Collated if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
+            ColumnComparison::Collated(charset) if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
                 compare(format_args!("{quoted}="), " AND ");
-                compare(
-                    format_args!("CAST(CONVERT({quoted} USING utf8mb4) AS BINARY)=CAST(CONVERT("),
-                    " USING utf8mb4) AS BINARY)",
-                );
+                compare(format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("), "");
+                write_to(sql, format_args!(" USING {charset}) AS BINARY)"));
             }
-            ColumnComparison::Plain | ColumnComparison::Collated => compare(format_args!("{quoted}="), ""),
+            ColumnComparison::Plain | ColumnComparison::Collated(_) => compare(format_args!("{quoted}="), ""),
         }
     }
 }
