@@ -262,7 +262,21 @@ impl Parser<'_> {
             }
             self.skip_one()?;
         }
+        self.note_sequences(start);
         Ok(self.source.slice(start..self.at))
+    }
+
+    /// Notes the sequences in the expression from the token `start` to here.
+    fn note_sequences(&mut self, start: usize) {
+        let mut scan = Parser::new(self.source);
+        for at in start..self.at {
+            scan.at = at;
+            let is_call = scan.take_any(&["NEXTVAL", "LASTVAL", "SETVAL"]) && scan.take_symbol('(');
+            let is_used = is_call || (scan.take_any(&["NEXT", "PREVIOUS"]) && scan.take(&["VALUE", "FOR"]));
+            if is_used && scan.table(TableRole::Target).is_ok() {
+                self.sequences.append(&mut scan.tables);
+            }
+        }
     }
 
     fn generated(&mut self, def: &mut ColumnDef) -> Result<(), Error> {

@@ -77,6 +77,7 @@ pub(crate) struct Parser<'a> {
     pub(crate) source: &'a TokenizedText,
     pub(crate) at: usize,
     pub(crate) tables: Vec<TableRef>,
+    pub(crate) sequences: Vec<TableRef>,
     /// Runs of tokens that were accepted without being understood.
     pub(crate) not_modelled: Vec<Range<usize>>,
     /// The first IF EXISTS or IF NOT EXISTS of the clause that is being read.
@@ -85,7 +86,7 @@ pub(crate) struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     pub(crate) fn new(source: &'a TokenizedText) -> Self {
-        Self { source, at: 0, tables: Vec::new(), not_modelled: Vec::new(), guard: None }
+        Self { source, at: 0, tables: Vec::new(), sequences: Vec::new(), not_modelled: Vec::new(), guard: None }
     }
 
     pub(crate) fn token(&self, ahead: usize) -> Option<&'a Token> {

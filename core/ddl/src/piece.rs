@@ -43,6 +43,12 @@ impl Piece {
             .map(|t| (t.role, TableName::new(t.schema.clone().unwrap_or_default(), t.table.clone())))
     }
 
+    /// The sequences that its column defaults use, in text order.
+    pub fn sequences(&self) -> impl Iterator<Item = TableName> {
+        let schema = self.target().map(|table| table.schema).unwrap_or_default();
+        self.statement.sequences.iter().map(move |sequence| sequence.qualified(&schema))
+    }
+
     /// The table the piece is about: what filters and routes look at. For a rename, the old name. `None` for databases.
     pub fn target(&self) -> Option<TableName> {
         self.tables().find(|(role, _)| matches!(role, TableRole::Target | TableRole::RenameFrom)).map(|(_, name)| name)
@@ -167,7 +173,7 @@ impl Piece {
         self.statement.tables.iter().any(|t| t.role == TableRole::ForeignKeyParent)
     }
 
-    /// The text for the target: every table name is replaced by the result of `to`, qualified and in backticks, and
+    /// The text for the target: every name of a table or sequence is replaced by the result of `to`, qualified and in backticks, and
     /// engines without transactions are replaced by InnoDB. Names that are reserved words elsewhere get
     /// backticks. All other bytes stay.
     pub fn rename(&self, to: &dyn Fn(&TableName) -> TableName) -> String {
@@ -179,6 +185,8 @@ impl Piece {
             .filter(|(_, (role, _))| *role != TableRole::ForeignKeyParent || !KnownFault::ParentsNotRouted.is_back())
             .map(|(place, (_, name))| (place.span, to(&name).to_string()))
             .collect();
+        let sequences = self.statement.sequences.iter().zip(self.sequences());
+        edits.extend(sequences.map(|(place, name)| (place.span, to(&name).to_string())));
         edits.extend(self.engine_edits());
         edits.extend(self.reserved_name_edits());
         edits.sort_by_key(|(span, _)| (span.start, span.end));

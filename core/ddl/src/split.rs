@@ -41,7 +41,7 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
         return Ok(vec![Piece { statement: statement.clone() }]);
     }
     let names = qualify(statement, default_schema)?;
-    let split = Split { statement, names };
+    let split = Split { statement, names, default_schema };
     let texts = match &statement.body {
         Body::Database(database) => split.database(database, default_schema)?,
         Body::CreateTable(create) => split.create_table(create),
@@ -70,7 +70,7 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
 /// As [`split`].
 pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Error> {
     let names = qualify(statement, default_schema)?;
-    let split = Split { statement, names };
+    let split = Split { statement, names, default_schema };
     let text = match &statement.body {
         Body::AlterTable(alter) if KnownFault::ReplacementSplit.is_back() => {
             split.alter_table_with(alter, &Vec::from_iter(alter.clauses.first())).unwrap_or_default()
@@ -159,7 +159,7 @@ impl Piece {
     /// The ALTER with some of its own clauses only; `None` without any.
     pub(crate) fn with_clauses(&self, kept: &[&AlterClause]) -> Result<Option<Self>, Error> {
         let Body::AlterTable(alter) = &self.statement.body else { return Ok(None) };
-        let split = Split { statement: &self.statement, names: qualify(&self.statement, "")? };
+        let split = Split { statement: &self.statement, names: qualify(&self.statement, "")?, default_schema: "" };
         let Some(text) = split.alter_table_with(alter, kept) else { return Ok(None) };
         Ok(Some(Self { statement: parse(&text, &self.statement.source.context)? }))
     }
@@ -169,6 +169,7 @@ struct Split<'a> {
     statement: &'a Statement,
     /// The statement's tables, qualified, in the same order.
     names: Vec<TableName>,
+    default_schema: &'a str,
 }
 
 impl Split<'_> {
@@ -176,6 +177,10 @@ impl Split<'_> {
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
+        // Without a session, the text is from SHOW CREATE TABLE, which may omit the table's own database.
+        let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
+        let schema = own_schema.map_or(self.default_schema, |table| &table.schema);
+        edits.extend(self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())));
         for (place, name) in self.statement.tables.iter().zip(&self.names) {
             if !edits.iter().any(|(span, _)| *span == place.span) {
                 edits.push((place.span, name.to_string()));

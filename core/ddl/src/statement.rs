@@ -201,6 +201,8 @@ pub struct Statement {
     pub kind: StatementKind,
     /// The tables named, in text order.
     pub tables: Vec<TableRef>,
+    /// The sequences that column defaults use, in text order.
+    pub sequences: Vec<TableRef>,
     pub body: Body,
     /// Bytes of clauses that were accepted without being understood. The structure must be read again after them.
     pub not_modelled: Vec<Span>,
@@ -289,7 +291,7 @@ pub fn parse(sql: &str, context: &ParseContext) -> Result<Statement, Error> {
     let mut parser = Parser::new(&source);
     let (kind, body) = parser.statement()?;
     parser.finish()?;
-    let Parser { tables, not_modelled, .. } = parser;
+    let Parser { tables, sequences, not_modelled, .. } = parser;
     let not_modelled = not_modelled
         .into_iter()
         .filter_map(|run| {
@@ -297,5 +299,5 @@ pub fn parse(sql: &str, context: &ParseContext) -> Result<Statement, Error> {
             Some(Span { start: tokens.first()?.span.start, end: tokens.last()?.span.end })
         })
         .collect();
-    Ok(Statement { kind, tables, body, not_modelled, source })
+    Ok(Statement { kind, tables, sequences, body, not_modelled, source })
 }

@@ -1,6 +1,7 @@
 //! Ordinary statements and values that must not stop a task.
 
 use anyhow::{Result, ensure};
+use dm_tests::{Version, contents};
 
 use crate::{fixture::Bench, on_pairs};
 
@@ -85,3 +86,38 @@ on_pairs!(keyless_rows_have_codes_without_unicode:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mariadb_to_mysql = (MariaDb, MySql, true),
 );
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defaults_use_sequences() -> Result<()> {
+    for (version, target) in [(Version::MARIADB_11_8, "app"), (Version::MARIADB_10_11, "moved")] {
+        let mut bench = Bench::start(version, version, true).await?;
+        bench.mode = "all";
+        bench.instance = "route-rules: [r]".to_owned();
+        bench.sections = format!("routes: {{r: {{schema-pattern: app, target-schema: {target}}}}}");
+        bench
+            .on_source(&[
+                "CREATE DATABASE app",
+                "USE app",
+                "CREATE SEQUENCE s",
+                "CREATE TABLE copied (id INT PRIMARY KEY DEFAULT (NEXT VALUE FOR s), v INT)",
+                "INSERT INTO copied (v) VALUES (1), (2)",
+            ])
+            .await?;
+        let run = bench.begin().await?;
+        bench.on_source(&[
+            "USE app",
+            "CREATE SEQUENCE later NOCACHE",
+            "CREATE TABLE t (id INT PRIMARY KEY DEFAULT (NEXT VALUE FOR later), v INT DEFAULT PREVIOUS VALUE FOR later)",
+            "INSERT INTO t VALUES (), ()",
+            "ALTER TABLE copied ALTER v SET DEFAULT (NEXTVAL(later) + 1)",
+            "ALTER TABLE t MODIFY v BIGINT DEFAULT NEXTVAL(app.s)",
+            "INSERT INTO copied VALUES ()",
+            "INSERT INTO t VALUES ()",
+        ]).await?;
+        bench.settle(&run).await?;
+        contents::same((&bench.source, "app"), (&bench.target, target)).await?;
+        run.drain().await?;
+        bench.on_target(&[&format!("INSERT INTO {target}.t VALUES ()")]).await?;
+    }
+    Ok(())
+}

@@ -41,7 +41,7 @@ impl Spelling {
 
     /// Corrects all names of databases and tables in a statement; its text changes when it is split.
     pub fn correct(self, statement: &mut Statement) {
-        for name in &mut statement.tables {
+        for name in statement.tables.iter_mut().chain(&mut statement.sequences) {
             name.schema = name.schema.as_deref().map(|schema| self.of(schema));
             name.table = self.of(&name.table);
         }

@@ -136,7 +136,7 @@ impl Judge<'_> {
             });
         }
         let mut names = std::collections::BTreeMap::new();
-        for (_, table) in piece.tables() {
+        for table in piece.tables().map(|(_, table)| table).chain(piece.sequences()) {
             // A table that is only referred to and not replicated keeps its name.
             let target = self.target_of(&table)?.filter(|_| !is_rebuild_table(&table)).unwrap_or_else(|| table.clone());
             names.insert(table, target);
