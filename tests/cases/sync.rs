@@ -21,6 +21,8 @@ mod failover;
 mod failover_after_copy;
 #[path = "sync/fixture.rs"]
 mod fixture;
+#[path = "sync/invisible_keys.rs"]
+mod invisible_keys;
 #[path = "sync/keys.rs"]
 mod keys;
 #[path = "sync/large.rs"]

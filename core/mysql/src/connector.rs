@@ -124,6 +124,15 @@ impl Connector {
         for sql in session_setup::optional_statements(self.inner.purpose, product) {
             set_if_known(conn, &sql).await?;
         }
+        for sql in session_setup::invisible_key_statements(self.inner.purpose, product, &self.inner.config.session) {
+            const PRIVILEGE_NEEDED: u16 = 1227;
+            // Most servers have this value already. The precheck asks for the privilege where it matters.
+            if let Err(error) = set_if_known(conn, &sql).await
+                && error.number() != Some(PRIVILEGE_NEEDED)
+            {
+                return Err(error);
+            }
+        }
         Ok(())
     }
 

@@ -45,6 +45,8 @@ pub struct ServerFacts {
     pub logs_cascades: bool,
     /// The setting by which the server takes no table, or no row of a table, without a primary key.
     pub wants_primary_keys: Option<&'static str>,
+    /// The global `sql_generate_invisible_primary_key`.
+    pub generates_primary_keys: bool,
     /// The global `sql_mode`.
     pub sql_mode: String,
     pub lower_case_table_names: u8,
@@ -96,7 +98,7 @@ impl ServerFacts {
 /// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group Replication is set up.
 const PRIMARY_KEYS: [&str; 3] = ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
 
-const VARIABLES: [&str; 25] = [
+const VARIABLES: [&str; 26] = [
     "server_uuid",
     "server_uid",
     "server_id",
@@ -111,6 +113,7 @@ const VARIABLES: [&str; 25] = [
     "system_time_zone",
     "explicit_defaults_for_timestamp",
     "default_storage_engine",
+    "sql_generate_invisible_primary_key",
     "sql_mode",
     "lower_case_table_names",
     "max_allowed_packet",
@@ -178,6 +181,7 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
                 .get(*name)
                 .is_some_and(|value| !value.is_empty() && value != "0" && !value.eq_ignore_ascii_case("OFF"))
         }),
+        generates_primary_keys: is_on("sql_generate_invisible_primary_key"),
         sql_mode: text("sql_mode"),
         lower_case_table_names: text("lower_case_table_names").parse().unwrap_or(0),
         max_allowed_packet: text("max_allowed_packet").parse().unwrap_or(4 << 20),

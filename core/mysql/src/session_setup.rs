@@ -147,6 +147,25 @@ pub(crate) fn optional_statements(purpose: Purpose, product: Product) -> Vec<Str
     settings.into_iter().chain(idle).map(|setting| format!("SET SESSION {setting}")).collect()
 }
 
+/// The settings for generated invisible primary keys (MySQL 8.0.30 and later) that the user has not set. A server may not
+/// know them, or deny them to a user without SESSION_VARIABLES_ADMIN.
+pub(crate) fn invisible_key_statements(
+    purpose: Purpose,
+    product: Product,
+    user: &BTreeMap<String, String>,
+) -> Vec<String> {
+    // Row events have the key's column, so table definitions must have it, too.
+    const SHOW: (&str, &str) = ("show_gipk_in_create_table_and_information_schema", "ON");
+    const GENERATE: (&str, &str) = ("sql_generate_invisible_primary_key", "OFF");
+    let settings: &[_] = match purpose {
+        Purpose::Applier | Purpose::TargetWrite => &[SHOW, GENERATE],
+        Purpose::Check | Purpose::SourceRead => &[SHOW],
+        Purpose::Replication => &[],
+    };
+    let ours = settings.iter().filter(|(name, _)| product == Product::MySql && !user.contains_key(*name));
+    ours.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect()
+}
+
 /// The value of `foreign_key_checks` in sessions that write, as SQL text; `None` when it is certainly off.
 pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> Option<String> {
     dm_config::db::foreign_key_checks(session).map(user_value)

@@ -81,6 +81,9 @@ pub fn of(number: u16) -> Option<&'static str> {
         3098 | 3750 | 1173 => {
             "The target takes no table without a primary key: add one to the source's table, or switch the rule off there (`sql_require_primary_key`, `innodb_force_primary_key`), then `resume-task`."
         }
+        4108 | 4109 => {
+            "The target has `sql_generate_invisible_primary_key` ON. Let the task turn it off in its own sessions (GRANT SESSION_VARIABLES_ADMIN ON *.* TO the task's user), then `resume-task`."
+        }
         _ => return None,
     })
 }

@@ -51,7 +51,10 @@ impl ComparisonPlan {
         for name in names {
             if sides().all(|side| side.has(name)) && sides().any(|side| side.stores(name)) {
                 compared.push(name);
-            } else if sources.iter().any(|side| side.stores(name)) {
+            } else if sources
+                .iter()
+                .any(|side| side.stores(name) && !side.column(name).is_some_and(Column::is_generated_invisible_key))
+            {
                 unmatched_columns.push(name.to_owned());
             } else {
                 ignored_columns.push(name.to_owned());

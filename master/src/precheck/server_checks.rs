@@ -185,6 +185,13 @@ fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_key
     findings.extend(target.denied.jobs.iter().map(|table| Finding::fail(denied(table, "no DDL can be replicated"))));
     let unnamed = "query-status cannot name a transaction that blocks a DDL";
     findings.extend(target.denied.blockers.iter().map(|table| Finding::warn(denied(table, unnamed))));
+    let setters = ["SESSION_VARIABLES_ADMIN", "SYSTEM_VARIABLES_ADMIN", "SUPER"];
+    if target.facts.generates_primary_keys && !setters.iter().any(|it| target.grants.has_globally(it)) {
+        findings.push(Finding::warn(
+            "sql_generate_invisible_primary_key is ON, so tables without a primary key get an extra column or are \
+             refused: GRANT SESSION_VARIABLES_ADMIN ON *.* TO the task's user",
+        ));
+    }
     let needs_references = has_foreign_keys && target.facts.flavor == Flavor::MySql;
     let needs = [
         (PrivilegeNeed::Target, true),
@@ -301,6 +308,7 @@ mod tests {
             default_engine: None,
             logs_cascades: false,
             wants_primary_keys: None,
+            generates_primary_keys: false,
             sql_mode: String::new(),
             lower_case_table_names: 0,
             max_allowed_packet: 0,

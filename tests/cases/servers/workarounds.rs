@@ -207,6 +207,17 @@ const CASES: &[Case] = &[
         ..PLAIN
     },
     Case {
+        number: 4109,
+        broken: &[
+            "SET GLOBAL sql_generate_invisible_primary_key = ON",
+            "REVOKE SUPER, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN ON *.* FROM dm",
+        ],
+        change: "CREATE TABLE app.u (id INT NOT NULL AUTO_INCREMENT, KEY (id))",
+        mended: &["GRANT SESSION_VARIABLES_ADMIN ON *.* TO dm"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
         number: 1173,
         broken: &["SET GLOBAL innodb_force_primary_key = ON"],
         change: "CREATE TABLE app.u (v INT)",

@@ -114,7 +114,7 @@ impl Mapping {
         let mut columns = Vec::new();
         for (index, source) in spec.source_structure.columns.iter().enumerate() {
             let Some((_, target)) = spec.target_structure.column(&source.name) else {
-                if source.generated.is_some() || source.left_out {
+                if source.generated.is_some() || source.left_out || source.is_generated_invisible_key() {
                     continue;
                 }
                 return Err(Error::ColumnMissing {

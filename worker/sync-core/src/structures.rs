@@ -27,6 +27,7 @@ use crate::{
     changed_tables::FreedNames,
     config::Config,
     ddl_findings::DdlFindings,
+    table_map_check::fits_with_row_id,
     table_stream::is_schema,
     tool_table::ToolTable,
     views::is_removed_as_view,
@@ -111,9 +112,17 @@ impl SourceStructure {
         target: Option<&Table>,
         config: &Config,
     ) -> Result<Arc<Table>, String> {
-        self.since
-            .structure(TableFacts { rows: Some((map, config.flavor)), ..self.facts(table, target, config) })
-            .map(Arc::new)
+        let facts = TableFacts { rows: Some((map, config.flavor)), ..self.facts(table, target, config) };
+        let with_row_id = |why| {
+            let found = self.columns_and_keys(table, target, config).ok().flatten();
+            found.filter(|it| self.confirms_row_id(it, map, config)).ok_or(why)
+        };
+        self.since.structure(facts).or_else(with_row_id).map(Arc::new)
+    }
+
+    /// Whether the rows have these columns and a hidden row id: the source's table shows that no column is missing.
+    pub(crate) fn confirms_row_id(&self, structure: &Table, map: &dm_binlog::MappedTable, config: &Config) -> bool {
+        fits_with_row_id(structure, map, config.flavor) && !self.lineage.contradicts(structure)
     }
 
     fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, config: &'a Config) -> TableFacts<'a> {

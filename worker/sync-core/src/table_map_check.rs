@@ -6,7 +6,8 @@
 //! detected.
 //!
 //! MariaDB has hidden columns: a unique key that is too long for an index (a whole TEXT, or `USING HASH`) is an index
-//! on a hash of its columns, and these hashes follow the other values in rows.
+//! on a hash of its columns, and these hashes follow the other values in rows. Alibaba Cloud RDS appends a hidden row id
+//! to tables without a key.
 
 use dm_binlog::table_map::{ColumnType, OptionalMetadata};
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
@@ -20,10 +21,29 @@ pub fn fits(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> 
 
 /// The first difference, for a message; `None` when the structure matches.
 pub fn misfit(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> Option<String> {
+    let n_hidden = match flavor {
+        Flavor::MariaDb => n_hashes(structure, map),
+        Flavor::MySql => usize::from(map.metadata.names.is_some() && may_end_with_row_id(structure, map)),
+    };
+    misfit_with_hidden(structure, map, n_hidden)
+}
+
+/// Whether the structure matches if the map's last column is the row id of Alibaba Cloud RDS. Without column names in
+/// the map it may be an ordinary BIGINT, so the caller needs other evidence that the structure is complete.
+pub(crate) fn fits_with_row_id(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
+    flavor == Flavor::MySql && may_end_with_row_id(structure, map) && misfit_with_hidden(structure, map, 1).is_none()
+}
+
+fn may_end_with_row_id(structure: &Table, map: &dm_binlog::MappedTable) -> bool {
+    let name = map.metadata.names.as_ref().and_then(|names| names.last());
+    matches!(map.columns.get(structure.columns.len()..), Some([ColumnType::Int { width: 8 }]))
+        && name.map_or_else(|| structure.identity().is_none(), |name| name == "__#alibaba_rds_row_id#__")
+}
+
+fn misfit_with_hidden(structure: &Table, map: &dm_binlog::MappedTable, n_hidden: usize) -> Option<String> {
     if let Some(column) = structure.columns.iter().find(|column| column.charset_guessed) {
         return Some(format!("the charset of column `{}` is a guess", column.name));
     }
-    let n_hidden = if flavor == Flavor::MariaDb { n_hashes(structure, map) } else { 0 };
     if structure.columns.len() + n_hidden != map.columns.len() {
         return Some(format!("{} columns, {} in the binlog", structure.columns.len(), map.columns.len()));
     }

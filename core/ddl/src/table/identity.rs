@@ -4,6 +4,13 @@ use sha2::{Digest, Sha256};
 
 use crate::table::{Column, ForeignKey, Index, IndexOn, Table};
 
+impl Column {
+    /// Whether it is what MySQL adds under `sql_generate_invisible_primary_key`. A dump may omit this column.
+    pub fn is_generated_invisible_key(&self) -> bool {
+        self.name == "my_row_id" && self.invisible && self.auto_increment
+    }
+}
+
 impl Table {
     /// The column positions of an index whose parts are whole columns, in key order; `None` for keys with prefixes,
     /// expressions or unknown columns.

@@ -16,7 +16,7 @@ use crate::{
     mapping::Mapping,
     postponed_row::PostponedRow,
     structures::Knowledge,
-    table_map_check::fits,
+    table_map_check::{fits, fits_with_row_id},
 };
 
 /// How rows become changes.
@@ -197,7 +197,7 @@ impl Reader {
             if self.is_done(&routed.source, self.intake.current()) {
                 continue;
             }
-            // MariaDB's hashes of long keys come after the columns.
+            // MariaDB's hashes of long keys and a hidden row id come after the columns.
             before.truncate(way.n_source_columns());
             after.truncate(way.n_source_columns());
             let is_dropped = filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [&before, &after]));
@@ -413,7 +413,16 @@ impl Reader {
             }
             Knowledge::Answered(answer) => answer,
             Knowledge::Asked | Knowledge::Unknown => return Ok(self.ask_source(&routed.source)),
-            Knowledge::Known(_) => {
+            Knowledge::Known(structure) => {
+                if fits_with_row_id(&structure, map, self.config.flavor) {
+                    let Some(answer) = self.structures.answer_of(&routed.source) else {
+                        return Ok(self.ask_source(&routed.source));
+                    };
+                    if answer.confirms_row_id(&structure, map, &self.config) {
+                        self.structures.forget_answer(&routed.source);
+                        return Ok(Need::Here(structure));
+                    }
+                }
                 self.structures.forget(&routed.source);
                 return Ok(self.ask_source(&routed.source));
             }
