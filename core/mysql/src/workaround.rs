@@ -79,7 +79,7 @@ pub fn of(number: u16) -> Option<&'static str> {
             "The resource group of the task's user is missing or ends its statements: give the user another (ALTER USER … RESOURCE GROUP `default`), then `resume-task`."
         }
         3098 | 3750 | 1173 => {
-            "The target takes no table without a primary key: add one to the source's table, or switch the rule off there (`sql_require_primary_key`, `innodb_force_primary_key`), then `resume-task`."
+            "The target requires a primary key. Turn that off there (SET GLOBAL sql_require_primary_key = OFF; MariaDB: innodb_force_primary_key), or create or alter the target table yourself with an additional AUTO_INCREMENT primary key; then `resume-task`."
         }
         4108 | 4109 => {
             "The target has `sql_generate_invisible_primary_key` ON. Let the task turn it off in its own sessions (GRANT SESSION_VARIABLES_ADMIN ON *.* TO the task's user), then `resume-task`."

@@ -201,6 +201,14 @@ const CASES: &[Case] = &[
     Case {
         number: 3750,
         broken: &["SET GLOBAL sql_require_primary_key = ON"],
+        change: "CREATE TABLE app.u SELECT 1 AS v",
+        mended: &["CREATE TABLE app.u (v INT, row_id BIGINT AUTO_INCREMENT PRIMARY KEY INVISIBLE)"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
+        number: 3750,
+        broken: &["SET GLOBAL sql_require_primary_key = ON"],
         change: "CREATE TABLE app.u (v INT)",
         mended: &["SET GLOBAL sql_require_primary_key = OFF"],
         only: Some(ServerKind::MySql),
