@@ -38,6 +38,8 @@ mod precheck;
 mod refusals;
 #[path = "cluster/runner.rs"]
 mod runner;
+#[path = "cluster/schema_after_copy.rs"]
+mod schema_after_copy;
 #[path = "cluster/secrets.rs"]
 mod secrets;
 #[path = "cluster/shards.rs"]

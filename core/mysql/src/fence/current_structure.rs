@@ -4,12 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use dm_ddl::{
+    SqlMode,
+    table::{DataType, parse_create},
+};
 use dm_fence::{Resume, StreamId};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    FenceTarget,
+    FenceTarget, chunk,
     row::{self, Lock, RowColumns, Which},
     structure::{self, StructureRow},
     tables,
@@ -43,9 +47,20 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         return Ok(StructureOutcome::InUse);
     };
     let low = resume.low_watermark;
-    let mut replaced = rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
-    if replaced.any(|row| row.copied.is_some() || resume.committed_above.contains(row.from_sequence_number)) {
+    let replaced = || rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
+    if replaced().any(|row| resume.committed_above.contains(row.from_sequence_number)) {
         return Ok(StructureOutcome::InUse);
+    }
+    // Until the first transaction is committed, the current row is that of the full copy.
+    let planned = replaced().find(|row| row.copied.is_some());
+    if let Some(planned) = planned {
+        let chunks = chunk::load(&mut conn, target).await?;
+        let mut positions = chunks.iter().filter(|chunk| chunk.table == *table).map(|chunk| &chunk.snapshot);
+        // The bounds of the chunks then decide which changes the copy contains.
+        let needs_key = positions.next().is_some_and(|first| positions.any(|other| other != first));
+        if create_sql.is_empty() || (needs_key && chunk_key(&planned.create_sql) != chunk_key(&create_sql)) {
+            return Ok(StructureOutcome::InUse);
+        }
     }
     let delete_later = format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > {low}",
@@ -59,13 +74,20 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         from_sequence_number: low,
         create_sql,
         existence: dm_fence::Existence::Exists,
-        copied: None,
+        copied: planned.and_then(|row| row.copied.clone()),
     };
     for sql in [delete_later.into_bytes(), structure::put(target, &row).sql, b"COMMIT".to_vec()] {
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;
     }
     let _closed = conn.disconnect().await;
     Ok(StructureOutcome::Replaced)
+}
+
+/// Name, type and signedness of the columns by which the full copy splits the table.
+fn chunk_key(create_sql: &str) -> Option<Vec<(String, DataType, bool)>> {
+    let (_, _, table) = parse_create(create_sql, SqlMode::default()).ok()?;
+    let columns = table.identity()?.into_iter().filter_map(|idx| table.columns.get(idx));
+    Some(columns.map(|column| (column.name.to_lowercase(), column.data_type.clone(), column.unsigned)).collect())
 }
 
 async fn begin(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<(Option<Resume>, Vec<StructureRow>)> {
