@@ -177,7 +177,7 @@ impl Split<'_> {
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
-        // Without a session, the text is from SHOW CREATE TABLE, which may omit the table's own database.
+        // A text that was printed from a table definition has no session.
         let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
         let schema = own_schema.map_or(self.default_schema, |table| &table.schema);
         edits.extend(self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())));

@@ -32,12 +32,15 @@ fn dml_names_what_it_writes_and_calls() {
         ("WITH x AS (SELECT 1) DELETE FROM t", "Delete d.t"),
         ("LOAD DATA INFILE 'x' IGNORE INTO TABLE `t` (a)", "Insert d.t"),
         ("LOAD DATA INFILE 'x' REPLACE INTO TABLE t", "Insert d.t, Delete d.t"),
+        ("SET STATEMENT a=1 FOR SET STATEMENT b=2 FOR DELETE FROM t", "Delete d.t"),
         ("SELECT `o`.`f`(1)", "Call o.f"),
         ("CREATE TABLE t (a INT, KEY k (a)) SELECT f(a) a FROM u", "Call d.f"),
         ("IMPORT TABLE FROM 'x'", "?"),
         ("UPDATE t", "?"),
     ] {
-        assert_eq!(shown(parse(sql, &ParseContext::default()).unwrap().effects("d")), want, "{sql}");
+        let statement = parse(sql, &ParseContext::default()).unwrap();
+        assert!(statement.kind == StatementKind::Dml || statement.fills_by_query(), "{sql}");
+        assert_eq!(shown(statement.effects("d")), want, "{sql}");
     }
 }
 

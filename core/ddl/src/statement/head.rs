@@ -93,7 +93,8 @@ impl Parser<'_> {
             return None;
         }
         while !self.ended() {
-            if self.take(&["FOR"]) {
+            // A connector may put its own prefix before the application's.
+            if self.take(&["FOR"]) && !self.are_words(&["SET", "STATEMENT"]) {
                 return Some(self.position());
             }
             self.skip_one().ok()?;
