@@ -147,7 +147,7 @@ async fn with_later_statements(
 }
 
 async fn of_target(reader: &mut StructureReader, table: TableName) -> StructureAnswer {
-    let with_checks = |text: String| {
+    let with_checks = |text: String| -> Result<Table, Report> {
         let structure = parse(&table, &text)?;
         refuse_engine(&table, &structure).map_err(|error| Report::of(&error, Retry::Never))?;
         Ok(Table { check_names: dm_ddl::table::check_names(&text), ..structure })
