@@ -89,8 +89,8 @@ async fn a_hidden_row_id_is_left_out(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     // An ordinary column that the task does not know must not pass for a row id.
-    bench.on_source(&["SET sql_log_bin = 0", "ALTER TABLE app.new_minimal ADD x BIGINT"]).await?;
-    bench.on_source(&["INSERT INTO app.new_minimal VALUES (1, 2, 3)"]).await?;
+    bench.on_source(&["CREATE TABLE app.t (v INT)", "SET sql_log_bin = 0", "ALTER TABLE app.t ADD x BIGINT"]).await?;
+    bench.on_source(&["INSERT INTO app.t VALUES (1, 2)"]).await?;
     let report = run.failure().await?.report;
     ensure!(report.code == 36027 && report.to_string().contains("`x`"), "{report}");
     Ok(())

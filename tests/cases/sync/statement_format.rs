@@ -90,6 +90,7 @@ async fn workarounds_work_with_the_documented_grants(mut bench: Bench) -> Result
         "REVOKE ALL PRIVILEGES, GRANT OPTION FROM dm",
         "GRANT RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO dm",
         "GRANT SELECT ON app.* TO dm",
+        "GRANT SELECT ON percona.* TO dm",
     ];
     bench.source.execute_as_root(&grants).await?;
     let run = bench.begin().await?;
