@@ -23,6 +23,8 @@ mod failover_after_copy;
 mod fixture;
 #[path = "sync/hostile_ddl.rs"]
 mod hostile_ddl;
+#[path = "sync/invisible_keys.rs"]
+mod invisible_keys;
 #[path = "sync/keys.rs"]
 mod keys;
 #[path = "sync/large.rs"]
@@ -37,6 +39,8 @@ mod lexer;
 mod long_ddls;
 #[path = "sync/names.rs"]
 mod names;
+#[path = "sync/needless_stops.rs"]
+mod needless_stops;
 #[path = "sync/new_numbers.rs"]
 mod new_numbers;
 #[path = "sync/non_strict.rs"]
@@ -63,6 +67,8 @@ mod shards;
 mod source_proxy;
 #[path = "sync/start.rs"]
 mod start;
+#[path = "sync/statement_format.rs"]
+mod statement_format;
 #[path = "sync/suspended.rs"]
 mod suspended;
 #[path = "sync/table_copy.rs"]

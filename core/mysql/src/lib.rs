@@ -8,6 +8,7 @@ pub mod binlog_gap;
 pub mod capabilities;
 pub mod checkpoint;
 pub mod connector;
+pub mod consequences;
 pub mod ddl_jobs;
 pub mod error;
 pub mod error_number;

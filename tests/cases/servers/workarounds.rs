@@ -201,8 +201,27 @@ const CASES: &[Case] = &[
     Case {
         number: 3750,
         broken: &["SET GLOBAL sql_require_primary_key = ON"],
+        change: "CREATE TABLE app.u SELECT 1 AS v",
+        mended: &["CREATE TABLE app.u (v INT, row_id BIGINT AUTO_INCREMENT PRIMARY KEY INVISIBLE)"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
+        number: 3750,
+        broken: &["SET GLOBAL sql_require_primary_key = ON"],
         change: "CREATE TABLE app.u (v INT)",
         mended: &["SET GLOBAL sql_require_primary_key = OFF"],
+        only: Some(ServerKind::MySql),
+        ..PLAIN
+    },
+    Case {
+        number: 4109,
+        broken: &[
+            "SET GLOBAL sql_generate_invisible_primary_key = ON",
+            "REVOKE SUPER, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN ON *.* FROM dm",
+        ],
+        change: "CREATE TABLE app.u (id INT NOT NULL AUTO_INCREMENT, KEY (id))",
+        mended: &["GRANT SESSION_VARIABLES_ADMIN ON *.* TO dm"],
         only: Some(ServerKind::MySql),
         ..PLAIN
     },

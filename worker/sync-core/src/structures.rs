@@ -27,8 +27,10 @@ use crate::{
     changed_tables::FreedNames,
     config::Config,
     ddl_findings::DdlFindings,
+    table_map_check::fits_with_row_id,
     table_stream::is_schema,
     tool_table::ToolTable,
+    views::is_removed_as_view,
 };
 
 pub(crate) const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
@@ -55,6 +57,8 @@ pub struct SourceStructure {
     pub(crate) lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub(crate) change_of_schema: Option<String>,
+    /// See [`is_removed_as_view`].
+    pub(crate) is_removed_as_view: Option<bool>,
 }
 
 impl SourceStructure {
@@ -67,6 +71,7 @@ impl SourceStructure {
             foreign_keys,
             lineage: Lineage::of(table, now.as_ref(), later),
             change_of_schema: change_of_schema(&table.schema, later),
+            is_removed_as_view: is_removed_as_view(table, later),
             now,
         }
     }
@@ -107,9 +112,17 @@ impl SourceStructure {
         target: Option<&Table>,
         config: &Config,
     ) -> Result<Arc<Table>, String> {
-        self.since
-            .structure(TableFacts { rows: Some((map, config.flavor)), ..self.facts(table, target, config) })
-            .map(Arc::new)
+        let facts = TableFacts { rows: Some((map, config.flavor)), ..self.facts(table, target, config) };
+        let with_row_id = |why| {
+            let found = self.columns_and_keys(table, target, config).ok().flatten();
+            found.filter(|it| self.confirms_row_id(it, map, config)).ok_or(why)
+        };
+        self.since.structure(facts).or_else(with_row_id).map(Arc::new)
+    }
+
+    /// Whether the rows have these columns and a hidden row id: the source's table shows that no column is missing.
+    pub(crate) fn confirms_row_id(&self, structure: &Table, map: &dm_binlog::MappedTable, config: &Config) -> bool {
+        fits_with_row_id(structure, map, config.flavor) && !self.lineage.contradicts(structure)
     }
 
     fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, config: &'a Config) -> TableFacts<'a> {
