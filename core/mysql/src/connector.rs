@@ -16,7 +16,7 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts,
 use crate::{
     Error, Product, Result, error_number,
     session_setup::{self, ForeignKeyChecks, Purpose},
-    tls,
+    tls, typed,
     wire::{self, handshake},
 };
 
@@ -110,7 +110,7 @@ impl Connector {
             |_| mysql_async::Error::from(std::io::Error::other("the server's answer to the login cannot be read"));
         let mut conn = connected.map_err(unreadable).and_then(|conn| conn).map_err(failed)?;
         let found: Option<(String, Option<String>)> =
-            conn.query_first("SELECT VERSION(), @@version_comment").await.map_err(failed)?;
+            typed::first(&mut conn, "SELECT VERSION(), @@version_comment").await.map_err(failed)?;
         let (version, comment) = found.unwrap_or_default();
         self.set_up(&mut conn, Product::of(&version, &comment.unwrap_or_default())).await?;
         Ok(conn)

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 pub use dm_ddl::translate::Product;
 use dm_fence::ServerRun;
 use dm_model::Flavor;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
-use crate::{Error, Result};
+use crate::{Error, Result, typed};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerFacts {
@@ -127,19 +127,20 @@ const VARIABLES: [&str; 25] = [
 /// Asks the server. Three short queries.
 pub async fn facts(conn: &mut Conn) -> Result<ServerFacts> {
     const DOING: &str = "read the server's variables";
-    let (version, connection_id, now): (String, u64, i64) = conn
-        .query_first("SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()")
-        .await
-        .map_err(Error::query(DOING))?
-        .unwrap_or_default();
+    let (version, connection_id, now): (String, u64, i64) =
+        typed::first(conn, "SELECT VERSION(), CONNECTION_ID(), UNIX_TIMESTAMP()")
+            .await
+            .map_err(Error::query(DOING))?
+            .unwrap_or_default();
     let names: Vec<String> = VARIABLES.iter().chain(&PRIMARY_KEYS).map(|name| format!("'{name}'")).collect();
     let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(","));
-    let variables: Vec<(String, String)> = conn.query(sql).await.map_err(Error::query(DOING))?;
+    let variables: Vec<(String, Option<String>)> = typed::rows(conn, &sql).await.map_err(Error::query(DOING))?;
     // TiDB has no row for it in some versions.
     let uptime: Option<(String, String)> =
-        conn.query_first("SHOW GLOBAL STATUS LIKE 'Uptime'").await.map_err(Error::query(DOING))?;
+        typed::first(conn, "SHOW GLOBAL STATUS LIKE 'Uptime'").await.map_err(Error::query(DOING))?;
     let uptime = uptime.and_then(|(_, seconds)| seconds.parse::<i64>().ok());
-    let variables = variables.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
+    let variables =
+        variables.into_iter().filter_map(|(name, value)| Some((name.to_ascii_lowercase(), value?))).collect();
     Ok(assemble(version, connection_id, uptime.map_or(0, |uptime| now - uptime), &variables))
 }
 

@@ -29,6 +29,7 @@ pub mod source_position;
 pub mod text;
 pub mod time_zone;
 pub mod tls;
+mod typed;
 mod wire;
 pub mod workaround;
 pub mod xa;

@@ -138,3 +138,23 @@ async fn a_nonce_that_ends_with_zero_is_signed_whole() {
     let (signature, _closed) = tokio::join!(serve, connector.connect());
     assert_eq!(signature, *mysql_common::packets::AuthPlugin::Ed25519.gen_data(Some("s3cret"), &nonce).unwrap());
 }
+
+#[tokio::test]
+async fn a_version_that_is_null_is_an_error() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = DbConfig { port: listener.local_addr().unwrap().port(), ..server(greeting(), vec![]).await };
+    tokio::spawn(async move {
+        let column = b"\x03def\0\0\0\x01v\0\x0c\x2d\0\0\0\0\0\xfd\0\0\0\0\0";
+        let nulls: [&[u8]; 5] = [&[2], column, column, &[0xfb, 0xfb], &[0xfe, 0, 0, 2, 0, 0, 0]];
+        let nulls: Vec<u8> = (1..).zip(nulls).flat_map(|(number, bytes)| packet(number, bytes)).collect();
+        while let Ok((mut stream, _)) = listener.accept().await {
+            for answer in [&packet(0, &greeting()), &packet(2, &[0, 0, 0, 2, 0, 0, 0]), &nulls] {
+                let _gone = stream.write_all(answer).await;
+                let Ok(head) = stream.read_u32_le().await else { break };
+                let _gone = stream.read_exact(&mut vec![0; (head & 0xff_ffff) as usize]).await;
+            }
+        }
+    });
+    let error = Connector::new(&config, Purpose::Check).connect().await.unwrap_err();
+    assert!(format!("{error:?}").contains("unexpected NULL"), "{error:?}");
+}
