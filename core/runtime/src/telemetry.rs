@@ -143,23 +143,26 @@ impl Rotating {
         std::fs::OpenOptions::new().create(true).append(true).open(path)
     }
 
-    fn rotate_if_due(&mut self) -> io::Result<()> {
+    /// A rotation that fails never stops logging: lines go to the open file until the next period.
+    fn rotate_if_due(&mut self) {
         let stamp = self.period.stamp();
         if stamp == self.stamp {
-            return Ok(());
+            return;
         }
         let mut old = self.path.clone().into_os_string();
         old.push(format!(".{}", self.stamp));
-        std::fs::rename(&self.path, old)?;
-        self.file = Self::open(&self.path)?;
+        // logrotate or an operator may have moved or deleted the file.
+        let _renamed = std::fs::rename(&self.path, old);
+        if let Ok(file) = Self::open(&self.path) {
+            self.file = file;
+        }
         self.stamp = stamp;
-        Ok(())
     }
 }
 
 impl io::Write for Rotating {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.rotate_if_due()?;
+        self.rotate_if_due();
         self.file.write(bytes)
     }
 
@@ -273,5 +276,16 @@ mod tests {
         let text = std::fs::read_to_string(file).unwrap();
         assert!(text.contains("[INFO] [telemetry.rs:"), "{text}");
         assert!(text.contains(r#"["checkpoint saved"] [task=shop] [note="two words"]"#), "{text}");
+    }
+
+    #[test]
+    fn logging_continues_when_the_file_was_moved_before_a_rotation() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("dm.log");
+        let mut log = Rotating::new(path.clone(), Period::Day).unwrap();
+        std::fs::rename(&path, folder.path().join("moved")).unwrap();
+        log.stamp = "2000-01-01".to_owned();
+        io::Write::write_all(&mut log, b"next day").unwrap();
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "next day");
     }
 }
