@@ -52,7 +52,10 @@ pub(crate) enum CtlCommand {
     #[command(subcommand)]
     Table(TableSubcommand),
     /// Encrypts plaintext to ciphertext
-    Encrypt { plaintext: String },
+    Encrypt {
+        /// Default: one line of standard input, which keeps it out of the process list and the shell's history
+        plaintext: Option<String>,
+    },
     /// `evict`/`cancel-evict` the leader
     #[command(subcommand)]
     OperateLeader(OperateLeader),

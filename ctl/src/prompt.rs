@@ -3,10 +3,7 @@
 //! A failing command prints its error and the next one is read; `exit`, ^C, ^D or the end of the input leaves. From a pipe the
 //! exit code tells whether every command could be carried out.
 
-use std::{
-    io::{BufRead, IsTerminal},
-    process::ExitCode,
-};
+use std::{io::IsTerminal, process::ExitCode};
 
 use rustyline::{DefaultEditor, error::ReadlineError};
 
@@ -15,7 +12,10 @@ use crate::{
     commands, out,
 };
 
-const HISTORY: &str = "/tmp/dmctlreadline.tmp";
+/// In the user's home directory. rustyline creates it with mode 0600.
+const HISTORY: &str = ".dmctl_history";
+/// Lines with one of these stay out of the history, as with `--histignore` of the mysql client.
+const SECRET_WORDS: [&str; 3] = ["encrypt", "password", "identified"];
 
 pub(crate) async fn run(globals: Globals) -> ExitCode {
     if std::io::stdin().is_terminal() { on_terminal(&globals).await } else { from_pipe(&globals).await }
@@ -30,13 +30,18 @@ async fn on_terminal(globals: &Globals) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // the history file may not exist yet
-    let _ = editor.load_history(HISTORY);
+    let history = std::env::home_dir().filter(|home| home.is_absolute()).map(|home| home.join(HISTORY));
+    if let Some(path) = &history {
+        // the history file may not exist yet
+        let _ = editor.load_history(path);
+    }
     loop {
         match editor.readline("\u{1b}[31m»\u{1b}[0m ") {
             Ok(line) if line.trim() == "exit" => break,
             Ok(line) => {
-                let _ = editor.add_history_entry(line.trim());
+                if !may_hold_password(&line) {
+                    let _ = editor.add_history_entry(line.trim());
+                }
                 one(globals, &line).await;
             }
             Err(ReadlineError::Interrupted | ReadlineError::Eof) => break,
@@ -46,13 +51,22 @@ async fn on_terminal(globals: &Globals) -> ExitCode {
             }
         }
     }
-    let _ = editor.save_history(HISTORY);
+    if let Some(path) = &history {
+        let _ = editor.save_history(path);
+    }
     ExitCode::SUCCESS
+}
+
+fn may_hold_password(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let is_mistyped_encrypt = |word| strsim::damerau_levenshtein(word, "encrypt") <= 2;
+    SECRET_WORDS.iter().any(|word| line.contains(word)) || line.split_whitespace().any(is_mistyped_encrypt)
 }
 
 async fn from_pipe(globals: &Globals) -> ExitCode {
     let mut all_done = true;
-    for line in std::io::stdin().lock().lines() {
+    // Standard input is not locked while a command runs, because `encrypt` may read the next line.
+    for line in std::iter::from_fn(|| std::io::stdin().lines().next()) {
         match line {
             Ok(line) if line.trim() == "exit" => break,
             Ok(line) => all_done &= one(globals, &line).await,
@@ -95,5 +109,18 @@ async fn one(globals: &Globals, line: &str) -> bool {
             false
         }
         CtlInvocation::Prompt(_) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_with_passwords_stay_out_of_the_history() {
+        for line in ["encrypt s3cret", "encyrpt s3cret", "binlog inject t \"CREATE USER u IDENTIFIED BY 's3cret'\""] {
+            assert!(may_hold_password(line), "{line}");
+        }
+        assert!(!may_hold_password("query-status shop"));
     }
 }

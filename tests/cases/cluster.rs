@@ -14,6 +14,8 @@ mod commands;
 mod cutover;
 #[path = "cluster/durability.rs"]
 mod durability;
+#[path = "cluster/exposure.rs"]
+mod exposure;
 #[path = "cluster/fixture.rs"]
 mod fixture;
 #[path = "cluster/from_dm.rs"]

@@ -99,6 +99,16 @@ pub async fn serve_peers(listener: TcpListener, router: Router, tls: Option<Tls>
 }
 
 async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls: Option<Tls>, shutdown: Shutdown) {
+    if let Ok(addr) = listener.local_addr()
+        && tls.is_none()
+        && !addr.ip().to_canonical().is_loopback()
+    {
+        warn!(
+            %addr,
+            "listening without TLS: anybody who can reach the ports of this cluster can obtain the database passwords; \
+             set ssl-ca, ssl-cert and ssl-key (docs/operations/tls.md)"
+        );
+    }
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_LIMIT);
     builder

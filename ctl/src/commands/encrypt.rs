@@ -1,15 +1,32 @@
 //! `encrypt`: prints the ciphertext only, for use in config files.
 
-use anyhow::{Result, bail};
+use std::io::{self, IsTerminal};
+
+use anyhow::{Context, Result, bail, ensure};
+use console::Term;
 use dm_proto::pb::EncryptRequest;
 
 use super::{CommandOutput, connect, rpc};
 use crate::app::Globals;
 
-pub(super) async fn run(globals: &Globals, plaintext: String) -> Result<CommandOutput> {
+pub(super) async fn run(globals: &Globals, plaintext: Option<String>) -> Result<CommandOutput> {
+    let plaintext = plaintext.map_or_else(read_password, Ok)?;
     let response = rpc(connect(globals).await?.encrypt(EncryptRequest { plaintext }).await)?;
     if !response.result {
         bail!(response.msg);
     }
     Ok(CommandOutput::text(response.ciphertext))
+}
+
+/// One line of standard input without its line ending. A terminal does not echo it.
+fn read_password() -> Result<String> {
+    let terminal = Term::stderr();
+    let line = if io::stdin().is_terminal() && terminal.is_term() {
+        terminal.write_str("Password: ").and_then(|()| terminal.read_secure_line())
+    } else {
+        io::stdin().lines().next().transpose().map(Option::unwrap_or_default)
+    };
+    let line = line.context("read the password from standard input")?;
+    ensure!(!line.is_empty(), "no password to encrypt: pass it on standard input or as an argument");
+    Ok(line)
 }

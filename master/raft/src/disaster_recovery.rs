@@ -286,7 +286,7 @@ fn write_store(
     members: &BTreeMap<u64, MasterNode>,
     state: &State,
 ) -> Result<(), BackupError> {
-    fs::create_dir_all(directory).map_err(in_directory(directory))?;
+    crate::log_store::create_private_directory(directory).map_err(in_directory(directory))?;
     // another master may have the entry before this one with another term
     let first = members.keys().next().copied().unwrap_or(identity.node_id);
     let last = LogId::new(LeaderId::new(term, first), state.applied().0);

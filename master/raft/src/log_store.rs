@@ -19,6 +19,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
+    os::unix::fs::DirBuilderExt,
     path::Path,
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
@@ -98,7 +99,8 @@ impl LogStore {
 
     /// As [`LogStore::open`], but writes go through `medium`, and `cache_bytes` of entries are kept in memory.
     pub(crate) fn open_on(directory: &Path, medium: Box<dyn Medium>, cache_bytes: usize) -> Result<Self, Error> {
-        std::fs::create_dir_all(directory).map_err(|source| Error::Directory { path: directory.to_owned(), source })?;
+        create_private_directory(directory)
+            .map_err(|source| Error::Directory { path: directory.to_owned(), source })?;
         let database = Arc::new(database::open(&directory.join("db"))?);
         let mut facts = read_facts(&database)?;
         let cache = read_log(&database, &mut facts, Cache::new(cache_bytes))?;
@@ -295,6 +297,11 @@ fn read_facts(database: &rocksdb::DB) -> Result<LogSummary, Error> {
     facts.peers = database::read_peers(database)?;
     facts.last = facts.purged;
     Ok(facts)
+}
+
+/// Creates a directory and its missing parents with mode 0700: the log and the snapshots hold database passwords.
+pub(crate) fn create_private_directory(directory: &Path) -> io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
 /// Reads and verifies the whole log. The cache gets the newest entries, as many as fit.
