@@ -55,6 +55,8 @@ mod shard_group;
 mod shard_speed;
 #[path = "sync/shards.rs"]
 mod shards;
+#[path = "sync/source_locks.rs"]
+mod source_locks;
 #[path = "sync/source_proxy.rs"]
 mod source_proxy;
 #[path = "sync/start.rs"]

@@ -4,6 +4,7 @@
 //! dm-fence decides; this crate executes and returns what happened as values. It does not decode rows or binlog events.
 //! Errors have the server's number and DM's code; `error_number` decides which errors may be retried.
 
+pub mod blockers;
 pub mod capabilities;
 pub mod checkpoint;
 pub mod connector;

@@ -85,6 +85,7 @@ fn away_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
 
 fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     let mut notes = Vec::new();
+    notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
     }

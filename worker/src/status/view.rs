@@ -157,6 +157,8 @@ pub struct StatusView {
     /// Where the DDL of the current error begins.
     pub error_at: Option<BinlogPosition>,
     pub unit_view: UnitView,
+    /// The sessions of the source that keep a full copy or a table copy from taking its read lock.
+    pub copy_blocked_on: Option<String>,
     pub progress: ProgressView,
     /// A higher epoch was found in the target.
     pub fenced: bool,
@@ -186,6 +188,7 @@ impl StatusView {
             pause: None,
             error_at: None,
             unit_view: UnitView::None,
+            copy_blocked_on: None,
             progress: ProgressView::default(),
             fenced: false,
             unsettled: false,

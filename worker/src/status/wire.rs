@@ -69,6 +69,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         resumes_in_seconds,
         // the leader fills it in: it knows when the report came
         report_age_ms: 0,
+        copy_blocked_on: view.copy_blocked_on.clone(),
         status,
     }
 }

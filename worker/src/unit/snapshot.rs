@@ -14,6 +14,7 @@ mod plan;
 mod planned_table;
 mod prepared_xa;
 mod progress;
+mod read_lock;
 mod read_view;
 mod round;
 mod single_tables;

@@ -5,14 +5,22 @@
 
 use std::time::Duration;
 
-use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName};
-use dm_mysql::{Connector, ServerFacts, error_number, schema, xa};
+use dm_model::{
+    BinlogPosition, Flavor, GtidSet, Location, TableName,
+    error::{Chain, Retry},
+};
+use dm_mysql::{Connector, ServerFacts, schema, xa};
 use dm_sync_core::chunk::timeline::SnapshotPosition;
+use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
 
-use super::{error::Error, options::SnapshotConsistency};
-use crate::unit::source::Source;
+use super::{
+    error::Error,
+    options::SnapshotConsistency,
+    read_lock::{LockOutcome, ReadLock},
+};
+use crate::unit::{ownership::Ownership, source::Source};
 
 /// Connections with one snapshot position.
 #[derive(Debug)]
@@ -21,29 +29,43 @@ pub(super) struct ReadView {
     pub(super) snapshot_position: SnapshotPosition,
 }
 
-/// How long to wait for the global read lock: all writes of the source wait behind it.
-const LOCK_WAIT_SECONDS: u32 = 30;
 const SAVEPOINT: &str = "dm_view";
 /// How often a moment without writes is looked for.
 const QUIET_TRIES: u32 = 20;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
-/// Opens `n` readers. `tables` are the tables that `LOCK TABLES` names.
+/// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are the tables that
+/// `LOCK TABLES` names. Cancel safe.
 pub(super) async fn open(
-    source: &Source,
+    ownership: &Ownership,
     n: usize,
     consistency: SnapshotConsistency,
     tables: &[TableName],
 ) -> Result<ReadView, Error> {
+    let mut lock = ReadLock::new(&ownership.source.connector, consistency, tables, &ownership.context.cell);
+    loop {
+        if let Some(view) = Box::pin(try_open(&ownership.source, n, consistency, &lock)).await? {
+            return Ok(view);
+        }
+        lock.back_off().await;
+    }
+}
+
+/// `None`: the source is busy.
+async fn try_open(
+    source: &Source,
+    n: usize,
+    consistency: SnapshotConsistency,
+    lock: &ReadLock<'_>,
+) -> Result<Option<ReadView>, Error> {
     let Source { connector: source, facts, .. } = source;
     let mut readers = Vec::with_capacity(n);
     for _ in 0..n.max(1) {
         readers.push(reader(source).await?);
     }
     let server = one_server(&mut readers).await?;
-    let view = |readers, location| ReadView {
-        readers,
-        snapshot_position: SnapshotPosition { server: server.clone(), location },
+    let view = |readers, location| {
+        Some(ReadView { readers, snapshot_position: SnapshotPosition { server: server.clone(), location } })
     };
     let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
     if without_lock && facts.flavor == Flavor::MariaDb && facts.log_bin {
@@ -59,29 +81,41 @@ pub(super) async fn open(
             }
         }
     }
-    let mut locker = source.connect().await?;
-    if dm_mysql::facts(&mut locker).await?.server_uuid != server {
-        return Err(Error::SeveralServers);
-    }
     for reader in &mut readers {
         // A transaction from an earlier try would be ended while the lock is held, and would wait for it: in a session
         // that must write to the binlog, the savepoint has something to commit.
         reader.query_drop("ROLLBACK").await.map_err(Error::Read)?;
     }
-    let locked = lock(&mut locker, consistency, tables).await?;
-    let location = if locked {
-        begin(&mut readers).await?;
-        let location = position(&mut locker, facts).await?;
-        locker.query_drop("UNLOCK TABLES").await.map_err(Error::Read)?;
-        location
-    } else {
-        warn!("no lock on the source: looking for a moment without writes");
-        quiet(&mut locker, &mut readers, facts).await?
+    let location = match lock.acquire(&mut readers[0], &server).await? {
+        LockOutcome::Held(locker) => match begin_under_lock(locker, &mut readers, facts).await {
+            Err(error) if error.retry() == Retry::Backoff => {
+                lock.show(format!("a snapshot that starts within 1 s of the read lock ({})", Chain(&error)));
+                return Ok(None);
+            }
+            location => location?,
+        },
+        LockOutcome::Busy if without_lock && facts.log_bin && facts.has_gtid() => {
+            let Some(location) = quiet(&mut readers, facts).await? else { return Ok(None) };
+            location
+        }
+        LockOutcome::Busy => return Ok(None),
+        LockOutcome::Denied => {
+            warn!("no lock on the source: looking for a moment without writes");
+            quiet(&mut readers, facts).await?.ok_or(Error::NoView(None))?
+        }
     };
+    info!(%location, "consistent view");
+    Ok(view(readers, location))
+}
+
+/// The server may end `locker` at any time. Its answers after the views have begun prove that it still had the lock.
+async fn begin_under_lock(mut locker: Conn, readers: &mut [Conn], facts: &ServerFacts) -> Result<Location, Error> {
+    begin(readers).await?;
+    let location = position(&mut locker, facts).await?;
+    locker.query_drop("UNLOCK TABLES").await.map_err(Error::Read)?;
     // If the connection does not close, the server ends it.
     let _ = locker.disconnect().await;
-    info!(%location, locked, "consistent view");
-    Ok(view(readers, location))
+    Ok(location)
 }
 
 /// The server of this connection, if it has executed the MariaDB GTIDs of the snapshot position.
@@ -126,13 +160,15 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
     Ok(conn)
 }
 
+/// All at once, because the source may be locked meanwhile.
 async fn begin(readers: &mut [Conn]) -> Result<(), Error> {
-    for conn in readers {
-        // Also ends the transaction of an earlier try.
-        conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.map_err(Error::Read)?;
-        conn.query_drop(format!("SAVEPOINT {SAVEPOINT}")).await.map_err(Error::Read)?;
-    }
-    Ok(())
+    try_join_all(readers.iter_mut().map(begin_one)).await.map(drop).map_err(Error::Read)
+}
+
+async fn begin_one(conn: &mut Conn) -> mysql_async::Result<()> {
+    // Also ends the transaction of an earlier try.
+    conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
+    conn.query_drop(format!("SAVEPOINT {SAVEPOINT}")).await
 }
 
 /// False when an `XA COMMIT` may have been running while the views began. One that began earlier is still listed as
@@ -188,51 +224,11 @@ async fn told_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error>
     Ok(None)
 }
 
-/// True when the source is locked against writes that concern this copy.
-async fn lock(conn: &mut Conn, consistency: SnapshotConsistency, tables: &[TableName]) -> Result<bool, Error> {
-    if consistency == SnapshotConsistency::None {
-        return Ok(false);
-    }
-    conn.query_drop(format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_SECONDS}")).await.map_err(Error::Read)?;
-    if matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::Flush) {
-        match conn.query_drop("FLUSH TABLES WITH READ LOCK").await {
-            Ok(()) => return Ok(true),
-            Err(error) if consistency == SnapshotConsistency::Auto && is_refusal(&error) => {
-                warn!(%error, "no global read lock; trying to lock the tables");
-            }
-            Err(error) => return Err(Error::NoView(Some(error))),
-        }
-    }
-    if tables.is_empty() {
-        return Ok(false);
-    }
-    // Without autocommit InnoDB locks the tables, too. Only that lock waits for a prepared XA transaction whose session
-    // has ended, which could otherwise be committed while the tables are locked.
-    let settings = format!("autocommit = 0, innodb_table_locks = 1, innodb_lock_wait_timeout = {LOCK_WAIT_SECONDS}");
-    conn.query_drop(format!("SET SESSION {settings}")).await.map_err(Error::Read)?;
-    let names: Vec<String> = tables.iter().map(|table| format!("{table} READ")).collect();
-    match conn.query_drop(format!("LOCK TABLES {}", names.join(", "))).await {
-        Ok(()) => Ok(true),
-        Err(error) if consistency == SnapshotConsistency::Auto && is_refusal(&error) => {
-            warn!(%error, "no table locks");
-            // It releases what InnoDB has locked so far.
-            conn.query_drop("ROLLBACK").await.map_err(Error::Read)?;
-            Ok(false)
-        }
-        Err(error) => Err(Error::NoView(Some(error))),
-    }
-}
-
-/// The lock was denied, or took too long.
-fn is_refusal(error: &mysql_async::Error) -> bool {
-    matches!(error_number::number(error), Some(1044 | 1045 | 1142 | 1205 | 1227 | 1235 | 1290 | 1146 | 1969 | 3024))
-}
-
 /// Finds a moment between two transactions, without a lock.
-async fn quiet(conn: &mut Conn, readers: &mut [Conn], facts: &ServerFacts) -> Result<Location, Error> {
+async fn quiet(readers: &mut [Conn], facts: &ServerFacts) -> Result<Option<Location>, Error> {
     if !facts.log_bin {
         begin(readers).await?;
-        return Ok(Location::default());
+        return Ok(Some(Location::default()));
     }
     if !facts.has_gtid() {
         return Err(Error::NoProof);
@@ -240,25 +236,22 @@ async fn quiet(conn: &mut Conn, readers: &mut [Conn], facts: &ServerFacts) -> Re
     for _ in 0..QUIET_TRIES {
         let found = match facts.flavor {
             Flavor::MariaDb => told_by_server(readers).await?,
-            Flavor::MySql => between_commits(conn, readers, facts).await?,
+            Flavor::MySql => between_commits(readers, facts).await?,
         };
-        if let Some(location) = found {
-            return Ok(location);
+        if found.is_some() {
+            return Ok(found);
         }
         tokio::time::sleep(PAUSE_BETWEEN_TRIES).await;
     }
-    Err(Error::NoView(None))
+    Ok(None)
 }
 
 /// MySQL writes a transaction to the binlog first. Until the transaction is visible, after a sync of the disk and after
 /// the answers of semi-synchronous replicas, it owns its GTID. So if no GTID is owned after the end of the binlog was
 /// read, and the end is still the same after the views have begun, then the views have exactly the transactions before
 /// that end.
-async fn between_commits(
-    conn: &mut Conn,
-    readers: &mut [Conn],
-    facts: &ServerFacts,
-) -> Result<Option<Location>, Error> {
+async fn between_commits(readers: &mut [Conn], facts: &ServerFacts) -> Result<Option<Location>, Error> {
+    let conn = &mut readers[0];
     let before = position(conn, facts).await?;
     let owned: Option<Option<String>> = conn.query_first("SELECT @@GLOBAL.gtid_owned").await.map_err(Error::Read)?;
     if owned.flatten().is_some_and(|owned| !owned.trim().is_empty()) {
@@ -270,6 +263,6 @@ async fn between_commits(
         // Older versions log the COMMIT of an XA transaction whose session has ended before they tell the engine.
         return Ok(None);
     }
-    let after = position(conn, facts).await?;
+    let after = position(&mut readers[0], facts).await?;
     Ok((after.position == before.position).then_some(after))
 }

@@ -58,7 +58,12 @@ pub(super) enum RoundEnd {
 
 impl SnapshotRun<'_> {
     pub(super) async fn round(&mut self) -> Result<RoundEnd, EarlyEnd> {
-        let (mut view, tables) = match self.open_view().await {
+        let opened = tokio::select! {
+            biased;
+            () = self.stop.requested() => return Err(EarlyEnd::End(UnitEnd::Drained)),
+            opened = self.open_view() => opened,
+        };
+        let (mut view, tables) = match opened {
             Ok(opened) => opened,
             Err(error) if error.retry() == Retry::Backoff => return Ok(RoundEnd::Again(Some(error))),
             Err(error) => return Err(error.into()),
@@ -107,7 +112,7 @@ impl SnapshotRun<'_> {
             let (n, consistency) = (self.options.n_pairs, self.options.consistency);
             let timeline = locked(&self.ledger).timeline()?;
             let server_with_copy = read_view::server_with(&mut conn, timeline.newest()).await?;
-            let mut view = read_view::open(&ownership.source, n, consistency, &names).await?;
+            let mut view = read_view::open(ownership, n, consistency, &names).await?;
             if let Some(newest) = timeline.newest()
                 && !view.snapshot_position.go_on_from(newest, server_with_copy.as_deref())
             {

@@ -1,0 +1,100 @@
+//! A copy that cannot lock the source at once lets the application write, and shows whom it waits for.
+
+use anyhow::{Result, ensure};
+use dm_tests::{
+    ServerOptions, Version,
+    pair::Pair,
+    subtask::{LIMIT, Run},
+    wait,
+};
+use mysql_async::prelude::Queryable;
+
+const MARIADB: Version = Version::MARIADB_10_11;
+
+/// MySQL without GTIDs needs a lock.
+async fn start(source: Version, consistency: &str) -> Result<Pair> {
+    let options = ServerOptions::default().with_gtid(false).with_time_zone("Asia/Tokyo");
+    let mut pair = Pair::start_with(source, options, MARIADB).await?;
+    (pair.mode, pair.gtid) = ("all", false);
+    pair.instance = "mydumper-config-name: m".to_owned();
+    pair.sections = format!("mydumpers: {{m: {{extra-args: '--consistency {consistency}'}}}}");
+    pair.on_source(&["CREATE DATABASE app", "CREATE TABLE app.t (v INT)", "INSERT INTO app.t VALUES (1)"]).await?;
+    Ok(pair)
+}
+
+/// The server refuses the write if it has to wait for 2 s.
+async fn write(pair: &Pair) -> Result<()> {
+    pair.on_source(&["SET lock_wait_timeout = 2, innodb_lock_wait_timeout = 2", "INSERT INTO app.t VALUES (2)"]).await
+}
+
+async fn until_statement(pair: &Pair, prefix: &str) -> Result<()> {
+    let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '{prefix}%'");
+    wait::until(prefix, LIMIT, || async { Ok((pair.source.number(&sql).await? > 0).then_some(())) }).await
+}
+
+/// Returns the id of its connection.
+async fn start_long_select(pair: &Pair) -> Result<u32> {
+    let mut conn = pair.source.root().await?;
+    let id = conn.id();
+    tokio::spawn(async move { conn.query_drop("SELECT SLEEP(600) FROM app.t").await });
+    until_statement(pair, "SELECT SLEEP").await.map(|()| id)
+}
+
+async fn until_blocked_on(run: &Run, whom: &str) -> Result<()> {
+    run.until_view(whom, |view| view.copy_blocked_on.as_ref().is_some_and(|text| text.contains(whom))).await
+}
+
+async fn finish(pair: &Pair, run: Run) -> Result<()> {
+    write(pair).await?;
+    pair.settle_same(&run, &["app"]).await?;
+    ensure!(run.view().copy_blocked_on.is_none());
+    run.drain().await
+}
+
+#[tokio::test]
+async fn mysql_is_not_flushed_behind_a_long_select() -> Result<()> {
+    let pair = start(Version::MYSQL_8_4, "flush").await?;
+    let id = start_long_select(&pair).await?;
+    let run = pair.spawn().await?;
+    until_blocked_on(&run, &format!("connection {id} of root")).await?;
+    write(&pair).await?;
+    run.drain().await?;
+
+    pair.source.execute_as_root(&["REVOKE PROCESS ON *.* FROM dm"]).await?;
+    let run = pair.spawn().await?;
+    until_blocked_on(&run, "`app`.`t`").await?;
+    write(&pair).await?;
+    pair.source.execute_as_root(&[&format!("KILL {id}")]).await?;
+    finish(&pair, run).await
+}
+
+#[tokio::test]
+async fn mysql_is_copied_with_table_locks_beside_a_long_select() -> Result<()> {
+    let pair = start(Version::MYSQL_5_7, "auto").await?;
+    start_long_select(&pair).await?;
+    finish(&pair, pair.begin().await?).await
+}
+
+async fn table_locks_give_way_behind_a_transaction(source: Version) -> Result<()> {
+    let pair = start(source, "lock").await?;
+    // The table that is written is locked first, while the request waits for the other.
+    pair.on_source(&["CREATE TABLE app.u (v INT)"]).await?;
+    let mut open = pair.source.root().await?;
+    open.query_drop("BEGIN; INSERT INTO app.u VALUES (3)").await?;
+    let run = pair.spawn().await?;
+    until_statement(&pair, "LOCK TABLES").await?;
+    write(&pair).await?;
+    until_blocked_on(&run, &format!("connection {} (transaction", open.id())).await?;
+    open.query_drop("COMMIT").await?;
+    finish(&pair, run).await
+}
+
+#[tokio::test]
+async fn table_locks_give_way_behind_a_transaction_on_mariadb() -> Result<()> {
+    table_locks_give_way_behind_a_transaction(MARIADB).await
+}
+
+#[tokio::test]
+async fn table_locks_give_way_behind_a_transaction_on_mysql() -> Result<()> {
+    table_locks_give_way_behind_a_transaction(Version::MYSQL_8_4).await
+}
