@@ -13,6 +13,8 @@ mod cascades;
 mod corruption;
 #[path = "sync/ddl.rs"]
 mod ddl;
+#[path = "sync/dead_target.rs"]
+mod dead_target;
 #[path = "sync/dml.rs"]
 mod dml;
 #[path = "sync/failover.rs"]

@@ -20,7 +20,11 @@ pub mod target;
 use std::{sync::Arc, time::Duration};
 
 use dm_config::task::TaskMode;
-use dm_model::{ClusterId, Stage, SubtaskId};
+use dm_model::{
+    ClusterId, Stage, SubtaskId,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
+use dm_mysql::{Connector, Purpose, liveness::Heartbeat};
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
@@ -36,6 +40,14 @@ use crate::{
 const MAX_LOST: u32 = 5;
 /// If an ownership lived longer than this, its end has nothing to do with the end of the one before.
 const STEADY: Duration = Duration::from_secs(60);
+
+const TARGET_SILENT: Code = Code::new(
+    60810,
+    Class::Database,
+    Scope::Downstream,
+    Level::High,
+    "The task reconnects by itself. If the error persists, check the target and any proxy or load balancer in front of it.",
+);
 
 /// Everything that a unit may know about its subtask.
 #[derive(Debug, Clone)]
@@ -97,10 +109,25 @@ fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
 }
 
 async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
+    let db = &resolved.config.target;
+    let connector = Connector::new(db, Purpose::Applier);
+    let heartbeat = tokio::select! {
+        biased;
+        () = stop.requested() => return Ok(UnitEnd::Drained),
+        heartbeat = Heartbeat::start(&connector) => heartbeat?,
+    };
+    let stop = &Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
+    let mut silence = Box::pin(async {
+        let seconds = heartbeat.silence().await.as_secs();
+        stop.kill.cancel();
+        let message = format!("the target {}:{} has not answered for {seconds} s", db.host, db.port);
+        EarlyEnd::from(Report::new(TARGET_SILENT, Retry::Backoff, message))
+    });
     let ownership = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
         ownership = Ownership::begin(context, resolved) => ownership?,
+        end = &mut silence => return Err(end),
     };
     crate::fail_point::pass("taken-over");
     context.cell.announce(|view| {
@@ -109,7 +136,11 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
         view.unsettled = false;
     });
     let target = Arc::clone(&ownership.target);
-    let ended = run_units(ownership, stop).await;
+    let ended = tokio::select! {
+        biased;
+        ended = run_units(ownership, stop) => ended,
+        end = silence => Err(end),
+    };
     // a statement that was interrupted may still reach the target
     if stop.kill.is_cancelled() || !target.is_settled() {
         warn!("the target has not answered all that was sent: it may still take effect");

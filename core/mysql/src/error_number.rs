@@ -51,6 +51,8 @@ pub fn kind(number: u16) -> FailureKind {
         | 1203 | 1226 | 1317 | 1836 | 1927 | 2006 | 2013 | 2055 | 3168 | 3169 | 4031 => FailureKind::Unavailable,
         // Read-only for the time of a failover, Galera node not ready.
         1047 | 1290 | 1792 | 3100 | 3101 => FailureKind::Unavailable,
+        // `innodb_read_only`, as on an Aurora instance that was demoted. The number depends on server and statement.
+        1015 | 1036 | 1874 => FailureKind::Unavailable,
         // Disk full, and "the table is full", which InnoDB reports for a full disk. MEMORY tables report it for their
         // own limit.
         1021 | 1114 => FailureKind::Full,

@@ -17,6 +17,7 @@ pub mod fence;
 pub mod foreign_keys;
 pub mod gtid_check;
 pub mod inspector;
+pub mod liveness;
 pub mod packet;
 pub mod privileges;
 pub mod probe;

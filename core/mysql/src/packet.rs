@@ -17,6 +17,13 @@ pub struct Results {
     pub error: Option<Error>,
 }
 
+impl Results {
+    /// No statement is known to have succeeded.
+    pub(crate) fn failed(error: Error) -> Self {
+        Self { affected: Vec::new(), error: Some(error) }
+    }
+}
+
 /// Sends a packet and reads all its results. Rows of result sets are ignored.
 ///
 /// `silence` is how long the server may take for each answer; for the first one this includes sending. The whole packet

@@ -33,7 +33,7 @@ pub async fn of_task(
     }
     if let Some(first) = subtasks.first() {
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
-        let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 2).sum();
+        let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
         let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));

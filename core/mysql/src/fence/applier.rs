@@ -21,7 +21,7 @@ use super::{
 use crate::{
     Error, error, error_number,
     fail_point::{self, FenceMutant},
-    packet,
+    liveness, packet,
     script::{self, Script},
 };
 
@@ -382,15 +382,22 @@ impl Applier {
 
     async fn run(&mut self, request: RoundTrip<'_>) -> packet::Results {
         let Some(connected) = &mut self.connected else {
-            return packet::Results { affected: Vec::new(), error: Some(closed()) };
+            return packet::Results::failed(closed());
         };
         let (conn, silence) = (&mut connected.conn, self.answer_timeout);
-        match request {
-            RoundTrip::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
-            RoundTrip::Script(script) => match script::run(conn, script, silence).await {
-                Ok(()) => packet::Results { affected: vec![0], error: None },
-                Err(error) => packet::Results { affected: Vec::new(), error: Some(error) },
-            },
+        let results = async {
+            match request {
+                RoundTrip::Packet(packet) => fail_point::sent("rows", packet::run(conn, packet, silence)).await,
+                RoundTrip::Script(script) => match script::run(conn, script, silence).await {
+                    Ok(()) => packet::Results { affected: vec![0], error: None },
+                    Err(error) => packet::Results::failed(error),
+                },
+            }
+        };
+        tokio::select! {
+            biased;
+            results = results => results,
+            error = liveness::lost(self.target.connector(), &connected.session) => packet::Results::failed(error),
         }
     }
 
@@ -398,9 +405,13 @@ impl Applier {
         let Some(connected) = &mut self.connected else {
             return Err(Error::Query { doing: "commit", source: closed() });
         };
-        match tokio::time::timeout(self.answer_timeout, fail_point::sent("commit", connected.conn.query_drop("COMMIT")))
-            .await
-        {
+        let commit = fail_point::sent("commit", connected.conn.query_drop("COMMIT"));
+        let answer = tokio::select! {
+            biased;
+            answer = tokio::time::timeout(self.answer_timeout, commit) => answer,
+            error = liveness::lost(self.target.connector(), &connected.session) => Ok(Err(error)),
+        };
+        match answer {
             Ok(Ok(())) => Ok(()),
             Ok(Err(source)) => Err(Error::transaction("commit")(source)),
             Err(_) => Err(Error::Timeout { seconds: self.answer_timeout.as_secs() }),

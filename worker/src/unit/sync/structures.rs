@@ -198,6 +198,7 @@ impl StructureReader {
     }
 
     async fn show(&mut self, table: &TableName) -> dm_mysql::Result<Option<String>> {
+        dm_mysql::liveness::drop_if_dead(&mut self.conn).await;
         if self.conn.is_none() {
             self.conn = Some(self.connector.connect().await?);
         }

@@ -44,6 +44,7 @@ async fn read(
     number: SequenceNumber,
     xid: &Xid,
 ) -> dm_mysql::Result<Option<Vec<u8>>> {
+    dm_mysql::liveness::drop_if_dead(conn).await;
     let conn = match conn {
         Some(conn) => conn,
         none => none.insert(target.connector().for_purpose(Purpose::Check).connect().await?),
