@@ -5,6 +5,7 @@
 
 pub mod applied_revision;
 pub mod backoff;
+mod isolation;
 pub mod plan;
 pub mod subtask;
 mod workaround;

@@ -5,6 +5,7 @@
 
 pub mod channel;
 pub mod clock;
+pub mod isolated;
 pub mod metrics;
 pub mod serve;
 pub mod shutdown;

@@ -19,7 +19,7 @@ use tracing::{Instrument, error, error_span, info, warn};
 
 use super::{
     backoff::{self, Backoff, RetryDecision, is_resumable},
-    workaround,
+    isolation, workaround,
 };
 use crate::{
     assignment::{Assignment, Assignments, PasswordKey},
@@ -167,7 +167,7 @@ impl SubtaskRunner {
             cell: self.cell.clone(),
             locks: self.locks.clone(),
         };
-        let units = unit::run(context, stop.clone());
+        let units = isolation::run(Box::pin(unit::run(context, stop.clone())), stop.kill.clone(), self.cell.clone());
         let mut units = std::pin::pin!(units);
         loop {
             tokio::select! {

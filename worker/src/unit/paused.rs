@@ -4,7 +4,10 @@ use std::{convert::Infallible, time::Duration};
 
 use dm_model::{Location, Stage};
 use dm_mysql::{Connector, Purpose, facts, schema};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
 use super::config::ResolvedSubtask;
 use crate::{
@@ -21,7 +24,8 @@ pub async fn follow_source(assignment: Assignment, key: PasswordKey, cell: Statu
     let view = cell.read();
     if view.stage == Stage::Paused
         && view.sync().is_some()
-        && let Ok(resolved) = ResolvedSubtask::of(&assignment, &key)
+        // This compiles the rules, and a paused subtask has no threads of its own.
+        && let Ok(Ok(resolved)) = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key)).await
     {
         let source = Connector::new(&resolved.config.from, Purpose::Check);
         while let Ok(Ok(end)) = timeout(LIMIT, ask(&source)).await {
