@@ -151,7 +151,8 @@ impl TaskConfig {
             return Err(Error::ColumnMapping {});
         }
         let ignore_checking_items = check::checking_items(raw.ignore_checking_items.take())?;
-        let online_ddl = check::online_ddl(&mut raw)?;
+        let mut regexes = dm_rules::Regexes::default();
+        let online_ddl = check::online_ddl(&mut raw, &mut regexes)?;
         let timezone = match raw.timezone.as_deref() {
             None | Some("") => None,
             Some(text) => Some(TimeZone::parse(text)?),
@@ -183,7 +184,7 @@ impl TaskConfig {
             clean_dump_file: raw.clean_dump_file.unwrap_or(true),
             async_checkpoint_flush: raw.experimental.and_then(|raw| raw.async_checkpoint_flush).unwrap_or(false),
         };
-        check::rules(&task, &mut warnings)?;
+        check::rules(&task, &mut regexes, &mut warnings)?;
         Ok((task, warnings))
     }
 

@@ -5,7 +5,7 @@
 mod date;
 mod logic;
 mod number;
-mod pattern;
+pub(crate) mod pattern;
 mod string;
 
 use std::cmp::Ordering;
@@ -35,7 +35,7 @@ pub(crate) fn find(name: &str) -> Option<Compile> {
         "IF" => logic::choose,
         "IFNULL" | "COALESCE" => logic::coalesce,
         "LIKE" => pattern::like,
-        "REGEXP" | "RLIKE" | "REGEXP_LIKE" => pattern::regexp,
+        name if pattern::REGEXP_NAMES.contains(&name) => pattern::regexp,
         "+" => |terms| match terms {
             [term] => Ok(term.clone()),
             _ if date::has_interval(terms) => date::shift(terms, 1),

@@ -8,7 +8,7 @@ use crate::{
     date_time::DateTime,
     decimal::Decimal,
     error::Error,
-    function,
+    function::{self, pattern},
     syntax::{self, SyntaxKind, SyntaxNode},
     term::{Row, SqlValue, Term, Type},
 };
@@ -32,6 +32,21 @@ pub struct Predicate {
 impl Expression {
     pub fn parse(text: &str) -> Result<Self, Error> {
         Ok(Self { text: text.to_owned(), root: syntax::parse(text, |name| function::find(name).is_some())? })
+    }
+
+    /// The regular expressions that [`compile`](Self::compile) will compile, in the syntax of the `regex` crate.
+    pub fn regexes(&self) -> Vec<String> {
+        let (mut found, mut nodes) = (Vec::new(), vec![&self.root]);
+        while let Some(node) = nodes.pop() {
+            let SyntaxKind::Call(name, arguments) = &node.form else { continue };
+            if pattern::REGEXP_NAMES.contains(&name.as_str())
+                && let [_, SyntaxNode { form: SyntaxKind::Text(text), .. }] = arguments.as_slice()
+            {
+                found.extend(pattern::translate(text));
+            }
+            nodes.extend(arguments);
+        }
+        found
     }
 
     /// TIMESTAMP columns are read in `zone`, and refused without one.

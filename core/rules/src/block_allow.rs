@@ -7,7 +7,7 @@ use dm_model::TableName;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CaseSensitivity, Error,
+    CaseSensitivity, Error, Regexes,
     pattern::{Pattern, PatternError},
 };
 
@@ -44,18 +44,31 @@ pub struct BlockAllowList {
 
 impl BlockAllowList {
     pub fn compile(rule: &Rule, case: CaseSensitivity) -> Result<Self, Error> {
-        let schemas = |field, texts: &[String]| -> Result<Vec<Pattern>, Error> {
-            texts.iter().map(|text| Pattern::compile(text, case)).collect::<Result<_, _>>().map_err(in_field(field))
+        Self::compile_with(rule, case, &mut Regexes::default())
+    }
+
+    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other rules.
+    ///
+    /// # Errors
+    /// A rule is not valid, or the limit is exceeded.
+    pub fn compile_with(rule: &Rule, case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
+        let mut schemas = |field, texts: &[String]| -> Result<Vec<Pattern>, Error> {
+            texts
+                .iter()
+                .map(|text| Pattern::compile(text, case, regexes))
+                .collect::<Result<_, _>>()
+                .map_err(in_field(field))
         };
-        let tables = |field, pairs: &[TablePattern]| -> Result<Vec<(Pattern, Pattern)>, Error> {
+        let (do_dbs, ignore_dbs) = (schemas("do-dbs", &rule.do_dbs)?, schemas("ignore-dbs", &rule.ignore_dbs)?);
+        let mut tables = |field, pairs: &[TablePattern]| -> Result<Vec<(Pattern, Pattern)>, Error> {
             let pair = |pair: &TablePattern| {
-                Ok((Pattern::compile(&pair.db_name, case)?, Pattern::compile(&pair.tbl_name, case)?))
+                Ok((Pattern::compile(&pair.db_name, case, regexes)?, Pattern::compile(&pair.tbl_name, case, regexes)?))
             };
             pairs.iter().map(pair).collect::<Result<_, _>>().map_err(in_field(field))
         };
         Ok(Self {
-            do_dbs: schemas("do-dbs", &rule.do_dbs)?,
-            ignore_dbs: schemas("ignore-dbs", &rule.ignore_dbs)?,
+            do_dbs,
+            ignore_dbs,
             do_tables: tables("do-tables", &rule.do_tables)?,
             ignore_tables: tables("ignore-tables", &rule.ignore_tables)?,
         })

@@ -9,9 +9,9 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CaseSensitivity, Error, EventName,
+    CaseSensitivity, Error, EventName, Regexes,
     event_name::{EventClass, UnknownEvent},
-    pattern::{PatternError, Wildcard, compile_regex},
+    pattern::{PatternError, Wildcard},
 };
 
 /// One entry of `filters` in a task or source file.
@@ -83,10 +83,18 @@ enum ListedEvent {
 impl EventFilter {
     /// Of rules with the same patterns only the first counts; the others are in [`collisions`](Self::collisions).
     pub fn compile(rules: &[Rule], case: CaseSensitivity) -> Result<Self, Error> {
+        Self::compile_with(rules, case, &mut Regexes::default())
+    }
+
+    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other rules.
+    ///
+    /// # Errors
+    /// A rule is not valid, or the limit is exceeded.
+    pub fn compile_with(rules: &[Rule], case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
         let mut filter = Self::default();
         let mut seen = std::collections::BTreeSet::new();
         for rule in rules {
-            let compiled = CompiledFilter::new(rule, case)?;
+            let compiled = CompiledFilter::new(rule, case, regexes)?;
             if seen.insert((case.fold(&rule.schema_pattern), case.fold(&rule.table_pattern))) {
                 filter.rules.push(compiled);
             } else {
@@ -136,7 +144,7 @@ impl EventFilter {
 }
 
 impl CompiledFilter {
-    fn new(rule: &Rule, case: CaseSensitivity) -> Result<Self, Error> {
+    fn new(rule: &Rule, case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
         let in_field = |field| {
             move |source: PatternError| Error::EventFilterPattern {
                 schema_pattern: rule.schema_pattern.clone(),
@@ -163,7 +171,7 @@ impl CompiledFilter {
         let sql = match rule.sql_pattern.as_slice() {
             [] => None,
             patterns => Some(
-                compile_regex(&patterns.join("|"), CaseSensitivity::Insensitive).map_err(in_field("sql-pattern"))?,
+                regexes.compile(&patterns.join("|"), CaseSensitivity::Insensitive).map_err(in_field("sql-pattern"))?,
             ),
         };
         let events = rule.events.iter().map(|text| ListedEvent::parse(text)).collect::<Result<_, _>>();

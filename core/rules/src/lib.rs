@@ -20,4 +20,4 @@ mod null;
 pub use error::Error;
 pub use event_name::EventName;
 pub use other_sources::OtherSources;
-pub use pattern::CaseSensitivity;
+pub use pattern::{CaseSensitivity, Regexes};

@@ -5,7 +5,7 @@
 use dm_model::{SourceId, TableName};
 
 use crate::{
-    CaseSensitivity, Error,
+    CaseSensitivity, Error, Regexes,
     block_allow::{self, BlockAllowList},
     route::{self, Reachability, Router},
 };
@@ -35,10 +35,11 @@ impl OtherSources {
             Some(case) => std::slice::from_ref(case),
             None => &[CaseSensitivity::Sensitive, CaseSensitivity::Insensitive],
         };
-        let mut compiled = Vec::new();
+        let (mut compiled, mut regexes) = (Vec::new(), Regexes::default());
         for (source, allowed, routes) in sources {
             for case in cases {
-                let (allowed, router) = (BlockAllowList::compile(allowed, *case)?, Router::compile(routes, *case)?);
+                let allowed = BlockAllowList::compile_with(allowed, *case, &mut regexes)?;
+                let router = Router::compile_with(routes, *case, &mut regexes)?;
                 compiled.push(SourceRules { source: source.clone(), allowed, router });
             }
         }

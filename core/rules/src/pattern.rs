@@ -4,8 +4,13 @@
 //! or not of, a set). A `[` without a `]` is an ordinary character. A text with a leading `~` is a regular expression
 //! that may match anywhere in the name. Matching is a pure function of pattern and name; only compiling can fail.
 
+mod regexes;
+
 use regex::Regex;
 use serde::{Deserialize, Serialize};
+
+use self::regexes::LIMIT_MIB;
+pub use self::regexes::Regexes;
 
 /// Whether `Shop` and `shop` are the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -38,6 +43,10 @@ pub enum PatternError {
     StarNotLast { pattern: String },
     #[error("`[]` in `{pattern}` can match nothing")]
     EmptySet { pattern: String },
+    #[error(
+        "`{pattern}` is too large: the compiled regular expressions of a task share {LIMIT_MIB} MiB; write `[0-9a-z_]` instead of `\\w`, and `+` instead of `{{n}}`"
+    )]
+    TooLarge { pattern: String },
     #[error("`{pattern}` is not a regular expression")]
     Regex {
         pattern: String,
@@ -55,11 +64,11 @@ pub enum Pattern {
 
 impl Pattern {
     /// Compiles a wildcard pattern, or a regular expression after `~`.
-    pub fn compile(text: &str, case: CaseSensitivity) -> Result<Self, PatternError> {
+    pub fn compile(text: &str, case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, PatternError> {
         match text.strip_prefix('~') {
             None => Wildcard::compile(text, case).map(Self::Wildcard),
             Some("") => Err(PatternError::Empty),
-            Some(regex) => compile_regex(regex, case).map(Self::Regex),
+            Some(regex) => regexes.compile(regex, case).map(Self::Regex),
         }
     }
 
@@ -84,14 +93,6 @@ impl Pattern {
             Self::Wildcard(_) | Self::Regex(_) => None,
         }
     }
-}
-
-/// Compiles an unanchored regular expression.
-pub(crate) fn compile_regex(text: &str, case: CaseSensitivity) -> Result<Regex, PatternError> {
-    regex::RegexBuilder::new(text)
-        .case_insensitive(case == CaseSensitivity::Insensitive)
-        .build()
-        .map_err(|source| PatternError::Regex { pattern: text.to_owned(), source })
 }
 
 /// A compiled wildcard pattern. The whole name must match.

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::inverse::Reachability;
 use crate::{
-    CaseSensitivity, Error,
-    pattern::{Pattern, PatternError, compile_regex},
+    CaseSensitivity, Error, Regexes,
+    pattern::{Pattern, PatternError},
 };
 
 /// One entry of `routes` in a task file. A rule without `table-pattern` is a schema rule.
@@ -100,13 +100,22 @@ enum ExtractFrom {
 
 impl Router {
     pub fn compile(rules: &[Rule], case: CaseSensitivity) -> Result<Self, Error> {
+        Self::compile_with(rules, case, &mut Regexes::default())
+    }
+
+    /// As [`compile`](Self::compile), sharing the size limit of `regexes` with the task's other rules.
+    ///
+    /// # Errors
+    /// A rule is not valid, or the limit is exceeded.
+    pub fn compile_with(rules: &[Rule], case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
         let mut router = Self::default();
         for rule in rules {
-            let compiled = CompiledRoute::new(rule, case)?;
+            let compiled = CompiledRoute::new(rule, case, regexes)?;
             if rule.table_pattern.is_empty() {
                 router.schema_rules.push(compiled);
             } else {
-                let pattern = Pattern::compile(&rule.table_pattern, case).map_err(in_field(rule, "table-pattern"))?;
+                let pattern =
+                    Pattern::compile(&rule.table_pattern, case, regexes).map_err(in_field(rule, "table-pattern"))?;
                 router.table_rules.push((pattern, compiled));
             }
         }
@@ -153,16 +162,16 @@ impl Router {
 }
 
 impl CompiledRoute {
-    fn new(rule: &Rule, case: CaseSensitivity) -> Result<Self, Error> {
+    fn new(rule: &Rule, case: CaseSensitivity, regexes: &mut Regexes) -> Result<Self, Error> {
         if rule.target_schema.is_empty() {
             return Err(in_field(rule, "target-schema")(PatternError::Empty));
         }
         // The regular expressions of extract rules are case-sensitive as written, because their values are data.
-        let extractor = |from, field, regexp: &str, column: &str| {
+        let mut extractor = |from, field, regexp: &str, column: &str| {
             if column.is_empty() {
                 return Err(in_field(rule, "target-column")(PatternError::Empty));
             }
-            let regex = compile_regex(regexp, CaseSensitivity::Sensitive).map_err(in_field(rule, field))?;
+            let regex = regexes.compile(regexp, CaseSensitivity::Sensitive).map_err(in_field(rule, field))?;
             Ok(Extractor { from, regex, column: column.to_owned() })
         };
         let mut extractors = Vec::new();
@@ -192,7 +201,7 @@ impl CompiledRoute {
         }
         Ok(Self {
             label: format!("`{}`.`{}`", rule.schema_pattern, rule.table_pattern),
-            schema: Pattern::compile(&rule.schema_pattern, case).map_err(in_field(rule, "schema-pattern"))?,
+            schema: Pattern::compile(&rule.schema_pattern, case, regexes).map_err(in_field(rule, "schema-pattern"))?,
             target_schema: rule.target_schema.clone(),
             target_table: (!rule.target_table.is_empty()).then(|| rule.target_table.clone()),
             extractors,

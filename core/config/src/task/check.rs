@@ -1,7 +1,8 @@
 //! Checks of a task's top level, one function per rule.
 
-use dm_rules::{CaseSensitivity, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
-use regex::Regex;
+use dm_expression::{Expression, Filter};
+use dm_model::error::Chain;
+use dm_rules::{CaseSensitivity, Regexes, block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
 
 use super::{
     CHECKING_ITEMS, ImportMode, Instance, OnRefused, OnlineDdlPatterns, ShardMode, TaskConfig, TaskMode, raw, unit,
@@ -46,7 +47,7 @@ pub(super) fn checking_items(items: Option<Vec<String>>) -> Result<Vec<String>, 
     }
 }
 
-pub(super) fn online_ddl(raw: &mut raw::Task) -> Result<OnlineDdlPatterns, Error> {
+pub(super) fn online_ddl(raw: &mut raw::Task, regexes: &mut Regexes) -> Result<OnlineDdlPatterns, Error> {
     let forced = match raw.online_ddl_scheme.as_deref() {
         None | Some("") => false,
         Some("gh-ost" | "pt") => true,
@@ -54,8 +55,14 @@ pub(super) fn online_ddl(raw: &mut raw::Task) -> Result<OnlineDdlPatterns, Error
     };
     Ok(OnlineDdlPatterns {
         enabled: forced || raw.online_ddl.unwrap_or(true),
-        shadow_table_rules: name_patterns("shadow-table-rules", raw.shadow_table_rules.take(), r"^_(.+)_(?:new|gho)$")?,
+        shadow_table_rules: name_patterns(
+            regexes,
+            "shadow-table-rules",
+            raw.shadow_table_rules.take(),
+            r"^_(.+)_(?:new|gho)$",
+        )?,
         trash_table_rules: name_patterns(
+            regexes,
             "trash-table-rules",
             raw.trash_table_rules.take(),
             r"^_(.+)_(?:ghc|del|old)$",
@@ -63,14 +70,21 @@ pub(super) fn online_ddl(raw: &mut raw::Task) -> Result<OnlineDdlPatterns, Error
     })
 }
 
-fn name_patterns(key: &'static str, given: Option<Vec<String>>, default: &str) -> Result<Vec<String>, Error> {
+fn name_patterns(
+    regexes: &mut Regexes,
+    key: &'static str,
+    given: Option<Vec<String>>,
+    default: &str,
+) -> Result<Vec<String>, Error> {
     let given = given.filter(|patterns| !patterns.is_empty()).unwrap_or_else(|| vec![default.to_owned()]);
     let check = |pattern: String| {
         let start = if pattern.starts_with('^') { "" } else { "^" };
         let end = if pattern.ends_with('$') { "" } else { "$" };
         let anchored = format!("{start}{pattern}{end}");
         let refuse = |reason: String| Error::OnlineDdlRegex { key, pattern: pattern.clone(), reason };
-        let regex = Regex::new(&anchored).map_err(|error| refuse(error.to_string()))?;
+        let regex = regexes
+            .compile(&anchored, CaseSensitivity::Sensitive)
+            .map_err(|error| refuse(Chain(&error).to_string()))?;
         match regex.captures_len() - 1 {
             1 => Ok(anchored),
             n => Err(refuse(format!("it has {n} capture groups instead of one"))),
@@ -116,15 +130,23 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
 }
 
 /// Compiles every instance's rules, so that a bad rule refuses the task before anything starts.
-pub(super) fn rules(task: &TaskConfig, warnings: &mut Vec<Warning>) -> Result<(), Error> {
+pub(super) fn rules(task: &TaskConfig, regexes: &mut Regexes, warnings: &mut Vec<Warning>) -> Result<(), Error> {
     let case = CaseSensitivity::of_flag(task.case_sensitive);
     for instance in &task.instances {
-        BlockAllowList::compile(&instance.block_allow_list, case)?;
-        Router::compile(&instance.routes, case)?;
-        let filter = EventFilter::compile(&instance.filters, case)?;
+        BlockAllowList::compile_with(&instance.block_allow_list, case, regexes)?;
+        Router::compile_with(&instance.routes, case, regexes)?;
+        let filter = EventFilter::compile_with(&instance.filters, case, regexes)?;
         for rule in filter.collisions() {
             let source = &instance.source_id;
             warnings.push(Warning(format!("source {source}: filter {rule} has no effect: another has its patterns")));
+        }
+        for filter in &instance.expression_filters {
+            let Filter { name, old, new, .. } = filter.parse()?;
+            for pattern in old.iter().chain(&new).flat_map(Expression::regexes) {
+                if let Err(error) = regexes.count(&pattern) {
+                    return Err(Error::ExpressionGrammar { name, sql: pattern, reason: error.to_string() });
+                }
+            }
         }
     }
     Ok(())

@@ -275,3 +275,25 @@ fn a_refusal_stops_the_subtask_unless_its_own_key_says_suspend() {
     let (task, _) = TaskConfig::parse(&with("on-refused-ddl: suspend")).unwrap();
     assert_eq!((task.on_refused_row, task.on_refused_ddl), (OnRefused::Stop, OnRefused::Suspend));
 }
+
+#[test]
+fn the_regular_expressions_of_a_task_share_one_size_limit() {
+    // With `\w{110}`, any five fit.
+    let task = |[a, b, c, d, e, f]: [String; 6]| {
+        instance("block-allow-list: b, route-rules: [r]}, {source-id: b, filter-rules: [f], expression-filters: [e]")
+            + &format!(
+                "shadow-table-rules: ['({a})']\n\
+                 block-allow-list: {{b: {{do-dbs: ['~{b}'], ignore-dbs: ['~{c}']}}}}\n\
+                 routes: {{r: {{schema-pattern: '~{d}', target-schema: s}}}}\n\
+                 filters: {{f: {{schema-pattern: s, sql-pattern: ['{e}'], action: Ignore}}}}\n\
+                 expression-filter: {{e: {{schema: s, table: t, insert-value-expr: 'c NOT REGEXP \"{}\"'}}}}\n",
+                f.replace('\\', r"\\")
+            )
+    };
+    let error = TaskConfig::parse(&task(std::array::from_fn(|n| format!(r"\w{{110}}{n}")))).unwrap_err();
+    assert_eq!(error.code().number, 20041, "{error}");
+    assert!(error.to_string().contains("share 32 MiB"), "{error}");
+    // Repetitions are free, and the advice of the error works.
+    parse(&task(std::array::from_fn(|_| r"\w{110}".to_owned())));
+    parse(&task(std::array::from_fn(|n| format!("[0-9a-z_]{{110}}{n}"))));
+}

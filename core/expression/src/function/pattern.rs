@@ -75,6 +75,8 @@ fn is_like(text: &[&[u8]], pattern: &[LikeToken<'_>], is_same: impl Fn(&[u8], &[
     pattern.iter().skip(piece).all(|piece| matches!(piece, LikeToken::Many))
 }
 
+pub(crate) const REGEXP_NAMES: [&str; 3] = ["REGEXP", "RLIKE", "REGEXP_LIKE"];
+
 pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
     let [text, pattern] = terms else { return Err(ARGUMENTS) };
     let ignores_case = match text.collation().rule {
@@ -93,7 +95,7 @@ pub(super) fn regexp(terms: &[Term]) -> Checked<Term> {
 }
 
 /// MySQL's pattern for the regex library. `None` for what the library would understand in another way.
-fn translate(pattern: &str) -> Option<String> {
+pub(crate) fn translate(pattern: &str) -> Option<String> {
     let pattern = CLASSES.iter().fold(pattern.to_owned(), |pattern, (class, unicode)| pattern.replace(class, unicode));
     let (mut out, mut characters, mut is_in_class) = (String::new(), pattern.chars(), false);
     while let Some(c) = characters.next() {

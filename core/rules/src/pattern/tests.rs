@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn matches(pattern: &str, name: &str) -> bool {
-    Pattern::compile(pattern, CaseSensitivity::Insensitive).unwrap().matches(name)
+    Pattern::compile(pattern, CaseSensitivity::Insensitive, &mut Regexes::default()).unwrap().matches(name)
 }
 
 #[test]
@@ -47,26 +47,35 @@ fn an_unclosed_bracket_is_a_character() {
 #[test]
 fn empty_patterns_are_errors() {
     for text in ["", "~"] {
-        assert!(matches!(Pattern::compile(text, CaseSensitivity::Sensitive), Err(PatternError::Empty)));
+        assert!(matches!(
+            Pattern::compile(text, CaseSensitivity::Sensitive, &mut Regexes::default()),
+            Err(PatternError::Empty)
+        ));
     }
-    assert!(matches!(Pattern::compile("a[]", CaseSensitivity::Sensitive), Err(PatternError::EmptySet { .. })));
+    assert!(matches!(
+        Pattern::compile("a[]", CaseSensitivity::Sensitive, &mut Regexes::default()),
+        Err(PatternError::EmptySet { .. })
+    ));
 }
 
 #[test]
 fn tilde_makes_an_unanchored_regular_expression() {
     assert!(matches("~shop_[0-9]+", "my_SHOP_12_x"));
     assert!(!matches("~^shop_[0-9]+$", "my_shop_12"));
-    assert!(matches!(Pattern::compile("~(", CaseSensitivity::Sensitive), Err(PatternError::Regex { .. })));
+    assert!(matches!(
+        Pattern::compile("~(", CaseSensitivity::Sensitive, &mut Regexes::default()),
+        Err(PatternError::Regex { .. })
+    ));
 }
 
 #[test]
 fn case_counts_only_when_asked() {
-    let pattern = Pattern::compile("Shop_[A-C]*", CaseSensitivity::Sensitive).unwrap();
+    let pattern = Pattern::compile("Shop_[A-C]*", CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
     assert!(pattern.matches("Shop_B1"));
     assert!(!pattern.matches("shop_B1"));
     assert!(!pattern.matches("Shop_b1"));
     assert!(matches("Shop_[A-C]*", "sHOP_b1"));
-    let regex = Pattern::compile("~^Shop", CaseSensitivity::Sensitive).unwrap();
+    let regex = Pattern::compile("~^Shop", CaseSensitivity::Sensitive, &mut Regexes::default()).unwrap();
     assert!(!regex.matches("shop"));
 }
 
@@ -113,7 +122,7 @@ proptest! {
 
     #[test]
     fn compiling_never_panics(pattern in ".{0,12}", name in ".{0,8}") {
-        if let Ok(pattern) = Pattern::compile(&pattern, CaseSensitivity::Insensitive) {
+        if let Ok(pattern) = Pattern::compile(&pattern, CaseSensitivity::Insensitive, &mut Regexes::default()) {
             pattern.matches(&name);
         }
     }

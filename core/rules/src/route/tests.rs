@@ -107,7 +107,7 @@ proptest! {
     ) {
         let compiled = router(&rules);
         let name = TableName::new(&schema, &table);
-        let hit = |text: &str, name: &str| Pattern::compile(text, CaseSensitivity::Insensitive).unwrap().matches(name);
+        let hit = |text: &str, name: &str| Pattern::compile(text, CaseSensitivity::Insensitive, &mut Regexes::default()).unwrap().matches(name);
         let by_schema: Vec<&Rule> = rules.iter().filter(|rule| hit(&rule.schema_pattern, &schema)).collect();
         let (tables, schemas): (Vec<&Rule>, Vec<&Rule>) =
             by_schema.into_iter().partition(|rule| !rule.table_pattern.is_empty());
