@@ -16,6 +16,8 @@ mod cutover;
 mod duplicate_keys;
 #[path = "cluster/durability.rs"]
 mod durability;
+#[path = "cluster/exposure.rs"]
+mod exposure;
 #[path = "cluster/fixture.rs"]
 mod fixture;
 #[path = "cluster/from_dm.rs"]

@@ -13,6 +13,8 @@ mod cascades;
 mod corruption;
 #[path = "sync/ddl.rs"]
 mod ddl;
+#[path = "sync/dead_target.rs"]
+mod dead_target;
 #[path = "sync/dml.rs"]
 mod dml;
 #[path = "sync/failover.rs"]
@@ -63,6 +65,8 @@ mod shard_group;
 mod shard_speed;
 #[path = "sync/shards.rs"]
 mod shards;
+#[path = "sync/source_locks.rs"]
+mod source_locks;
 #[path = "sync/source_proxy.rs"]
 mod source_proxy;
 #[path = "sync/start.rs"]

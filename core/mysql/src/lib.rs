@@ -5,6 +5,7 @@
 //! Errors have the server's number and DM's code; `error_number` decides which errors may be retried.
 
 pub mod binlog_gap;
+pub mod blockers;
 pub mod capabilities;
 pub mod checkpoint;
 pub mod connector;
@@ -18,6 +19,7 @@ pub mod fence;
 pub mod foreign_keys;
 pub mod gtid_check;
 pub mod inspector;
+pub mod liveness;
 pub mod packet;
 pub mod privileges;
 pub mod probe;
@@ -33,6 +35,7 @@ pub mod source_position;
 pub mod text;
 pub mod time_zone;
 pub mod tls;
+mod typed;
 mod wire;
 pub mod workaround;
 pub mod xa;

@@ -88,6 +88,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     for it in &subtask.duplicate_rows {
         notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
     }
+    notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
     }

@@ -70,6 +70,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         // the leader fills it in: it knows when the report came
         report_age_ms: 0,
         duplicate_rows: duplicate_rows(view),
+        copy_blocked_on: view.copy_blocked_on.clone(),
         status,
     }
 }

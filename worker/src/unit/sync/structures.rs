@@ -201,6 +201,7 @@ impl StructureReader {
     }
 
     async fn connection(&mut self) -> dm_mysql::Result<&mut Conn> {
+        dm_mysql::liveness::drop_if_dead(&mut self.conn).await;
         let conn = match self.conn.take() {
             Some(conn) => conn,
             None => self.connector.connect().await?,
