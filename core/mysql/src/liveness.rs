@@ -6,12 +6,11 @@
 
 use std::{io, time::Duration};
 
-use dm_fence::RegisteredSession;
 use dm_model::error::Retry;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
 
-use crate::{Connector, Error, Purpose, Result, facts, session_setup::APPLIER_WAIT_TIMEOUT, typed};
+use crate::{Connector, Error, Purpose, Result, ServerFacts, facts, session_setup::APPLIER_WAIT_TIMEOUT, typed};
 
 /// Well below [`APPLIER_WAIT_TIMEOUT`].
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -73,10 +72,11 @@ pub async fn drop_if_dead(idle: &mut Option<Conn>) {
 }
 
 /// Returns when the server no longer has the session of an applier that waits for an answer.
+/// `session` was read on that connection: unlike its registration, it distinguishes the servers of a TiDB cluster.
 ///
 /// Whether the statement or its answer was swallowed, the server sees an idle session and ends it at `wait_timeout`.
 /// Nothing is asked before that time, so ordinary statements pay only for a timer.
-pub(crate) async fn lost(connector: &Connector, session: &RegisteredSession) -> mysql_async::Error {
+pub(crate) async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::Error {
     sleep(Duration::from_secs(APPLIER_WAIT_TIMEOUT.into())).await;
     loop {
         let gone = timeout(SILENCE_LIMIT, Box::pin(is_gone(connector, session))).await;
@@ -93,11 +93,11 @@ pub(crate) async fn lost(connector: &Connector, session: &RegisteredSession) -> 
 }
 
 /// False also if a load balancer leads to another server, which cannot know.
-async fn is_gone(connector: &Connector, session: &RegisteredSession) -> Result<bool> {
+async fn is_gone(connector: &Connector, session: &ServerFacts) -> Result<bool> {
     let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
-    if facts(&mut conn).await?.server_uuid != session.server.uuid {
+    if facts(&mut conn).await?.server_uuid != session.server_uuid {
         return Ok(false);
     }
-    let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", session.connection);
+    let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", session.connection_id);
     Ok(typed::first(&mut conn, &sql).await.map_err(Error::query("read the processlist"))? == Some(0_u64))
 }

@@ -397,7 +397,7 @@ impl Applier {
         tokio::select! {
             biased;
             results = results => results,
-            error = liveness::lost(self.target.connector(), &connected.session) => packet::Results::failed(error),
+            error = liveness::lost(self.target.connector(), &connected.facts) => packet::Results::failed(error),
         }
     }
 
@@ -409,7 +409,7 @@ impl Applier {
         let answer = tokio::select! {
             biased;
             answer = tokio::time::timeout(self.answer_timeout, commit) => answer,
-            error = liveness::lost(self.target.connector(), &connected.session) => Ok(Err(error)),
+            error = liveness::lost(self.target.connector(), &connected.facts) => Ok(Err(error)),
         };
         match answer {
             Ok(Ok(())) => Ok(()),

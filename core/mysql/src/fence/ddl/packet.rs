@@ -126,7 +126,7 @@ impl Applier {
             biased;
             results = fail_point::sent("ddl", packet::run(conn, all.into_bytes(), FOR_EVER)) => results,
             never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => match never {},
-            error = crate::liveness::lost(self.target.connector(), session) => packet::Results::failed(error),
+            error = crate::liveness::lost(self.target.connector(), facts) => packet::Results::failed(error),
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
