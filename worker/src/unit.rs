@@ -155,8 +155,9 @@ async fn run_units(mut ownership: Ownership, resolved: &ResolvedSubtask, stop: &
         match unit {
             Unit::Copy => Box::pin(snapshot::run(&mut ownership, stop)).await?,
             Unit::Replicate => {
-                let replicate =
-                    |stop| Box::pin(async move { sync::run(ownership, &snapshot::SingleTables, &stop).await });
+                let replicate = |stop| {
+                    Box::pin(async move { Box::pin(sync::run(ownership, &snapshot::SingleTables, &stop)).await })
+                };
                 return gap_watch::guard(resolved, stop, replicate).await;
             }
         }

@@ -30,7 +30,7 @@ async fn prepare(bench: &mut Bench) -> Result<()> {
     bench.mode = "all";
     bench.instance = "block-allow-list: b".to_owned();
     bench.sections = "block-allow-list: {b: {ignore-dbs: [ops]}}".to_owned();
-    bench.on_source(OBJECTS).await
+    bench.source.execute_as_root(OBJECTS).await
 }
 
 async fn log_statements(bench: &Bench, statements: &[&str]) -> Result<()> {
