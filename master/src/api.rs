@@ -1,89 +1,61 @@
-//! The gRPC services of a master. Any master accepts any request; the leader carries it out.
+//! The request handlers of a master, independent of the transport.
 //!
-//! Without a leader a request is refused with an error code, except reads of status: these are answered from this
-//! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
+//! A handler returns its result or an [`ApiError`]. An adapter such as `grpc` authorizes the caller, forwards to the
+//! leader, and renders errors. Requests and larger results are protobuf messages, used as plain data.
 
-pub mod binlog;
-pub mod binlog_schema;
-pub mod config;
-mod cutover;
-pub mod encrypt;
-pub mod leader;
-mod locks;
-pub mod member;
-pub mod meta;
+pub(crate) mod backup;
+pub(crate) mod binlog;
+pub(crate) mod binlog_schema;
+pub(crate) mod config;
+pub(crate) mod encrypt;
+mod error;
+pub(crate) mod leader;
+pub(crate) mod locks;
+pub(crate) mod member;
 mod password;
-pub mod placement;
-pub mod session;
-pub mod source;
+pub(crate) mod placement;
+pub(crate) mod source;
 mod source_change;
 mod start_position;
-pub mod start_task;
-pub mod status;
-mod table;
-pub mod task;
-pub mod unfinished_copy;
-mod unlock;
-mod update_task;
-pub mod wait;
+pub(crate) mod start_task;
+pub(crate) mod status;
+pub(crate) mod table;
+pub(crate) mod task;
+mod unfinished_copy;
+pub(crate) mod unlock;
+pub(crate) mod update_task;
+mod wait;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use axum::response::IntoResponse;
-use dm_proto::{
-    meta::{meta_client::MetaClient, meta_server::MetaServer},
-    pb::{master_client::MasterClient, master_server::MasterServer},
-    session::session_server::SessionServer,
-};
-use dm_runtime::serve;
 use dm_state::State;
-use prost::Message;
-use tonic::{
-    Request, Response, Status,
-    metadata::{MetadataMap, MetadataValue},
-    service::Routes,
-    transport::Channel,
-};
 
-use crate::{
-    authorization::{ApiAccess, Caller, Rpc},
-    context::Context,
-    error::Error,
-    forward::{self, FORWARDED, LEADER_WAIT, RequestRoute},
-    leader_state::LeaderState,
-};
+use crate::leader_state::LeaderState;
 
-/// The largest request. Configurations are stored in the log, whose entries have the same limit.
-pub const MAX_REQUEST_BYTES: usize = 1 << 20;
+pub(crate) use error::ApiError;
 
-/// All services of a master as one router.
-pub fn routes(context: &Context) -> axum::Router {
-    let service = ApiService { context: context.clone() };
-    let master = MasterServer::new(service.clone())
-        .max_decoding_message_size(2 * MAX_REQUEST_BYTES)
-        .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-    let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
-    let session = SessionServer::new(service)
-        .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-    Routes::new(master).add_service(meta).add_service(session).into_axum_router()
+/// The result of a request that can succeed on some sources and fail on others.
+#[derive(Debug, Default)]
+pub(crate) struct PerSource {
+    /// A remark for the operator about the whole request; may be empty.
+    pub(crate) note: String,
+    pub(crate) sources: Vec<SourceOutcome>,
 }
 
-/// Answers requests for unknown services. gRPC has a code for this, which its clients understand.
-pub async fn nobody_answers(request: axum::extract::Request) -> axum::response::Response {
-    let kind = request.headers().get(axum::http::header::CONTENT_TYPE);
-    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-        return Status::unimplemented("this dm-master does not know the service").into_http();
+impl PerSource {
+    fn new(sources: Vec<SourceOutcome>) -> Self {
+        Self { note: String::new(), sources }
     }
-    serve::no_such_path(request.method().clone(), request.uri().clone()).await.into_response()
 }
 
-/// A reading request is answered within a second: after this time, from what this master knows by itself.
-const READ_LIMIT: Duration = Duration::from_millis(600);
-
-#[derive(Clone)]
-pub(crate) struct ApiService {
-    pub(crate) context: Context,
+/// The result of a request on one source.
+#[derive(Debug)]
+pub(crate) struct SourceOutcome {
+    pub(crate) source: String,
+    /// Empty if the source is not bound to a worker.
+    pub(crate) worker: String,
+    /// On success, the output for the operator; may be empty.
+    pub(crate) result: Result<String, ApiError>,
 }
 
 /// The state from which a reading request is answered.
@@ -115,153 +87,3 @@ impl StateView {
         }
     }
 }
-
-/// The result of looking for a state.
-enum StateLookup<T> {
-    View(StateView),
-    /// The leader has answered.
-    Answer(Result<Response<T>, Status>),
-}
-
-pub(crate) fn check_size(request: &impl Message) -> Result<(), Status> {
-    let n_bytes = request.encoded_len();
-    if n_bytes > MAX_REQUEST_BYTES {
-        return Err(Error::RequestTooLarge { n_bytes, max_bytes: MAX_REQUEST_BYTES }.status());
-    }
-    Ok(())
-}
-
-/// The leader does not answer, or does not lead any more.
-fn is_unreachable(status: &Status) -> bool {
-    matches!(status.code(), tonic::Code::Unavailable | tonic::Code::FailedPrecondition)
-}
-
-fn no_leader() -> Status {
-    Error::NoLeader { waited_ms: u64::try_from(LEADER_WAIT.as_millis()).unwrap_or(u64::MAX) }.status()
-}
-
-/// Marks a request as forwarded.
-pub(crate) fn marked<T>(request: T) -> Request<T> {
-    let mut request = Request::new(request);
-    request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-    request
-}
-
-impl ApiService {
-    /// The first step of every request: whether this caller may ask for this.
-    pub(crate) fn admit(&self, extensions: &tonic::Extensions, rpc: Rpc) -> Result<(), Status> {
-        let caller = Caller::of(extensions);
-        match self.context.authority.decide(&caller, rpc) {
-            ApiAccess::Granted => Ok(()),
-            ApiAccess::Denied => {
-                self.context.metrics.access_denied();
-                Err(Error::Denied { caller: caller.to_string(), rpc: rpc.name }.status())
-            }
-        }
-    }
-
-    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<RequestRoute, Status> {
-        forward::route(&self.context, forward::was_forwarded(metadata)).await.map_err(|error| error.status())
-    }
-
-    pub(crate) fn master_at(&self, addr: &str) -> Result<MasterClient<Channel>, Status> {
-        let channel = self.context.channel(addr).map_err(|error| error.status())?;
-        Ok(MasterClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES))
-    }
-
-    pub(crate) fn meta_at(&self, addr: &str) -> Result<MetaClient<Channel>, Status> {
-        Ok(MetaClient::new(self.context.channel(addr).map_err(|error| error.status())?))
-    }
-
-    async fn fresh(&self, leading: Arc<LeaderState>) -> StateView {
-        match leading.read().await {
-            Ok(state) => StateView::Fresh { state, leading },
-            Err(_) => self.stale(dm_runtime::clock::wall()),
-        }
-    }
-
-    /// What this master knows by itself, when nobody else answers.
-    fn stale(&self, since: dm_model::UnixMillis) -> StateView {
-        let note = format!(
-            "no leader can be reached since {} ms ago: this is what {} knew then, it may be stale",
-            dm_runtime::clock::wall().0.saturating_sub(since.0),
-            self.context.name
-        );
-        let leading = self.context.leading.borrow().clone();
-        StateView::Stale { state: self.context.cluster.local(), note, leading }
-    }
-}
-
-/// A request that changes something is carried out by the leader or not at all. If it was forwarded and was certainly
-/// not carried out, because that leader is gone or does not lead any more, it is sent to the next leader.
-macro_rules! write {
-    ($self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
-        let (metadata, extensions, request) = $request.into_parts();
-        $self.admit(&extensions, $rpc)?;
-        check_size(&request)?;
-        let mut retries = ForwardRetries::new(&metadata);
-        loop {
-            match $self.route(&metadata).await? {
-                RequestRoute::Here(leading) => {
-                    // a task of its own: what was begun is completed even if the client goes away
-                    let context = $self.context.clone();
-                    let work = async move { $handler(&context, &leading, request).await };
-                    return match $self.context.tasks.spawn(stringify!($method), work).await {
-                        Ok(response) => Ok(Response::new(response)),
-                        Err(error) => Err(Error::Fatal { reason: error.to_string() }.status()),
-                    };
-                }
-                RequestRoute::There(leader) => {
-                    match $self.master_at(&leader.api_addr)?.$method(marked(request.clone())).await {
-                        Err(status) if forward::is_not_done(&status) && retries.once_more(&$self.context).await => {}
-                        answer => return answer,
-                    }
-                }
-                RequestRoute::Nowhere { .. } => {
-                    if !retries.has_seen_a_leader_die() || !retries.once_more(&$self.context).await {
-                        return Err(no_leader());
-                    }
-                }
-            }
-        }
-    }};
-}
-
-/// A reading request is answered by the leader, or by the next leader when it is gone, or by this master when nobody
-/// leads.
-macro_rules! read {
-    ($self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
-        let (metadata, extensions, request) = $request.into_parts();
-        $self.admit(&extensions, $rpc)?;
-        check_size(&request)?;
-        let asked = dm_runtime::clock::wall();
-        let found = async {
-            // the limit below ends it
-            loop {
-                match $self.route(&metadata).await? {
-                    RequestRoute::Here(leading) => {
-                        return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await));
-                    }
-                    RequestRoute::There(leader) => {
-                        let mut client = $self.master_at(&leader.api_addr)?;
-                        match client.$method(marked(request.clone())).await {
-                            Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
-                            answer => return Ok(StateLookup::Answer(answer)),
-                        }
-                    }
-                    RequestRoute::Nowhere { since } => return Ok(StateLookup::View($self.stale(since))),
-                }
-            }
-        };
-        let view = match tokio::time::timeout(READ_LIMIT, found).await {
-            Ok(Ok(StateLookup::View(view))) => view,
-            Ok(Ok(StateLookup::Answer(answer))) => return answer,
-            Ok(Err(status)) => return Err(status),
-            Err(_) => $self.stale(asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()))),
-        };
-        Ok(Response::new($handler(&$self.context, &view, request)))
-    }};
-}
-
-// below the macros that it uses
-pub mod commands;

@@ -19,7 +19,7 @@ pub enum Role {
     Operator,
 }
 
-/// Something that can be asked of a master. The table in `api::commands` has a constant for each.
+/// Something that can be asked of a master. The table in `grpc::commands` has a constant for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rpc {
     pub name: &'static str,

@@ -34,12 +34,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{
-    api,
     authorization::{Authority, EveryoneAdmitted},
     cluster::Cluster,
     context::{Context, SESSION_TTL},
     error::Error,
-    evict, leader,
+    evict, grpc, leader,
     metrics::MasterMetrics,
 };
 
@@ -238,7 +237,7 @@ fn start_server(
     listener: TcpListener,
     tls: Option<Tls>,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
-    let router = api::routes(context).merge(serve::status_routes(metrics)).fallback(api::nobody_answers);
+    let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
     let shutdown = Shutdown::new();
     let server = context.tasks.spawn("api", serve::serve_with(listener, router, tls, shutdown.clone()));
     (server, shutdown)

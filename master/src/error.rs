@@ -3,10 +3,14 @@
 //! Errors of the crates below keep their own codes. Here are only those that this process adds (603xx where DM has no
 //! such case).
 
+mod kind;
+
 use dm_model::{
     MasterName, SourceId, TaskName, WorkerName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
+
+pub use kind::ErrorKind;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -53,6 +57,10 @@ pub enum Error {
     WorkerOffline { name: WorkerName },
     #[error("source {source_id} did not get to {worker} within {seconds} s: {why}")]
     MoveUnfinished { source_id: SourceId, worker: WorkerName, seconds: u64, why: String },
+    #[error("{errors}")]
+    SubtaskFailed { errors: String },
+    #[error("request to the dm-worker of {source_id} is not done after {seconds} s")]
+    WorkerTimeout { source_id: SourceId, seconds: u64 },
     #[error("request has {n_bytes} bytes, more than {max_bytes}")]
     RequestTooLarge { n_bytes: usize, max_bytes: usize },
     #[error("other operations on task {task} are in progress")]
@@ -140,6 +148,8 @@ pub enum Error {
     Fatal { reason: String },
 }
 
+const SEE_STATUS: &str = "Please use `query-status` to see the stage of the subtask.";
+
 const fn master(number: u32, level: Level, workaround: &'static str) -> Code {
     Code::new(number, Class::DmMaster, Scope::Internal, level, workaround)
 }
@@ -226,6 +236,8 @@ impl Coded for Error {
             Self::MoveUnfinished { .. } => {
                 master(60318, Level::Medium, "The move goes on; please look with `list-member --why`.")
             }
+            Self::SubtaskFailed { .. } => master(38045, Level::High, SEE_STATUS),
+            Self::WorkerTimeout { .. } => master(38033, Level::High, SEE_STATUS),
             Self::Busy { .. } => Code::new(
                 46024,
                 Class::Scheduler,
@@ -325,65 +337,5 @@ impl Error {
     /// The form clients see: `[code=…], Message: …`.
     pub fn text(&self) -> String {
         self.report().to_string()
-    }
-
-    /// The gRPC code tells the client what has happened: `FailedPrecondition` means "certainly not carried out, try
-    /// again", `Unknown` means "may have been carried out". `Unavailable` comes from the connection only.
-    pub(crate) fn status(&self) -> tonic::Status {
-        let text = self.text();
-        match self {
-            Self::NoLeader { .. } | Self::ForwardedTwice => tonic::Status::failed_precondition(text),
-            Self::Propose(error) if error.is_before_append() => tonic::Status::failed_precondition(text),
-            Self::Propose(_) | Self::LeadershipLost => tonic::Status::unknown(text),
-            Self::Denied { .. } => tonic::Status::permission_denied(text),
-            Self::SpaceFull { .. } => tonic::Status::resource_exhausted(text),
-            Self::RequestTooLarge { .. }
-            | Self::Unchangeable { .. }
-            | Self::NotReplicating { .. }
-            | Self::DmCheckpoint { .. }
-            | Self::PlanNotShown
-            | Self::CopyRules { .. }
-            | Self::PasswordKey { .. }
-            | Self::WorkerKey { .. }
-            | Self::OtherServer { .. }
-            | Self::ServerBehind { .. }
-            | Self::Structure { .. }
-            | Self::Lock(_)
-            | Self::LockUnknown { .. }
-            | Self::UnlockFlags { .. }
-            | Self::PositionPassed { .. }
-            | Self::Table { .. }
-            | Self::BadOperation { .. }
-            | Self::BadArgument { .. }
-            | Self::Rejected(_) => tonic::Status::invalid_argument(text),
-            Self::Config(_)
-            | Self::Raft(_)
-            | Self::Backup(_)
-            | Self::Broken(_)
-            | Self::DataLossNotAccepted
-            | Self::Transfer(_)
-            | Self::Database(_)
-            | Self::Forward { .. }
-            | Self::WorkerOffline { .. }
-            | Self::MoveUnfinished { .. }
-            | Self::Busy { .. }
-            | Self::Unreachable { .. }
-            | Self::GtidOff { .. }
-            | Self::OtherFlavor { .. }
-            | Self::BinlogOff { .. }
-            | Self::BinlogFormat { .. }
-            | Self::SourceSilent { .. }
-            | Self::TargetSilent { .. }
-            | Self::NoMajorityLeft { .. }
-            | Self::Evicted { .. }
-            | Self::RefusedElsewhere { .. }
-            | Self::NoSecretKey
-            | Self::NobodyToJoin { .. }
-            | Self::ReadFile { .. }
-            | Self::Tls(_)
-            | Self::Listen { .. }
-            | Self::ListenApi(_)
-            | Self::Fatal { .. } => tonic::Status::internal(text),
-        }
     }
 }

@@ -9,7 +9,10 @@ use dm_model::UnixMillis;
 use dm_raft::node::{LeaderHint, Leadership};
 use dm_runtime::channel::was_never_sent;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Status, metadata::MetadataMap};
+use tonic::{
+    Request, Status,
+    metadata::{MetadataMap, MetadataValue},
+};
 
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
@@ -62,6 +65,13 @@ pub fn decide(leader: LeaderKnown, was_forwarded: bool) -> ForwardDecision {
         LeaderKnown::Follows { leader_has_address: true } => ForwardDecision::PassOn,
         LeaderKnown::Follows { leader_has_address: false } => ForwardDecision::Wait,
     }
+}
+
+/// Marks a request as forwarded.
+pub(crate) fn marked<T>(request: T) -> Request<T> {
+    let mut request = Request::new(request);
+    request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+    request
 }
 
 pub fn was_forwarded(metadata: &MetadataMap) -> bool {

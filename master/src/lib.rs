@@ -4,9 +4,8 @@
 //! Owns the process: flags, ports, forwarding, the leader's duties, and the API of dmctl. dm-state decides what may
 //! change and how; dm-raft makes the masters agree. If it cannot start, it prints an error with a code and what to do.
 
-pub mod api;
+mod api;
 pub mod authorization;
-pub mod backup;
 pub mod boot;
 pub mod cluster;
 pub mod cluster_version;
@@ -16,6 +15,7 @@ pub mod error;
 pub mod evict;
 pub mod flags;
 pub mod forward;
+mod grpc;
 pub mod leader;
 pub mod leader_state;
 pub mod metrics;

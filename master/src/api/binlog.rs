@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
-use dm_proto::pb::{self, CommonWorkerResponse, ErrorOp};
+use dm_proto::pb::{self, ErrorOp};
 use dm_state::{
     Command, State,
     command::{PutOperator, RemoveOperators, Selection, SetDesiredStage},
@@ -11,42 +11,24 @@ use dm_state::{
 };
 use serde::Serialize;
 
-use super::{status::unknown_task, task::select, wait};
+use super::{ApiError, PerSource, task::select, wait};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
-pub(super) async fn handle(
+pub(crate) async fn handle(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::HandleErrorRequest,
-) -> pb::HandleErrorResponse {
-    let refuse = |msg| pb::HandleErrorResponse { result: false, msg, sources: Vec::new() };
-    let Ok(task) = TaskName::parse(request.task.clone()) else { return refuse(unknown_task(&request.task)) };
-    match carry_out(context, leading, &task, &request).await {
-        Ok(Some(sources)) => pb::HandleErrorResponse { result: true, msg: String::new(), sources },
-        Ok(None) => refuse(unknown_task(task.as_str())),
-        Err(error) => refuse(error.text()),
-    }
-}
-
-async fn carry_out(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    task: &TaskName,
-    request: &pb::HandleErrorRequest,
-) -> Result<Option<Vec<CommonWorkerResponse>>, Error> {
+) -> Result<PerSource, ApiError> {
+    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
     let position = position(&request.binlog_pos)?;
-    let _latch = context.latches.take(task)?;
+    let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    let Some(ids) = select(&state, task, &request.sources)? else { return Ok(None) };
-    let mut elements = Vec::new();
-    for id in ids {
-        let (result, msg) = match one(leading, &state, &id, request, position.as_ref()).await {
-            Ok(msg) => (true, msg),
-            Err(msg) => (false, msg),
-        };
-        elements.push(wait::element(&state, &id, result, msg));
+    let mut sources = Vec::new();
+    for id in select(&state, &task, &request.sources)? {
+        let result = one(leading, &state, &id, &request, position.as_ref()).await;
+        sources.push(wait::element(&state, &id, result));
     }
-    Ok(Some(elements))
+    Ok(PerSource::new(sources))
 }
 
 /// `None` when none is given.
@@ -64,9 +46,9 @@ async fn one(
     id: &SubtaskId,
     request: &pb::HandleErrorRequest,
     position: Option<&BinlogPosition>,
-) -> Result<String, String> {
+) -> Result<String, ApiError> {
     if request.op() != ErrorOp::List {
-        check_unit(leading, id).map_err(|error| error.text())?;
+        check_unit(leading, id)?;
     }
     let action = match request.op() {
         ErrorOp::Skip => OperatorAction::Skip,
@@ -76,18 +58,18 @@ async fn one(
         ErrorOp::List => return Ok(list(state, id, position)),
         ErrorOp::InvalidErrorOp => {
             let expected = "skip, replace, revert, inject, list";
-            return Err(Error::BadOperation { op: request.op().as_str_name().to_owned(), expected }.text());
+            return Err(Error::BadOperation { op: request.op().as_str_name().to_owned(), expected }.into());
         }
     };
     let at = match position {
         Some(position) => position.clone(),
         None => current_error(leading, state, id)?,
     };
-    if current_error(leading, state, id).as_ref() != Ok(&at) {
-        check_position(state, id, &at).map_err(|error| error.text())?;
+    if current_error(leading, state, id).ok().as_ref() != Some(&at) {
+        check_position(state, id, &at)?;
     }
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
-    leading.propose(Command::PutOperator(command)).await.map_err(|error| error.text())?;
+    leading.propose(Command::PutOperator(command)).await?;
     resume(leading, id, position).await
 }
 
@@ -105,9 +87,9 @@ fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<
 
 /// The operators reach the worker with its assignment. If the subtask is paused by the error for which they are, it is
 /// resumed. If it is paused by another error, it stays paused.
-async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogPosition>) -> Result<String, String> {
+async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogPosition>) -> Result<String, ApiError> {
     let state = leading.cluster.local();
-    if position.is_some_and(|position| current_error(leading, &state, id).as_ref() != Ok(position)) {
+    if position.is_some_and(|position| current_error(leading, &state, id).ok().as_ref() != Some(position)) {
         return Ok(String::new());
     }
     let command = SetDesiredStage {
@@ -115,20 +97,18 @@ async fn resume(leading: &LeaderState, id: &SubtaskId, position: Option<&BinlogP
         sources: vec![id.source.clone()],
         desired_stage: DesiredStage::Running,
     };
-    leading.propose(Command::SetDesiredStage(command)).await.map_err(|error| error.text())?;
+    leading.propose(Command::SetDesiredStage(command)).await?;
     Ok(String::new())
 }
 
-fn statements(request: &pb::HandleErrorRequest) -> Result<Vec<String>, String> {
+fn statements(request: &pb::HandleErrorRequest) -> Result<Vec<String>, Error> {
     let sqls: Vec<String> =
         request.sqls.iter().flat_map(|text| dm_ddl::statements(text)).map(ToOwned::to_owned).collect();
     if sqls.is_empty() {
-        return Err(Error::BadArgument { what: "list of statements", text: request.sqls.join("; ") }.text());
+        return Err(Error::BadArgument { what: "list of statements", text: request.sqls.join("; ") });
     }
     match sqls.iter().find(|sql| !is_qualified_ddl(sql)) {
-        Some(bad) => {
-            Err(Error::BadArgument { what: "DDL whose tables all name their schema", text: bad.clone() }.text())
-        }
+        Some(bad) => Err(Error::BadArgument { what: "DDL whose tables all name their schema", text: bad.clone() }),
         None => Ok(sqls),
     }
 }
@@ -152,16 +132,14 @@ pub(super) fn check_unit(leading: &LeaderState, id: &SubtaskId) -> Result<(), Er
 }
 
 /// The position of the error by which the subtask is paused.
-fn current_error(leading: &LeaderState, state: &State, id: &SubtaskId) -> Result<BinlogPosition, String> {
+fn current_error(leading: &LeaderState, state: &State, id: &SubtaskId) -> Result<BinlogPosition, ApiError> {
     let owner = state.subtask(id).and_then(|subtask| subtask.owner);
     let report = leading.statuses.latest(id).map(|latest| latest.report);
     let report = report.filter(|report| Some(report.epoch) == owner.map(|owner| owner.epoch));
     let Some(report) = report.filter(|report| !report.errors.is_empty()) else {
-        return Err(format!("source '{}' has no error", id.source));
+        return Err(ApiError::NoErrorToHandle { source_id: id.source.clone() });
     };
-    report
-        .error_position
-        .ok_or_else(|| "only support to handle ddl error currently, see query-status for the error".to_owned())
+    report.error_position.ok_or(ApiError::NotDdlError)
 }
 
 async fn revert(
@@ -169,13 +147,13 @@ async fn revert(
     state: &State,
     id: &SubtaskId,
     position: Option<&BinlogPosition>,
-) -> Result<String, String> {
+) -> Result<String, ApiError> {
     let selection = match position {
         Some(position) => Selection::From(position.clone()),
         None => Selection::From(current_error(leading, state, id)?),
     };
     let command = RemoveOperators { subtask: id.clone(), selection };
-    leading.propose(Command::RemoveOperators(command)).await.map_err(|error| error.text())?;
+    leading.propose(Command::RemoveOperators(command)).await?;
     resume(leading, id, position).await
 }
 
@@ -240,8 +218,8 @@ mod tests {
         let two = request(&["ALTER TABLE a.b COMMENT 'x;\\';y'; ALTER TABLE a.b ADD `d;` INT;"]);
         assert_eq!(statements(&two).unwrap(), ["ALTER TABLE a.b COMMENT 'x;\\';y'", "ALTER TABLE a.b ADD `d;` INT"]);
         for bad in ["INSERT INTO a.b VALUES (1)", "ALTER TABLE b ADD c INT", "nonsense"] {
-            assert!(statements(&request(&[bad])).unwrap_err().contains("DDL"), "{bad}");
+            assert!(statements(&request(&[bad])).unwrap_err().text().contains("DDL"), "{bad}");
         }
-        assert!(statements(&request(&[" ; "])).unwrap_err().starts_with("[code="));
+        assert!(statements(&request(&[" ; "])).unwrap_err().text().starts_with("[code="));
     }
 }

@@ -18,12 +18,12 @@ use dm_mysql::{
     },
     schema,
 };
-use dm_proto::pb::{OperateSchemaRequest, OperateSchemaResponse, SchemaOp};
+use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 use dm_rules::route::Reachability;
 use dm_state::State;
 use tokio::time::timeout;
 
-use super::{status::unknown_task, task::select, wait};
+use super::{ApiError, PerSource, task::select, wait};
 use crate::{
     context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, precheck::gather, tables,
 };
@@ -31,29 +31,21 @@ use crate::{
 /// For one source.
 const LIMIT: Duration = Duration::from_secs(60);
 
-pub(super) async fn operate(
+pub(crate) async fn operate(
     context: &Context,
     leading: &LeaderState,
     request: OperateSchemaRequest,
-) -> OperateSchemaResponse {
-    let refuse = |msg| OperateSchemaResponse { result: false, msg, sources: Vec::new() };
-    let Ok(task) = TaskName::parse(request.task.clone()) else { return refuse(unknown_task(&request.task)) };
-    let done = async {
-        let _latch = context.latches.take(&task)?;
-        let state = leading.read().await?;
-        let Some(ids) = select(&state, &task, &request.sources)? else {
-            return Ok(refuse(unknown_task(&request.task)));
-        };
-        let mut sources = Vec::new();
-        for id in ids {
-            let done = timeout(LIMIT, Box::pin(one(context, leading, &state, &id, &request))).await;
-            let done =
-                done.unwrap_or_else(|_| Err(Error::TargetSilent { task: task.clone(), seconds: LIMIT.as_secs() }));
-            sources.push(wait::element(&state, &id, done.is_ok(), done.unwrap_or_else(|error| error.text())));
-        }
-        Ok::<_, Error>(OperateSchemaResponse { result: true, msg: String::new(), sources })
-    };
-    done.await.unwrap_or_else(|error| refuse(error.text()))
+) -> Result<PerSource, ApiError> {
+    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
+    let _latch = context.latches.take(&task)?;
+    let state = leading.read().await?;
+    let mut sources = Vec::new();
+    for id in select(&state, &task, &request.sources)? {
+        let done = timeout(LIMIT, Box::pin(one(context, leading, &state, &id, &request))).await;
+        let done = done.unwrap_or_else(|_| Err(Error::TargetSilent { task: task.clone(), seconds: LIMIT.as_secs() }));
+        sources.push(wait::element(&state, &id, done.map_err(ApiError::from)));
+    }
+    Ok(PerSource::new(sources))
 }
 
 async fn one(

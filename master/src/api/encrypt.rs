@@ -3,16 +3,12 @@
 use dm_config::secret;
 use dm_proto::pb::{EncryptRequest, EncryptResponse};
 
+use super::ApiError;
 use crate::{context::Context, error::Error};
 
 /// Any master can do it, because all have the same key.
-pub fn encrypt(context: &Context, request: &EncryptRequest) -> EncryptResponse {
-    match &context.secret_key {
-        Some(key) => EncryptResponse {
-            result: true,
-            msg: String::new(),
-            ciphertext: secret::encrypt(key, rand::random(), &request.plaintext),
-        },
-        None => EncryptResponse { result: false, msg: Error::NoSecretKey.text(), ciphertext: String::new() },
-    }
+pub(crate) fn encrypt(context: &Context, request: &EncryptRequest) -> Result<EncryptResponse, ApiError> {
+    let key = context.secret_key.as_ref().ok_or(Error::NoSecretKey)?;
+    let ciphertext = secret::encrypt(key, rand::random(), &request.plaintext);
+    Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })
 }

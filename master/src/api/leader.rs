@@ -6,15 +6,14 @@ use std::{
 };
 
 use dm_model::{MasterName, error::Coded};
-use dm_proto::pb::{
-    LeaderOp, OperateLeaderRequest, OperateLeaderResponse, TransferLeaderRequest, TransferLeaderResponse,
-};
+use dm_proto::pb::{LeaderOp, OperateLeaderRequest, TransferLeaderRequest, TransferLeaderResponse};
 use dm_raft::node::{SlowDisk, TransferError};
 use dm_state::{Command, Rejection, command::SetEvicted};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use super::ApiError;
 use crate::{context::Context, error::Error, evict, leader_state::LeaderState};
 
 /// Pause between two probe writes.
@@ -26,55 +25,16 @@ const MARGIN: Duration = Duration::from_millis(100);
 /// How long the new leader may take to accept a write.
 const AFTER_LIMIT: Duration = Duration::from_secs(5);
 
-pub(super) async fn transfer(
+pub(crate) async fn transfer(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: TransferLeaderRequest,
-) -> TransferLeaderResponse {
-    match try_transfer(context, leading, &request.name).await {
-        Ok(response) => response,
-        Err(error) => TransferLeaderResponse {
-            result: false,
-            msg: error.text(),
-            old_leader: context.name.to_string(),
-            ..TransferLeaderResponse::default()
-        },
-    }
-}
-
-/// `operate-leader evict` and `cancel-evict`.
-pub(super) async fn operate(
-    _context: &Context,
-    leading: &Arc<LeaderState>,
-    request: OperateLeaderRequest,
-) -> OperateLeaderResponse {
-    match try_operate(leading, &request).await {
-        Ok(()) => OperateLeaderResponse { result: true, msg: String::new() },
-        Err(error) => OperateLeaderResponse { result: false, msg: error.text() },
-    }
-}
-
-async fn try_operate(leading: &LeaderState, request: &OperateLeaderRequest) -> Result<(), Error> {
-    let name = request.name.clone();
-    let name =
-        MasterName::parse(name.clone()).map_err(|_| Error::BadArgument { what: "dm-master name", text: name })?;
-    let evicted = match request.op() {
-        LeaderOp::EvictLeaderOp => true,
-        LeaderOp::CancelEvictLeaderOp => false,
-        LeaderOp::InvalidLeaderOp => {
-            let op = request.op().as_str_name().to_owned();
-            return Err(Error::BadOperation { op, expected: "evict, cancel-evict" });
-        }
-    };
-    leading.propose(Command::SetEvicted(SetEvicted { name, evicted })).await?;
-    Ok(())
-}
-
-async fn try_transfer(context: &Context, leading: &LeaderState, name: &str) -> Result<TransferLeaderResponse, Error> {
+) -> Result<TransferLeaderResponse, ApiError> {
+    let name = request.name.as_str();
     let name =
         MasterName::parse(name).map_err(|_| Error::BadArgument { what: "dm-master name", text: name.to_owned() })?;
     if evict::is_evicted(&leading.read().await?, &name) {
-        return Err(Error::Evicted { name });
+        return Err(Error::Evicted { name }.into());
     }
     let to = leading.cluster.member_named(&name).ok_or(Rejection::MasterUnknown { name })?;
     let probe = WriteProbe::start(context);
@@ -111,20 +71,42 @@ async fn try_transfer(context: &Context, leading: &LeaderState, name: &str) -> R
         .map(|member| member.master.name)
         .unwrap_or_default();
     info!(new_leader, ?gap, raft_gap = ?transfer.gap, "leadership transferred");
-    let msg = if !wrote {
+    let response = TransferLeaderResponse {
+        result: true,
+        msg: note,
+        old_leader: context.name.to_string(),
+        new_leader,
+        write_gap_ms: gap.as_secs_f64() * 1000.0,
+    };
+    let reason = if !wrote {
         format!("no write succeeded within {} s after the transfer", AFTER_LIMIT.as_secs())
     } else if transfer.leader != to {
         "another dm-master than the asked one was elected".to_owned()
     } else {
-        String::new()
+        return Ok(response);
     };
-    Ok(TransferLeaderResponse {
-        result: msg.is_empty(),
-        msg: if msg.is_empty() { note } else { msg },
-        old_leader: context.name.to_string(),
-        new_leader,
-        write_gap_ms: gap.as_secs_f64() * 1000.0,
-    })
+    Err(ApiError::TransferIncomplete { reason, transfer: Box::new(response) })
+}
+
+/// `operate-leader evict` and `cancel-evict`.
+pub(crate) async fn operate(
+    _context: &Context,
+    leading: &Arc<LeaderState>,
+    request: OperateLeaderRequest,
+) -> Result<(), ApiError> {
+    let name = request.name.clone();
+    let name =
+        MasterName::parse(name.clone()).map_err(|_| Error::BadArgument { what: "dm-master name", text: name })?;
+    let evicted = match request.op() {
+        LeaderOp::EvictLeaderOp => true,
+        LeaderOp::CancelEvictLeaderOp => false,
+        LeaderOp::InvalidLeaderOp => {
+            let op = request.op().as_str_name().to_owned();
+            return Err(Error::BadOperation { op, expected: "evict, cancel-evict" }.into());
+        }
+    };
+    leading.propose(Command::SetEvicted(SetEvicted { name, evicted })).await?;
+    Ok(())
 }
 
 /// When probe writes succeeded.

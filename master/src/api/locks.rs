@@ -10,10 +10,14 @@ use dm_proto::{
 use dm_shard::{LockView, Mode, Shard};
 use jiff::Timestamp;
 
-use super::{StateView, status, unlock};
+use super::{ApiError, StateView, status, unlock};
 use crate::context::Context;
 
-pub(super) fn show(_context: &Context, view: &StateView, request: pb::ShowDdlLocksRequest) -> pb::ShowDdlLocksResponse {
+pub(crate) fn show(
+    _context: &Context,
+    view: &StateView,
+    request: pb::ShowDdlLocksRequest,
+) -> Result<pb::ShowDdlLocksResponse, ApiError> {
     let is_asked = |lock: &&LockView| {
         let mut sources = lock.arrived.iter().chain(&lock.missing).map(|it| &it.source).chain(&lock.missing_sources);
         request.sources.is_empty() || sources.any(|source| request.sources.iter().any(|it| it == source.as_str()))
@@ -34,7 +38,7 @@ pub(super) fn show(_context: &Context, view: &StateView, request: pb::ShowDdlLoc
     let note = view.note();
     // DM's words
     let msg = if shown.is_empty() && note.is_empty() { "no DDL lock exists".to_owned() } else { note };
-    pb::ShowDdlLocksResponse { result: true, msg, locks: shown }
+    Ok(pb::ShowDdlLocksResponse { result: true, msg, locks: shown })
 }
 
 fn missing_tables(lock: &LockView) -> BTreeMap<&SourceId, Vec<String>> {

@@ -13,10 +13,16 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::{StateView, marked, placement};
-use crate::{cluster::client_address, context::Context, error::Error, evict, leader_state::LeaderState};
+use super::{ApiError, StateView, placement};
+use crate::{
+    cluster::client_address, context::Context, error::Error, evict, forward::marked, leader_state::LeaderState,
+};
 
-pub(super) fn list(context: &Context, view: &StateView, request: pb::ListMemberRequest) -> pb::ListMemberResponse {
+pub(crate) fn list(
+    context: &Context,
+    view: &StateView,
+    request: pb::ListMemberRequest,
+) -> Result<pb::ListMemberResponse, ApiError> {
     let all = !request.leader && !request.master && !request.worker && !request.why;
     let named = |name: &str| request.names.is_empty() || request.names.iter().any(|one| one == name);
     let mut members = Vec::new();
@@ -32,11 +38,11 @@ pub(super) fn list(context: &Context, view: &StateView, request: pb::ListMemberR
     if request.why {
         members.push(Member::Placement(placement::why(context, view)));
     }
-    pb::ListMemberResponse {
+    Ok(pb::ListMemberResponse {
         result: true,
         msg: view.note(),
         members: members.into_iter().map(|member| pb::Members { member: Some(member) }).collect(),
-    }
+    })
 }
 
 fn leader(context: &Context) -> pb::ListLeaderMember {
@@ -102,20 +108,17 @@ fn workers(view: &StateView, named: &dyn Fn(&str) -> bool) -> pb::ListWorkerMemb
     pb::ListWorkerMember { msg: String::new(), workers }
 }
 
-pub(super) async fn offline(
+pub(crate) async fn offline(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::OfflineMemberRequest,
-) -> pb::OfflineMemberResponse {
+) -> Result<(), ApiError> {
     let done = match request.r#type.as_str() {
         "worker" => offline_worker(leading, &request.name).await,
         "master" => offline_master(context, leading, &request.name).await,
         other => Err(Error::BadOperation { op: other.to_owned(), expected: "master, worker" }),
     };
-    match done {
-        Ok(()) => pb::OfflineMemberResponse { result: true, msg: String::new() },
-        Err(error) => pb::OfflineMemberResponse { result: false, msg: error.text() },
-    }
+    Ok(done?)
 }
 
 async fn offline_worker(leading: &LeaderState, name: &str) -> Result<(), Error> {

@@ -14,7 +14,7 @@ use dm_state::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::StateView;
+use super::{ApiError, StateView};
 use crate::{
     context::Context,
     error::Error,
@@ -28,40 +28,26 @@ fn worker_name(name: &str) -> Result<WorkerName, Error> {
     WorkerName::parse(name).map_err(|_| Error::BadArgument { what: "worker name", text: name.to_owned() })
 }
 
-pub(super) async fn drain(
+/// Returns the sources that the worker still has.
+pub(crate) async fn drain(
     _context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::DrainWorkerRequest,
-) -> pb::DrainWorkerResponse {
-    match try_drain(leading, &request).await {
-        Ok(sources) => pb::DrainWorkerResponse { result: true, msg: String::new(), sources },
-        Err(error) => pb::DrainWorkerResponse { result: false, msg: error.text(), sources: Vec::new() },
-    }
-}
-
-/// Returns the sources that the worker still has.
-async fn try_drain(leading: &LeaderState, request: &pb::DrainWorkerRequest) -> Result<Vec<String>, Error> {
+) -> Result<pb::DrainWorkerResponse, ApiError> {
     let name = worker_name(&request.name)?;
     let order = SetDrained { worker: name.clone(), drained: !request.cancel };
     leading.propose(Command::SetDrained(order)).await?;
     let state = leading.cluster.local();
     let carried =
         state.session_of(&name).map(|session| state.sources_on(session.id).map(|source| source.id.to_string()));
-    Ok(carried.into_iter().flatten().collect())
+    Ok(pb::DrainWorkerResponse { result: true, msg: String::new(), sources: carried.into_iter().flatten().collect() })
 }
 
-pub(super) async fn transfer(
+pub(crate) async fn transfer(
     _context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::TransferSourceRequest,
-) -> pb::TransferSourceResponse {
-    match try_transfer(leading, &request).await {
-        Ok(()) => pb::TransferSourceResponse { result: true, msg: String::new() },
-        Err(error) => pb::TransferSourceResponse { result: false, msg: error.text() },
-    }
-}
-
-async fn try_transfer(leading: &LeaderState, request: &pb::TransferSourceRequest) -> Result<(), Error> {
+) -> Result<(), ApiError> {
     let worker = worker_name(&request.worker)?;
     let source_id = SourceId::parse(request.source.clone())
         .map_err(|_| Error::BadArgument { what: "source id", text: request.source.clone() })?;
@@ -74,7 +60,7 @@ async fn try_transfer(leading: &LeaderState, request: &pb::TransferSourceRequest
     match health {
         Some(Some(Health::Healthy) | None) => {}
         Some(Some(Health::Draining | Health::Suspect | Health::Lost)) | None => {
-            return Err(Error::WorkerOffline { name: worker });
+            return Err(Error::WorkerOffline { name: worker }.into());
         }
     }
     let order = BeginMove { source: source_id.clone(), to: Some(worker.clone()) };
@@ -92,30 +78,24 @@ async fn try_transfer(leading: &LeaderState, request: &pb::TransferSourceRequest
         if !goes_on || changed.is_err() || leading.cancel.is_cancelled() {
             let view = SchedulerView::of(&state, &leading.sessions.facts(&state, now(), Millis(u64::MAX)).0);
             let why = explain(&view, &source_id).to_string();
-            return Err(Error::MoveUnfinished { source_id, worker, seconds: MOVE_LIMIT.as_secs(), why });
+            return Err(Error::MoveUnfinished { source_id, worker, seconds: MOVE_LIMIT.as_secs(), why }.into());
         }
     }
 }
 
-pub(super) async fn rebalance(
+pub(crate) async fn rebalance(
     _context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::RebalanceRequest,
-) -> pb::RebalanceResponse {
-    match try_rebalance(leading, request.op()).await {
-        Ok(()) => pb::RebalanceResponse { result: true, msg: String::new() },
-        Err(error) => pb::RebalanceResponse { result: false, msg: error.text() },
-    }
-}
-
-async fn try_rebalance(leading: &LeaderState, op: pb::RebalanceOp) -> Result<(), Error> {
+) -> Result<(), ApiError> {
+    let op = request.op();
     let set = |enabled| leading.propose(Command::SetRebalancing(SetRebalancing { enabled }));
     match op {
         pb::RebalanceOp::RebalanceOn => drop(set(true).await?),
         pb::RebalanceOp::RebalanceOff => drop(set(false).await?),
         pb::RebalanceOp::RebalanceNow => leading.placements.balance_now(),
         pb::RebalanceOp::InvalidRebalanceOp => {
-            return Err(Error::BadOperation { op: op.as_str_name().to_owned(), expected: "on, off, now" });
+            return Err(Error::BadOperation { op: op.as_str_name().to_owned(), expected: "on, off, now" }.into());
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{StateView, password, source_change, update_task::not_running};
+use super::{ApiError, StateView, password, source_change, update_task::not_running};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 /// Connecting to a source and reading its settings.
@@ -27,11 +27,11 @@ const PLACE_LIMIT: Duration = Duration::from_secs(2);
 
 type SourceAnswer = Result<Vec<CommonWorkerResponse>, Error>;
 
-pub(super) async fn operate(
+pub(crate) async fn operate(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::OperateSourceRequest,
-) -> pb::OperateSourceResponse {
+) -> Result<pb::OperateSourceResponse, ApiError> {
     let done = match request.op() {
         SourceOp::StartSource => create(context, leading, &request).await,
         SourceOp::StopSource => stop(leading, &request).await,
@@ -40,10 +40,7 @@ pub(super) async fn operate(
             Err(Error::BadOperation { op: op.as_str_name().to_owned(), expected: "create, update, stop, show" })
         }
     };
-    match done {
-        Ok(sources) => pb::OperateSourceResponse { result: true, msg: warnings(&request), sources },
-        Err(error) => pb::OperateSourceResponse { result: false, msg: error.text(), sources: Vec::new() },
-    }
+    Ok(pb::OperateSourceResponse { sources: done?, result: true, msg: warnings(&request) })
 }
 
 /// The keys in the request's files that have no effect.
@@ -55,11 +52,11 @@ fn warnings(request: &pb::OperateSourceRequest) -> String {
     all.collect::<Vec<_>>().join("; ")
 }
 
-pub(super) fn show(
+pub(crate) fn show(
     _context: &Context,
     view: &StateView,
     request: pb::OperateSourceRequest,
-) -> pb::OperateSourceResponse {
+) -> Result<pb::OperateSourceResponse, ApiError> {
     let state = view.state();
     let named = |id: &SourceId| request.source_id.is_empty() || request.source_id.iter().any(|one| one == id.as_str());
     let sources = state
@@ -67,7 +64,7 @@ pub(super) fn show(
         .filter(|source| named(&source.id))
         .map(|source| element(state, &source.id, unbound(state, &source.id)))
         .collect();
-    pb::OperateSourceResponse { result: true, msg: view.note(), sources }
+    Ok(pb::OperateSourceResponse { result: true, msg: view.note(), sources })
 }
 
 fn element(state: &State, id: &SourceId, msg: &str) -> CommonWorkerResponse {

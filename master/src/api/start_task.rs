@@ -20,7 +20,7 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    StateView, password, start_position, unfinished_copy,
+    ApiError, PerSource, SourceOutcome, StateView, password, start_position, unfinished_copy,
     wait::{self, Goal},
 };
 use crate::{
@@ -46,82 +46,19 @@ pub(super) struct CheckedTask {
     warnings: Vec<Warning>,
 }
 
-/// A refusal, before or after something was done.
-pub(super) enum StartRefusal {
-    Error(Error),
-    /// The text of the precheck.
-    Precheck(String),
+/// The result of `start-task`.
+#[derive(Debug)]
+pub(crate) struct StartedTask {
+    pub(crate) subtasks: PerSource,
+    /// The precheck's report, with its warnings.
+    pub(crate) check_result: String,
 }
 
-impl From<Error> for StartRefusal {
-    fn from(error: Error) -> Self {
-        Self::Error(error)
-    }
-}
-
-pub(super) async fn start(
+pub(crate) async fn start(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::StartTaskRequest,
-) -> pb::StartTaskResponse {
-    match try_start(context, leading, request).await {
-        Ok(response) => response,
-        Err(StartRefusal::Error(error)) => {
-            pb::StartTaskResponse { result: false, msg: error.text(), ..pb::StartTaskResponse::default() }
-        }
-        Err(StartRefusal::Precheck(check_result)) => {
-            pb::StartTaskResponse { result: false, check_result, ..pb::StartTaskResponse::default() }
-        }
-    }
-}
-
-pub(super) async fn check(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    request: pb::CheckTaskRequest,
-) -> pb::CheckTaskResponse {
-    let limits = FindingLimits::of(request.err_cnt, request.warn_cnt);
-    let checked = async {
-        let state = leading.read().await?;
-        let mut parsed = parse(context, &state, request.task, &request.start_time)?;
-        password::check_target(context, leading, &parsed.task).await?;
-        from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-        let verdict =
-            precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
-        if !verdict.is_passed() {
-            return Ok(pb::CheckTaskResponse { result: false, msg: verdict.text() });
-        }
-        let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
-        let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
-        let flags = StartFlags {
-            accepts_replay: request.accept_replay,
-            discards_load: request.discard_load,
-            has_start_time: parsed.start_time.is_some(),
-        };
-        let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
-        unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
-        Ok::<_, Error>(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
-    };
-    match checked.await {
-        Ok(response) => response,
-        Err(error) => pb::CheckTaskResponse { result: false, msg: error.text() },
-    }
-}
-
-pub(super) fn progress(
-    context: &Context,
-    _: &StateView,
-    request: pb::CheckProgressRequest,
-) -> pb::CheckProgressResponse {
-    let (finished_steps, known_steps) = context.prechecks.of(&request.task).unwrap_or_default();
-    pb::CheckProgressResponse { finished_steps, known_steps }
-}
-
-async fn try_start(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    request: pb::StartTaskRequest,
-) -> Result<pb::StartTaskResponse, StartRefusal> {
+) -> Result<StartedTask, ApiError> {
     let mut parsed = parse(context, &leading.read().await?, request.task, &request.start_time)?;
     let task = parsed.task.name.clone();
     let _latch = context.latches.take(&task)?;
@@ -129,7 +66,7 @@ async fn try_start(
     let (sources, unknown) = wanted_sources(&parsed.task, &request.sources);
     let unknown: Vec<_> = unknown.into_iter().map(not_in_file).collect();
     if sources.is_empty() {
-        return Ok(pb::StartTaskResponse { result: true, sources: unknown, ..pb::StartTaskResponse::default() });
+        return Ok(StartedTask { subtasks: PerSource::new(unknown), check_result: String::new() });
     }
     let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
     let running = state.subtasks_of_task(&task).next();
@@ -150,7 +87,7 @@ async fn try_start(
         precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, FindingLimits::default(), &context.prechecks)
             .await?;
     if !verdict.is_passed() {
-        return Err(StartRefusal::Precheck(verdict.text()));
+        return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
     let flags = StartFlags {
         accepts_replay: request.accept_replay,
@@ -163,8 +100,7 @@ async fn try_start(
     }
     let mut msg = from_dm::text(&plans);
     if request.shown_plan.is_some_and(|shown| shown != msg) {
-        let refusal = Error::PlanNotShown.text();
-        return Ok(pb::StartTaskResponse { result: false, msg: refusal, sources: Vec::new(), check_result: msg });
+        return Err(ApiError::PlanNotConfirmed { plan: msg });
     }
     if !request.remove_meta && plans.is_empty() {
         msg += &uncopied(&parsed.subtasks, &new).await;
@@ -209,11 +145,46 @@ async fn try_start(
     for source in sources.iter().filter(|source| !new.iter().any(|id| id.source == **source)) {
         let id = SubtaskId::new(task.clone(), source.clone());
         let note = format!("the subtask of {source} exists already and was left alone");
-        elements.push(wait::element(&state, &id, true, note));
+        elements.push(wait::element(&state, &id, Ok(note)));
     }
     elements.extend(unknown);
     elements.sort_by(|a, b| a.source.cmp(&b.source));
-    Ok(pb::StartTaskResponse { result: true, msg, sources: elements, check_result: verdict.text() })
+    Ok(StartedTask { subtasks: PerSource { note: msg, sources: elements }, check_result: verdict.text() })
+}
+
+pub(crate) async fn check(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::CheckTaskRequest,
+) -> Result<pb::CheckTaskResponse, ApiError> {
+    let limits = FindingLimits::of(request.err_cnt, request.warn_cnt);
+    let state = leading.read().await?;
+    let mut parsed = parse(context, &state, request.task, &request.start_time)?;
+    password::check_target(context, leading, &parsed.task).await?;
+    from_dm::forget_passed_meta(&mut parsed.subtasks).await;
+    let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
+    if !verdict.is_passed() {
+        return Err(ApiError::PrecheckFailed { report: verdict.text() });
+    }
+    let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
+    let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
+    let flags = StartFlags {
+        accepts_replay: request.accept_replay,
+        discards_load: request.discard_load,
+        has_start_time: parsed.start_time.is_some(),
+    };
+    let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
+    unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
+    Ok(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
+}
+
+pub(crate) fn progress(
+    context: &Context,
+    _: &StateView,
+    request: pb::CheckProgressRequest,
+) -> Result<pb::CheckProgressResponse, ApiError> {
+    let (finished_steps, known_steps) = context.prechecks.of(&request.task).unwrap_or_default();
+    Ok(pb::CheckProgressResponse { finished_steps, known_steps })
 }
 
 /// The subtasks that go on from our own meta data, if there is any.
@@ -254,10 +225,9 @@ async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
     )
 }
 
-/// DM's words for a source of `-s` that the task file does not name.
-fn not_in_file(source: String) -> pb::CommonWorkerResponse {
-    let msg = "source not found in task's config".to_owned();
-    pb::CommonWorkerResponse { result: false, msg, source, worker: String::new() }
+/// The outcome for a source of `-s` that the task file does not name.
+fn not_in_file(source: String) -> SourceOutcome {
+    SourceOutcome { source, worker: String::new(), result: Err(ApiError::SourceNotInTask) }
 }
 
 /// Makes the epochs of this cluster greater than all that another cluster has left in the targets. If they are not yet,

@@ -10,7 +10,7 @@ use dm_state::{
     record::{DesiredStage, Subtask},
 };
 
-use super::StateView;
+use super::{ApiError, StateView};
 use crate::{context::Context, leader_state::statuses::Reported};
 
 /// Workers report twice a second, so one without a report for this long may hang.
@@ -18,34 +18,17 @@ const SILENCE_MS: i64 = 2_000;
 
 const NO_REPORT: &str = "waiting for the first report of the dm-worker";
 
-/// DM's answer when an unknown task is to be changed.
-pub fn unknown_task(task: &str) -> String {
-    format!("{}, please check the task name and status", no_such_task(task))
-}
-
-/// DM's answer when an unknown task is only looked at.
-fn no_such_task(task: &str) -> String {
-    format!("task {task} has no source or not exist")
-}
-
-pub(super) fn query(
+pub(crate) fn query(
     _context: &Context,
     view: &StateView,
     request: pb::QueryStatusListRequest,
-) -> pb::QueryStatusListResponse {
-    let refuse = |msg| pb::QueryStatusListResponse { result: false, msg, sources: Vec::new() };
+) -> Result<pb::QueryStatusListResponse, ApiError> {
     let task = match request.name.as_str() {
         "" => None,
-        name => match TaskName::parse(name) {
-            Ok(task) => Some(task),
-            Err(_) => return refuse(no_such_task(name)),
-        },
+        name => Some(TaskName::parse(name).map_err(|_| ApiError::TaskStatusNotFound { task: name.to_owned() })?),
     };
     let state = view.state();
-    let sources = match sources(state, task.as_ref(), &request.sources) {
-        Ok(sources) => sources,
-        Err(msg) => return refuse(msg),
-    };
+    let sources = sources(state, task.as_ref(), &request.sources)?;
     let latest = |id: &SubtaskId| view.leading().and_then(|leading| leading.statuses.latest(id));
     let mut locks = BTreeMap::new();
     let sources = sources
@@ -71,7 +54,7 @@ pub(super) fn query(
             shown
         })
         .collect();
-    pb::QueryStatusListResponse { result: true, msg: view.note(), sources }
+    Ok(pb::QueryStatusListResponse { result: true, msg: view.note(), sources })
 }
 
 /// Adds what only the masters know. `locks` keeps the list of each task for its other sources.
@@ -102,13 +85,12 @@ fn source_result(view: &StateView, source: &SourceId) -> Option<pb::ProcessResul
 }
 
 /// The sources to show: the named ones, or those of the task, or all.
-fn sources(state: &State, task: Option<&TaskName>, named: &[String]) -> Result<BTreeSet<SourceId>, String> {
+fn sources(state: &State, task: Option<&TaskName>, named: &[String]) -> Result<BTreeSet<SourceId>, ApiError> {
     if !named.is_empty() {
         let find = |name: &String| SourceId::parse(name.clone()).ok().filter(|id| state.source(id).is_some());
-        let unknown: Vec<&str> = named.iter().filter(|name| find(name).is_none()).map(String::as_str).collect();
+        let unknown: Vec<String> = named.iter().filter(|name| find(name).is_none()).cloned().collect();
         if !unknown.is_empty() {
-            // DM's words
-            return Err(format!("sources [{}] haven't been added", unknown.join(" ")));
+            return Err(ApiError::SourcesNotFound { sources: unknown });
         }
         return Ok(named.iter().filter_map(find).collect());
     }
@@ -116,7 +98,7 @@ fn sources(state: &State, task: Option<&TaskName>, named: &[String]) -> Result<B
         None => Ok(state.sources().map(|source| source.id.clone()).collect()),
         Some(task) => {
             let sources: BTreeSet<_> = state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect();
-            if sources.is_empty() { Err(no_such_task(task.as_str())) } else { Ok(sources) }
+            if sources.is_empty() { Err(ApiError::TaskStatusNotFound { task: task.to_string() }) } else { Ok(sources) }
         }
     }
 }
@@ -267,7 +249,7 @@ mod tests {
     fn an_unknown_task_is_refused_with_dms_words() {
         let state = state(vec![source("s")]);
         let task = TaskName::parse("t").unwrap();
-        assert_eq!(sources(&state, Some(&task), &[]).unwrap_err(), "task t has no source or not exist");
+        assert_eq!(sources(&state, Some(&task), &[]).unwrap_err().to_string(), "task t has no source or not exist");
     }
 
     #[test]
@@ -275,7 +257,7 @@ mod tests {
         let state = state(vec![source("s")]);
         let named = |names: &[&str]| sources(&state, None, &names.iter().map(ToString::to_string).collect::<Vec<_>>());
         assert_eq!(named(&["s"]).unwrap().len(), 1);
-        assert_eq!(named(&["mysql-O1", "s", ""]).unwrap_err(), "sources [mysql-O1 ] haven't been added");
+        assert_eq!(named(&["mysql-O1", "s", ""]).unwrap_err().to_string(), "sources [mysql-O1 ] haven't been added");
     }
 
     #[test]

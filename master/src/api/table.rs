@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use dm_model::{SubtaskId, TableName, TaskName};
-use dm_proto::pb::{self, AwayState, OperateTableRequest, OperateTableResponse, TableOp, sub_task_status::Status};
+use dm_proto::pb::{AwayState, OperateTableRequest, TableOp, sub_task_status::Status};
 use dm_state::{
     Command, State,
     command::{PutTableCommands, SetDesiredStage},
@@ -14,7 +14,7 @@ use dm_state::{
 use tokio::time::timeout;
 use tracing::info;
 
-use super::{binlog::check_unit, status::unknown_task, task::select, wait};
+use super::{ApiError, PerSource, binlog::check_unit, task::select, wait};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
 
 const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; its target table is dropped, \
@@ -30,26 +30,11 @@ struct NamedTable {
     is_gone: bool,
 }
 
-pub(super) async fn operate(
+pub(crate) async fn operate(
     context: &Context,
     leading: &LeaderState,
     request: OperateTableRequest,
-) -> OperateTableResponse {
-    let refuse = |msg| OperateTableResponse { result: false, msg, sources: Vec::new() };
-    let msg = if request.dry_run { "nothing was changed yet" } else { "" };
-    match Box::pin(carry_out(context, leading, &request)).await {
-        Ok(Some(sources)) => OperateTableResponse { result: true, msg: msg.to_owned(), sources },
-        Ok(None) => refuse(unknown_task(&request.task)),
-        Err(error) => refuse(error.text()),
-    }
-}
-
-/// `None`: the task, or the task on these sources, does not exist.
-async fn carry_out(
-    context: &Context,
-    leading: &LeaderState,
-    request: &OperateTableRequest,
-) -> Result<Option<Vec<pb::CommonWorkerResponse>>, Error> {
+) -> Result<PerSource, ApiError> {
     let (action, effect) = match request.op() {
         TableOp::SuspendTable => (TableAction::Suspend, "stops, and all other tables go on"),
         TableOp::ResumeTable => (TableAction::Resume, "goes on where it has stopped"),
@@ -58,16 +43,17 @@ async fn carry_out(
             return Err(Error::BadOperation {
                 op: request.op().as_str_name().to_owned(),
                 expected: "suspend, resume, copy",
-            });
+            }
+            .into());
         }
     };
-    let Ok(task) = TaskName::parse(request.task.as_str()) else { return Ok(None) };
+    let task = TaskName::parse(request.task.as_str()).map_err(|_| ApiError::task_not_found(&request.task))?;
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    let Some(ids) = select(&state, &task, &request.sources)? else { return Ok(None) };
+    let ids = select(&state, &task, &request.sources)?;
     let (mut found, mut effects) = (Vec::new(), Vec::new());
     for id in &ids {
-        if let Some(table) = find(context, &state, id, &request.table, action).await? {
+        if let Some(table) = Box::pin(find(context, &state, id, &request.table, action)).await? {
             let of_gone = if table.name.table.is_empty() { COPY_OF_SCHEMA } else { COPY_OF_GONE };
             effects.push(if table.is_gone && action == TableAction::Copy { of_gone } else { effect });
             let command = TableCommand { table: table.name, action };
@@ -80,7 +66,7 @@ async fn carry_out(
             TableAction::Resume => "it is not suspended",
             TableAction::Suspend | TableAction::Copy | TableAction::Add => "the task replicates no such table",
         };
-        return Err(refusal(&request.table, format!("{why}; give its name in the source as schema.table")));
+        return Err(refusal(&request.table, format!("{why}; give its name in the source as schema.table")).into());
     }
     if !request.dry_run {
         store(leading, &found).await?;
@@ -88,9 +74,10 @@ async fn carry_out(
     let state = leading.cluster.local();
     let elements = found.iter().zip(effects).map(|((id, command), effect)| {
         let note = if is_pending(&state, id) { "; the command waits for the worker, see `query-status`" } else { "" };
-        wait::element(&state, id, true, format!("{} {effect}{note}", command.table))
+        wait::element(&state, id, Ok(format!("{} {effect}{note}", command.table)))
     });
-    Ok(Some(elements.collect()))
+    let note = if request.dry_run { "nothing was changed yet" } else { "" };
+    Ok(PerSource { note: note.to_owned(), sources: elements.collect() })
 }
 
 /// The table that `text` names on this source, if the action is possible for it.

@@ -16,47 +16,31 @@ use dm_state::{
 use tracing::warn;
 
 use super::{
-    status::unknown_task,
+    ApiError, PerSource, SourceOutcome,
     wait::{self, Goal, WaitOutcome},
 };
 use crate::{context::Context, error::Error, leader::fence::fence_off, leader_state::LeaderState};
 
-pub(super) async fn operate(
+pub(crate) async fn operate(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::OperateTaskRequest,
-) -> pb::OperateTaskResponse {
+) -> Result<PerSource, ApiError> {
     let op = request.op();
-    let answer = |result, msg, sources| pb::OperateTaskResponse { op: op.into(), result, msg, sources };
-    let Ok(task) = TaskName::parse(request.name.clone()) else {
-        return answer(false, unknown_task(&request.name), Vec::new());
-    };
-    match carry_out(context, leading, op, &task, &request).await {
-        Ok(Some(sources)) => answer(true, String::new(), sources),
-        Ok(None) => answer(false, unknown_task(task.as_str()), Vec::new()),
-        Err(error) => answer(false, error.text(), Vec::new()),
-    }
-}
-
-/// `None`: the task, or the task on these sources, does not exist.
-async fn carry_out(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    op: TaskOp,
-    task: &TaskName,
-    request: &pb::OperateTaskRequest,
-) -> Result<Option<Vec<pb::CommonWorkerResponse>>, Error> {
+    let task = TaskName::parse(request.name.as_str()).map_err(|_| ApiError::task_not_found(&request.name))?;
     let desired_stage = match op {
         TaskOp::Stop | TaskOp::Delete => DesiredStage::Stopped,
         TaskOp::Pause => DesiredStage::Paused,
         TaskOp::Resume => DesiredStage::Running,
         TaskOp::InvalidOp | TaskOp::Start | TaskOp::Update | TaskOp::AutoResume => {
-            return Err(Error::BadOperation { op: op.as_str_name().to_owned(), expected: "Pause, Resume, Delete" });
+            return Err(
+                Error::BadOperation { op: op.as_str_name().to_owned(), expected: "Pause, Resume, Delete" }.into()
+            );
         }
     };
-    let _latch = context.latches.take(task)?;
+    let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
-    let Some(ids) = select(&state, task, &request.sources)? else { return Ok(None) };
+    let ids = select(&state, &task, &request.sources)?;
     let done = leading
         .propose(Command::SetDesiredStage(SetDesiredStage {
             task: task.clone(),
@@ -70,16 +54,16 @@ async fn carry_out(
             wait::elements(&leading.cluster.local(), outcomes)
         }
         DesiredStage::Paused => pause(context, leading, &ids, done.revision).await?,
-        DesiredStage::Stopped => stop(context, leading, &ids, done.revision, Unfenced::of(request)).await?,
+        DesiredStage::Stopped => stop(context, leading, &ids, done.revision, Unfenced::of(&request)).await?,
     };
-    Ok(Some(elements))
+    Ok(PerSource::new(elements))
 }
 
 /// The named subtasks, or all of the task when no source is named.
-pub(super) fn select(state: &State, task: &TaskName, sources: &[String]) -> Result<Option<Vec<SubtaskId>>, Error> {
+pub(super) fn select(state: &State, task: &TaskName, sources: &[String]) -> Result<Vec<SubtaskId>, ApiError> {
     if sources.is_empty() {
         let ids: Vec<_> = state.subtasks_of_task(task).map(|subtask| subtask.id.clone()).collect();
-        return Ok((!ids.is_empty()).then_some(ids));
+        return if ids.is_empty() { Err(ApiError::task_not_found(task.as_str())) } else { Ok(ids) };
     }
     let mut ids = Vec::new();
     for source in sources {
@@ -87,11 +71,11 @@ pub(super) fn select(state: &State, task: &TaskName, sources: &[String]) -> Resu
             .map_err(|_| Error::BadArgument { what: "source-id", text: source.clone() })?;
         let id = SubtaskId::new(task.clone(), source);
         if state.subtask(&id).is_none() {
-            return Ok(None);
+            return Err(ApiError::task_not_found(task.as_str()));
         }
         ids.push(id);
     }
-    Ok(Some(ids))
+    Ok(ids)
 }
 
 /// What to do with a stopped subtask whose target could not be fenced.
@@ -112,7 +96,7 @@ async fn pause(
     leading: &Arc<LeaderState>,
     ids: &[SubtaskId],
     revision: Revision,
-) -> Result<Vec<pb::CommonWorkerResponse>, Error> {
+) -> Result<Vec<SourceOutcome>, Error> {
     let state = leading.cluster.local();
     // without an owner it cannot run; it is paused as soon as the last epoch is fenced
     let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
@@ -129,7 +113,7 @@ async fn stop(
     ids: &[SubtaskId],
     revision: Revision,
     unfenced: Unfenced,
-) -> Result<Vec<pb::CommonWorkerResponse>, Error> {
+) -> Result<Vec<SourceOutcome>, Error> {
     let state = leading.cluster.local();
     let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
     let mut outcomes = wait::until(leading, &owned, revision, Goal::Ended).await;
@@ -137,7 +121,8 @@ async fn stop(
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
     let elements = take_away(context, leading, outcomes, unfenced).await?;
-    let has_stopped = |id: &&SubtaskId| elements.iter().any(|one| one.result && one.source == id.source.as_str());
+    let has_stopped =
+        |id: &&SubtaskId| elements.iter().any(|one| one.result.is_ok() && one.source == id.source.as_str());
     let stopped: Vec<SubtaskId> = ids.iter().filter(has_stopped).cloned().collect();
     if let Some(SubtaskId { task, .. }) = stopped.first() {
         leading
@@ -163,7 +148,7 @@ async fn take_away(
     leading: &Arc<LeaderState>,
     mut outcomes: BTreeMap<SubtaskId, WaitOutcome>,
     unfenced: Unfenced,
-) -> Result<Vec<pb::CommonWorkerResponse>, Error> {
+) -> Result<Vec<SourceOutcome>, Error> {
     let state = leading.cluster.local();
     let mut behind = Vec::new();
     for id in wait::behind(&outcomes) {
@@ -190,14 +175,14 @@ async fn take_away(
     let state = leading.cluster.local();
     let mut elements = wait::elements(&state, outcomes);
     elements.extend(errors.into_iter().map(|(id, error)| match unfenced {
-        Unfenced::Keep => wait::element(&state, &id, false, error.text()),
+        Unfenced::Keep => wait::element(&state, &id, Err(error.into())),
         Unfenced::Forget => {
             warn!(subtask = %id, %error, "forgotten, and its target is not fenced off");
             let text = format!(
                 "removed, but its target could not be fenced off and may have a last change yet: {}",
                 error.text()
             );
-            wait::element(&state, &id, true, text)
+            wait::element(&state, &id, Ok(text))
         }
     }));
     elements.sort_by(|a, b| a.source.cmp(&b.source));

@@ -15,18 +15,17 @@ use dm_state::{
 };
 use tracing::info;
 
+use super::ApiError;
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
-pub(super) async fn unlock(
+pub(crate) async fn unlock(
     _context: &Context,
     leading: &LeaderState,
     request: UnlockDdlLockRequest,
-) -> UnlockDdlLockResponse {
+) -> Result<UnlockDdlLockResponse, ApiError> {
+    let changes = try_unlock(leading, &request).await?;
     let msg = if request.dry_run { "nothing was changed yet" } else { "" };
-    match try_unlock(leading, &request).await {
-        Ok(changes) => UnlockDdlLockResponse { result: true, msg: msg.to_owned(), changes },
-        Err(error) => UnlockDdlLockResponse { result: false, msg: error.text(), changes: Vec::new() },
-    }
+    Ok(UnlockDdlLockResponse { result: true, msg: msg.to_owned(), changes })
 }
 
 async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {

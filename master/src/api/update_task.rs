@@ -20,31 +20,17 @@ use dm_state::{
 use tracing::info;
 
 use super::{
-    password,
-    start_task::{self, CheckedTask, StartRefusal},
+    ApiError, password,
+    start_task::{self, CheckedTask},
     wait::{self, Goal, WaitOutcome},
 };
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, precheck, tables};
 
-pub(super) async fn update(
+pub(crate) async fn update(
     context: &Context,
     leading: &Arc<LeaderState>,
     request: pb::UpdateTaskRequest,
-) -> pb::UpdateTaskResponse {
-    match try_update(context, leading, request).await {
-        Ok((msg, changes)) => pb::UpdateTaskResponse { result: true, msg, changes },
-        Err(StartRefusal::Error(error)) => {
-            pb::UpdateTaskResponse { result: false, msg: error.text(), changes: Vec::new() }
-        }
-        Err(StartRefusal::Precheck(msg)) => pb::UpdateTaskResponse { result: false, msg, changes: Vec::new() },
-    }
-}
-
-async fn try_update(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    request: pb::UpdateTaskRequest,
-) -> Result<(String, Vec<String>), StartRefusal> {
+) -> Result<pb::UpdateTaskResponse, ApiError> {
     let state = leading.read().await?;
     let new = start_task::parse(context, &state, request.task, "")?;
     let name = new.task.name.clone();
@@ -55,7 +41,7 @@ async fn try_update(
     password::check_target(context, leading, &new.task).await?;
     let verdict = precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
-        return Err(StartRefusal::Precheck(verdict.text()));
+        return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
     let with_verdict = |msg: &str| format!("{msg} {}", verdict.text()).trim().to_owned();
     check_routes(&pairs).await?;
@@ -69,7 +55,7 @@ async fn try_update(
     }
     if request.dry_run || is_same {
         let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
-        return Ok((with_verdict(msg), changes));
+        return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
     }
     let command = UpdateTask {
         task: name.clone(),
@@ -85,7 +71,7 @@ async fn try_update(
     if let Err(error) = add_latecomers(leading, &pairs, &added).await {
         msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());
     }
-    Ok((with_verdict(&msg), changes))
+    Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(&msg), changes })
 }
 
 /// A subtask's configuration before and after the update.

@@ -5,26 +5,22 @@ use std::{
     time::Duration,
 };
 
-use dm_model::{
-    Revision, Stage, SubtaskId,
-    error::{Class, Code, Level, Report, Retry, Scope},
-};
-use dm_proto::pb;
+use dm_model::{Revision, Stage, SubtaskId};
 use dm_state::{State, record::Subtask};
 use tokio::time::{Instant, timeout_at};
 
-use crate::leader_state::{LeaderState, statuses::Reported};
+use super::{ApiError, SourceOutcome};
+use crate::{
+    error::Error,
+    leader_state::{LeaderState, statuses::Reported},
+};
 
 /// DM polls ten times, a second apart.
-pub const LIMIT: Duration = Duration::from_secs(10);
-
-const LOOK: &str = "Please use `query-status` to see the stage of the subtask.";
-const NOT_REACHED: Code = Code::new(38033, Class::DmMaster, Scope::Internal, Level::High, LOOK);
-const FAILED: Code = Code::new(38045, Class::DmMaster, Scope::Internal, Level::High, LOOK);
+pub(super) const LIMIT: Duration = Duration::from_secs(10);
 
 /// What is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Goal {
+pub(super) enum Goal {
     Running,
     /// It runs, and has found its `--start-time` in the binlog.
     StartTimeFound,
@@ -35,7 +31,7 @@ pub enum Goal {
 
 /// How far a subtask is from the goal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WaitOutcome {
+pub(super) enum WaitOutcome {
     Reached,
     /// It is paused by an error.
     Failed(String),
@@ -46,7 +42,7 @@ pub enum WaitOutcome {
 }
 
 /// Waits for all subtasks until the limit, or until none can change any more.
-pub async fn until(
+pub(super) async fn until(
     leading: &LeaderState,
     ids: &[SubtaskId],
     revision: Revision,
@@ -122,31 +118,29 @@ fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revisio
 }
 
 /// One element per subtask.
-pub fn elements(state: &State, outcomes: BTreeMap<SubtaskId, WaitOutcome>) -> Vec<pb::CommonWorkerResponse> {
+pub(super) fn elements(state: &State, outcomes: BTreeMap<SubtaskId, WaitOutcome>) -> Vec<SourceOutcome> {
     outcomes
         .into_iter()
         .map(|(id, outcome)| {
-            let (result, msg) = match outcome {
-                WaitOutcome::Reached => (true, String::new()),
-                WaitOutcome::Failed(errors) => (false, Report::new(FAILED, Retry::Never, errors).to_string()),
+            let result = match outcome {
+                WaitOutcome::Reached => Ok(String::new()),
+                WaitOutcome::Failed(errors) => Err(Error::SubtaskFailed { errors }),
                 WaitOutcome::NotYet | WaitOutcome::TakenAway => {
-                    let message =
-                        format!("request to the dm-worker of {} is not done after {} s", id.source, LIMIT.as_secs());
-                    (false, Report::new(NOT_REACHED, Retry::Never, message).to_string())
+                    Err(Error::WorkerTimeout { source_id: id.source.clone(), seconds: LIMIT.as_secs() })
                 }
             };
-            element(state, &id, result, msg)
+            element(state, &id, result.map_err(ApiError::from))
         })
         .collect()
 }
 
-pub fn element(state: &State, id: &SubtaskId, result: bool, msg: String) -> pb::CommonWorkerResponse {
+pub(super) fn element(state: &State, id: &SubtaskId, result: Result<String, ApiError>) -> SourceOutcome {
     let worker = state.worker_of(&id.source).map(|worker| worker.name.to_string()).unwrap_or_default();
-    pb::CommonWorkerResponse { result, msg, source: id.source.to_string(), worker }
+    SourceOutcome { result, source: id.source.to_string(), worker }
 }
 
 /// Subtasks that have not reached the goal, or whose last owner has not confirmed it.
-pub fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<SubtaskId> {
+pub(super) fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<SubtaskId> {
     let is_behind = |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::TakenAway);
     outcomes.iter().filter(|(_, outcome)| is_behind(outcome)).map(|(id, _)| id.clone()).collect()
 }

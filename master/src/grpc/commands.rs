@@ -1,21 +1,27 @@
 //! All requests of dmctl, with one row for each. The row says who may ask, whether only the leader or any master
-//! answers, and which function handles it. A new command needs its messages in `dm.proto`, a handler, and a row.
+//! answers, and which function handles it. A new command needs its messages in `dm.proto`, a handler, a row
+//! here, and its `DmResponse`.
 
 use dm_proto::pb;
+use futures::{StreamExt, stream};
 use tonic::{Request, Response, Status};
 
 use super::cutover::{self, CutoverStream};
-use super::{ApiService, READ_LIMIT, StateLookup, check_size, is_unreachable, marked, no_leader};
 use super::{
-    binlog, binlog_schema, config, encrypt, leader, locks, member, placement, source, start_task, status, table, task,
-    unlock, update_task,
+    ApiService, READ_LIMIT, StateLookup, check_size, is_unreachable, marked, member_config, no_leader,
+    response::{DmRequest, respond},
 };
 use crate::{
+    api::{
+        backup, binlog, binlog_schema, config, encrypt, leader, locks, member, placement, source, start_task, status,
+        table, task, unlock, update_task,
+    },
     authorization::{Role, Rpc},
-    backup::{self, BackupStream},
     error::Error,
     forward::{self, ForwardRetries, RequestRoute},
 };
+
+type BackupStream = stream::BoxStream<'static, Result<pb::BackupChunk, Status>>;
 
 macro_rules! commands {
     (
@@ -93,7 +99,7 @@ commands! {
         async fn get_cfg(&self, request: Request<pb::GetCfgRequest>) -> Result<Response<pb::GetCfgResponse>, Status> {
             if matches!(request.get_ref().r#type(), pb::CfgType::MasterType | pb::CfgType::WorkerType) {
                 self.admit(request.extensions(), Rpc::GetCfg)?;
-                return Ok(Response::new(config::of_member(self, request).await));
+                return Ok(respond(pb::GetCfgResponse::default(), member_config::get(self, request).await));
             }
             read!(self, request, Rpc::GetCfg, get_cfg, config::get)
         }
@@ -101,7 +107,7 @@ commands! {
         async fn encrypt(&self, request: Request<pb::EncryptRequest>) -> Result<Response<pb::EncryptResponse>, Status> {
             self.admit(request.extensions(), Rpc::Encrypt)?;
             check_size(request.get_ref())?;
-            Ok(Response::new(encrypt::encrypt(&self.context, &request.into_inner())))
+            Ok(respond(pb::EncryptResponse::default(), encrypt::encrypt(&self.context, request.get_ref())))
         }
 
         async fn operate_leader(
@@ -126,7 +132,8 @@ commands! {
 
         async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupStream>, Status> {
             self.admit(request.extensions(), Rpc::Backup)?;
-            backup::backup(&self.context).await
+            let chunks = backup::backup(&self.context).await?;
+            Ok(Response::new(stream::iter(chunks).map(Ok).boxed()))
         }
     }
 }

@@ -1,34 +1,29 @@
 //! `dmctl backup`: sends the state as a file, in pieces. Any master can do it, because the read is linearizable.
 //! Without a leader and a majority it is refused.
 
-use std::pin::Pin;
-
 use dm_model::UnixMillis;
 use dm_proto::pb;
 use dm_raft::Backup;
 use dm_runtime::clock;
-use futures::{Stream, stream};
-use tonic::{Response, Status};
 use tracing::info;
 
-use crate::{context::Context, error::Error};
+use super::ApiError;
+use crate::context::Context;
 
 /// Bytes of the file in one message.
 const PIECE: usize = 256 * 1024;
 
-pub type BackupStream = Pin<Box<dyn Stream<Item = Result<pb::BackupChunk, Status>> + Send>>;
-
-pub async fn backup(context: &Context) -> Result<Response<BackupStream>, Status> {
+pub(crate) async fn backup(context: &Context) -> Result<Vec<pb::BackupChunk>, ApiError> {
     let now = clock::wall();
-    let made = context.cluster.node().backup(now).await.map_err(|error| Error::from(error).status())?;
+    let made = context.cluster.node().backup(now).await?;
     info!(revision = %made.about.revision, n_bytes = made.bytes.len(), sha256 = made.sha256, "backup made");
     let first = pb::BackupChunk { info: Some(info_of(&made)), ..pb::BackupChunk::default() };
-    let mut pieces = vec![Ok(first)];
+    let mut pieces = vec![first];
     for start in (0..made.bytes.len()).step_by(PIECE) {
         let data = made.bytes.slice(start..(start + PIECE).min(made.bytes.len()));
-        pieces.push(Ok(pb::BackupChunk { info: None, data }));
+        pieces.push(pb::BackupChunk { info: None, data });
     }
-    Ok(Response::new(Box::pin(stream::iter(pieces))))
+    Ok(pieces)
 }
 
 fn info_of(made: &Backup) -> pb::BackupInfo {

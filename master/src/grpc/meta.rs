@@ -110,11 +110,9 @@ impl ApiService {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
-                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)
-                    .map_err(|error| error.status())?;
+                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
                 let command = Command::PutMeta(PutMeta { key: request.key, value: request.value.into_bytes() });
-                let done = leading.cluster.propose_for(client, command).await;
-                let done = done.map_err(|error| error.status())?;
+                let done = leading.cluster.propose_for(client, command).await?;
                 Ok(Response::new(PutResponse { revision: done.revision.0 }))
             }
             RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.put(marked(request)).await,
@@ -126,8 +124,7 @@ impl ApiService {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
-                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)
-                    .map_err(|error| error.status())?;
+                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
                 let key = request.key.clone();
                 let command = Command::CasMeta(CasMeta {
                     key: request.key,
@@ -150,7 +147,7 @@ impl ApiService {
                             revision: present.map_or(0, |revision| revision.0),
                         }))
                     }
-                    Err(error) => Err(error.status()),
+                    Err(error) => Err(error.into()),
                 }
             }
             RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.cas(marked(request)).await,
@@ -161,7 +158,7 @@ impl ApiService {
     async fn try_get(&self, metadata: &MetadataMap, request: GetRequest) -> Result<Response<GetResponse>, Status> {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
-                let state = leading.read().await.map_err(|error| error.status())?;
+                let state = leading.read().await?;
                 let present = state.meta(&request.key);
                 Ok(Response::new(GetResponse {
                     value: present.map(|present| text(&present.value)),

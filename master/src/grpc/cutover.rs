@@ -7,8 +7,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Extensions, Request, Response, Status, metadata::MetadataMap};
 
-use super::{ApiService, status::unknown_task};
-use crate::cutover::{self, CutoverJob, LeaderApi};
+use super::ApiService;
+use crate::{
+    api::ApiError,
+    cutover::{self, CutoverJob, LeaderApi},
+};
 
 /// Lines of progress that wait for a slow client.
 const QUEUE: usize = 64;
@@ -20,10 +23,9 @@ pub(super) async fn run(
     request: Request<pb::CutoverRequest>,
 ) -> Result<Response<CutoverStream>, Status> {
     let (_, caller, request) = request.into_parts();
-    let unknown = Status::not_found(unknown_task(&request.task));
+    let unknown = ApiError::task_not_found(&request.task);
     let (tx, rx) = mpsc::channel(QUEUE);
-    let job =
-        CutoverJob::new(&service.context, request, tx.clone()).await.map_err(|error| error.status())?.ok_or(unknown)?;
+    let job = CutoverJob::new(&service.context, request, tx.clone()).await?.ok_or(unknown)?;
     let work = async move {
         let report = cutover::run(&job, &AsCaller { service, caller }).await;
         let _gone = tx.send(pb::CutoverEvent { progress: String::new(), report: Some(report) }).await;

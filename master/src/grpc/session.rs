@@ -24,9 +24,9 @@ impl Session for ApiService {
 
     async fn ask_lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         self.admit(request.extensions(), Rpc::AskLock)?;
-        let leading = self.context.leading.borrow().clone().ok_or_else(|| Error::LeadershipLost.status())?;
+        let leading = self.context.leading.borrow().clone().ok_or(Error::LeadershipLost)?;
         let answer = locks::answer(&self.context, &leading, request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error.status())
+        answer.map(Response::new).map_err(Status::from)
     }
 
     async fn attach(&self, request: Request<Streaming<WorkerMessage>>) -> Result<Response<Self::AttachStream>, Status> {

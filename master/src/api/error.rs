@@ -1,0 +1,75 @@
+//! Why a request failed. Scripts written for DM match the messages that have no error code, so they must not change.
+
+use dm_model::SourceId;
+use dm_proto::pb::TransferLeaderResponse;
+
+use crate::error::{Error, ErrorKind};
+
+/// The failure of a request, or of its part on one source.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApiError {
+    /// An error with a code and a workaround.
+    #[error(transparent)]
+    Coded(Box<Error>),
+    #[error("task {task} has no source or not exist, please check the task name and status")]
+    TaskNotFound { task: String },
+    /// `query-status` words [`Self::TaskNotFound`] differently.
+    #[error("task {task} has no source or not exist")]
+    TaskStatusNotFound { task: String },
+    #[error("sources [{}] haven't been added", .sources.join(" "))]
+    SourcesNotFound { sources: Vec<String> },
+    #[error("source not found in task's config")]
+    SourceNotInTask,
+    #[error("{kind} not found")]
+    ConfigNotFound { kind: &'static str },
+    #[error("{kind} {name} has not told its address yet; try again when it has started")]
+    MemberStarting { kind: &'static str, name: String },
+    #[error("cannot ask {kind} {name} at {addr}: {reason}")]
+    MemberUnreachable { kind: &'static str, name: String, addr: String, reason: String },
+    #[error("source '{source_id}' has no error")]
+    NoErrorToHandle { source_id: SourceId },
+    #[error("only support to handle ddl error currently, see query-status for the error")]
+    NotDdlError,
+    #[error("{report}")]
+    PrecheckFailed { report: String },
+    /// The operator must confirm `plan`, the import of DM's checkpoint, before the task starts.
+    #[error("{}", Error::PlanNotShown)]
+    PlanNotConfirmed { plan: String },
+    /// The leadership moved, but to another master or without a successful write afterwards.
+    #[error("{reason}")]
+    TransferIncomplete { reason: String, transfer: Box<TransferLeaderResponse> },
+}
+
+impl ApiError {
+    pub(crate) fn task_not_found(task: &str) -> Self {
+        Self::TaskNotFound { task: task.to_owned() }
+    }
+
+    /// The category from which an adapter chooses its status code.
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Coded(error) => error.kind(),
+            Self::TaskNotFound { .. }
+            | Self::TaskStatusNotFound { .. }
+            | Self::SourcesNotFound { .. }
+            | Self::ConfigNotFound { .. } => ErrorKind::NotFound,
+            Self::SourceNotInTask => ErrorKind::InvalidArgument,
+            Self::NoErrorToHandle { .. }
+            | Self::NotDdlError
+            | Self::PrecheckFailed { .. }
+            | Self::PlanNotConfirmed { .. } => ErrorKind::Conflict,
+            Self::MemberStarting { .. } | Self::MemberUnreachable { .. } | Self::TransferIncomplete { .. } => {
+                ErrorKind::DependencyFailed
+            }
+        }
+    }
+}
+
+impl<E> From<E> for ApiError
+where
+    Error: From<E>,
+{
+    fn from(error: E) -> Self {
+        Self::Coded(Box::new(Error::from(error)))
+    }
+}

@@ -1,0 +1,134 @@
+//! Classifies errors for the adapters of the API.
+
+use dm_state::Rejection;
+
+use super::Error;
+
+/// The category of an error, from which an adapter chooses its status code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The request is malformed.
+    InvalidArgument,
+    /// A task or source configuration is invalid, or does not match its server.
+    InvalidConfig,
+    /// The named object does not exist.
+    NotFound,
+    /// The current state of the cluster or of a database does not allow the request.
+    Conflict,
+    /// The caller lacks the required role.
+    PermissionDenied,
+    /// A storage quota is used up.
+    ResourceExhausted,
+    /// No leader accepted the proposal, so it had no effect and may be retried.
+    NotAccepted,
+    /// The proposal may or may not have been committed.
+    OutcomeUnknown,
+    /// A database, a worker or another master failed or timed out.
+    DependencyFailed,
+    /// This master failed.
+    Internal,
+}
+
+impl Error {
+    /// The category of this error.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Rejected(rejection) => rejection_kind(rejection),
+            Self::Propose(error) if error.is_before_append() => ErrorKind::NotAccepted,
+            Self::NoLeader { .. } | Self::ForwardedTwice => ErrorKind::NotAccepted,
+            Self::Propose(_) | Self::LeadershipLost => ErrorKind::OutcomeUnknown,
+            Self::Denied { .. } => ErrorKind::PermissionDenied,
+            Self::SpaceFull { .. } => ErrorKind::ResourceExhausted,
+            Self::LockUnknown { .. } => ErrorKind::NotFound,
+            Self::RequestTooLarge { .. }
+            | Self::PasswordKey { .. }
+            | Self::Structure { .. }
+            | Self::UnlockFlags { .. }
+            | Self::Table { .. }
+            | Self::BadOperation { .. }
+            | Self::BadArgument { .. }
+            | Self::DataLossNotAccepted => ErrorKind::InvalidArgument,
+            Self::Config(_)
+            | Self::GtidOff { .. }
+            | Self::OtherFlavor { .. }
+            | Self::BinlogOff { .. }
+            | Self::BinlogFormat { .. } => ErrorKind::InvalidConfig,
+            Self::Unchangeable { .. }
+            | Self::NotReplicating { .. }
+            | Self::DmCheckpoint { .. }
+            | Self::PlanNotShown
+            | Self::CopyRules { .. }
+            | Self::WorkerKey { .. }
+            | Self::OtherServer { .. }
+            | Self::ServerBehind { .. }
+            | Self::Lock(_)
+            | Self::PositionPassed { .. }
+            | Self::WorkerOffline { .. }
+            | Self::Busy { .. }
+            | Self::NoMajorityLeft { .. }
+            | Self::Evicted { .. }
+            | Self::NoSecretKey => ErrorKind::Conflict,
+            Self::Transfer(_)
+            | Self::Database(_)
+            | Self::Forward { .. }
+            | Self::MoveUnfinished { .. }
+            | Self::SubtaskFailed { .. }
+            | Self::WorkerTimeout { .. }
+            | Self::Unreachable { .. }
+            | Self::SourceSilent { .. }
+            | Self::TargetSilent { .. }
+            | Self::RefusedElsewhere { .. }
+            | Self::NobodyToJoin { .. } => ErrorKind::DependencyFailed,
+            Self::Raft(_)
+            | Self::Backup(_)
+            | Self::Broken(_)
+            | Self::ReadFile { .. }
+            | Self::Tls(_)
+            | Self::Listen { .. }
+            | Self::ListenApi(_)
+            | Self::Fatal { .. } => ErrorKind::Internal,
+        }
+    }
+}
+
+fn rejection_kind(rejection: &Rejection) -> ErrorKind {
+    match rejection {
+        Rejection::MasterUnknown { .. }
+        | Rejection::WorkerUnknown { .. }
+        | Rejection::SourceUnknown { .. }
+        | Rejection::TaskUnknown { .. }
+        | Rejection::SubtasksUnknown { .. }
+        | Rejection::NoOperator { .. } => ErrorKind::NotFound,
+        Rejection::NoSources { .. } | Rejection::OperatorWithoutStatement { .. } | Rejection::TooLarge { .. } => {
+            ErrorKind::InvalidArgument
+        }
+        Rejection::IndexNotAbove { .. }
+        | Rejection::NotBootstrapped
+        | Rejection::AlreadyBootstrapped { .. }
+        | Rejection::ClusterVersionFalls { .. }
+        | Rejection::ClusterVersionTooLow { .. }
+        | Rejection::IncarnationsUsedUp
+        | Rejection::MasterStoreDiffers { .. }
+        | Rejection::MasterStoreRetired { .. }
+        | Rejection::MasterStoreTaken { .. }
+        | Rejection::MasterIsLast { .. }
+        | Rejection::WorkerExists { .. }
+        | Rejection::WorkerOnline { .. }
+        | Rejection::SessionOfOtherInstance { .. }
+        | Rejection::SessionNotLive { .. }
+        | Rejection::SourceExists { .. }
+        | Rejection::SourceChanged { .. }
+        | Rejection::SourceHasTasks { .. }
+        | Rejection::SourcesNotBound { .. }
+        | Rejection::PlacementChanged { .. }
+        | Rejection::SourceNotPlaced { .. }
+        | Rejection::SubtasksExist { .. }
+        | Rejection::TaskChanged { .. }
+        | Rejection::EpochNotPresent { .. }
+        | Rejection::NotSharded { .. }
+        | Rejection::NotUnlocked { .. }
+        | Rejection::MetaDiffers { .. }
+        | Rejection::TooMany { .. }
+        | Rejection::RequestForgotten { .. } => ErrorKind::Conflict,
+    }
+}

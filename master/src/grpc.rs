@@ -1,0 +1,208 @@
+//! The gRPC services of a master. Any master accepts any request; the leader carries it out.
+//!
+//! Without a leader a request is refused with an error code, except reads of status: these are answered from this
+//! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
+
+mod cutover;
+mod member_config;
+mod meta;
+mod response;
+mod session;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::response::IntoResponse;
+use dm_proto::{
+    meta::{meta_client::MetaClient, meta_server::MetaServer},
+    pb::{master_client::MasterClient, master_server::MasterServer},
+    session::session_server::SessionServer,
+};
+use dm_runtime::serve;
+use prost::Message;
+use tonic::{Response, Status, metadata::MetadataMap, service::Routes, transport::Channel};
+
+use crate::{
+    api::StateView,
+    authorization::{ApiAccess, Caller, Rpc},
+    context::Context,
+    error::Error,
+    forward::{self, LEADER_WAIT, RequestRoute, marked},
+    leader_state::LeaderState,
+};
+
+/// The largest request. Configurations are stored in the log, whose entries have the same limit.
+pub(crate) const MAX_REQUEST_BYTES: usize = 1 << 20;
+
+/// All services of a master as one router.
+pub(crate) fn routes(context: &Context) -> axum::Router {
+    let service = ApiService { context: context.clone() };
+    let master = MasterServer::new(service.clone())
+        .max_decoding_message_size(2 * MAX_REQUEST_BYTES)
+        .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
+    let session = SessionServer::new(service)
+        .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    Routes::new(master).add_service(meta).add_service(session).into_axum_router()
+}
+
+/// Answers requests for unknown services. gRPC has a code for this, which its clients understand.
+pub(crate) async fn nobody_answers(request: axum::extract::Request) -> axum::response::Response {
+    let kind = request.headers().get(axum::http::header::CONTENT_TYPE);
+    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+        return Status::unimplemented("this dm-master does not know the service").into_http();
+    }
+    serve::no_such_path(request.method().clone(), request.uri().clone()).await.into_response()
+}
+
+/// A reading request is answered within a second: after this time, from what this master knows by itself.
+const READ_LIMIT: Duration = Duration::from_millis(600);
+
+#[derive(Clone)]
+pub(crate) struct ApiService {
+    pub(crate) context: Context,
+}
+
+/// The result of looking for a state.
+enum StateLookup<T> {
+    View(StateView),
+    /// The leader has answered.
+    Answer(Result<Response<T>, Status>),
+}
+
+pub(crate) fn check_size(request: &impl Message) -> Result<(), Status> {
+    let n_bytes = request.encoded_len();
+    if n_bytes > MAX_REQUEST_BYTES {
+        return Err(Error::RequestTooLarge { n_bytes, max_bytes: MAX_REQUEST_BYTES }.into());
+    }
+    Ok(())
+}
+
+/// The leader does not answer, or does not lead any more.
+fn is_unreachable(status: &Status) -> bool {
+    matches!(status.code(), tonic::Code::Unavailable | tonic::Code::FailedPrecondition)
+}
+
+fn no_leader() -> Status {
+    Error::NoLeader { waited_ms: u64::try_from(LEADER_WAIT.as_millis()).unwrap_or(u64::MAX) }.into()
+}
+
+impl ApiService {
+    /// The first step of every request: whether this caller may ask for this.
+    pub(crate) fn admit(&self, extensions: &tonic::Extensions, rpc: Rpc) -> Result<(), Status> {
+        let caller = Caller::of(extensions);
+        match self.context.authority.decide(&caller, rpc) {
+            ApiAccess::Granted => Ok(()),
+            ApiAccess::Denied => {
+                self.context.metrics.access_denied();
+                Err(Error::Denied { caller: caller.to_string(), rpc: rpc.name }.into())
+            }
+        }
+    }
+
+    pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<RequestRoute, Status> {
+        forward::route(&self.context, forward::was_forwarded(metadata)).await.map_err(Status::from)
+    }
+
+    pub(crate) fn master_at(&self, addr: &str) -> Result<MasterClient<Channel>, Status> {
+        let channel = self.context.channel(addr)?;
+        Ok(MasterClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES))
+    }
+
+    pub(crate) fn meta_at(&self, addr: &str) -> Result<MetaClient<Channel>, Status> {
+        Ok(MetaClient::new(self.context.channel(addr)?))
+    }
+
+    async fn fresh(&self, leading: Arc<LeaderState>) -> StateView {
+        match leading.read().await {
+            Ok(state) => StateView::Fresh { state, leading },
+            Err(_) => self.stale(dm_runtime::clock::wall()),
+        }
+    }
+
+    /// What this master knows by itself, when nobody else answers.
+    fn stale(&self, since: dm_model::UnixMillis) -> StateView {
+        let note = format!(
+            "no leader can be reached since {} ms ago: this is what {} knew then, it may be stale",
+            dm_runtime::clock::wall().0.saturating_sub(since.0),
+            self.context.name
+        );
+        let leading = self.context.leading.borrow().clone();
+        StateView::Stale { state: self.context.cluster.local(), note, leading }
+    }
+}
+
+/// A request that changes something is carried out by the leader or not at all. If it was forwarded and was certainly
+/// not carried out, because that leader is gone or does not lead any more, it is sent to the next leader.
+macro_rules! write {
+    ($self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
+        let (metadata, extensions, request) = $request.into_parts();
+        $self.admit(&extensions, $rpc)?;
+        check_size(&request)?;
+        let mut retries = ForwardRetries::new(&metadata);
+        loop {
+            match $self.route(&metadata).await? {
+                RequestRoute::Here(leading) => {
+                    // a task of its own: what was begun is completed even if the client goes away
+                    let context = $self.context.clone();
+                    let blank = request.blank_response(&context.name);
+                    let work = async move { $handler(&context, &leading, request).await };
+                    return match $self.context.tasks.spawn(stringify!($method), work).await {
+                        Ok(result) => Ok(respond(blank, result)),
+                        Err(error) => Err(Error::Fatal { reason: error.to_string() }.into()),
+                    };
+                }
+                RequestRoute::There(leader) => {
+                    match $self.master_at(&leader.api_addr)?.$method(marked(request.clone())).await {
+                        Err(status) if forward::is_not_done(&status) && retries.once_more(&$self.context).await => {}
+                        answer => return answer,
+                    }
+                }
+                RequestRoute::Nowhere { .. } => {
+                    if !retries.has_seen_a_leader_die() || !retries.once_more(&$self.context).await {
+                        return Err(no_leader());
+                    }
+                }
+            }
+        }
+    }};
+}
+
+/// A reading request is answered by the leader, or by the next leader when it is gone, or by this master when nobody
+/// leads.
+macro_rules! read {
+    ($self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
+        let (metadata, extensions, request) = $request.into_parts();
+        $self.admit(&extensions, $rpc)?;
+        check_size(&request)?;
+        let asked = dm_runtime::clock::wall();
+        let found = async {
+            // the limit below ends it
+            loop {
+                match $self.route(&metadata).await? {
+                    RequestRoute::Here(leading) => {
+                        return Ok::<_, Status>(StateLookup::View($self.fresh(leading).await));
+                    }
+                    RequestRoute::There(leader) => {
+                        let mut client = $self.master_at(&leader.api_addr)?;
+                        match client.$method(marked(request.clone())).await {
+                            Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
+                            answer => return Ok(StateLookup::Answer(answer)),
+                        }
+                    }
+                    RequestRoute::Nowhere { since } => return Ok(StateLookup::View($self.stale(since))),
+                }
+            }
+        };
+        let view = match tokio::time::timeout(READ_LIMIT, found).await {
+            Ok(Ok(StateLookup::View(view))) => view,
+            Ok(Ok(StateLookup::Answer(answer))) => return answer,
+            Ok(Err(status)) => return Err(status),
+            Err(_) => $self.stale(asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()))),
+        };
+        Ok(respond(request.blank_response(&$self.context.name), $handler(&$self.context, &view, request)))
+    }};
+}
+
+// below the macros that it uses
+mod commands;
