@@ -19,7 +19,6 @@ use dm_mysql::{
     schema,
 };
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
-use dm_rules::route::Reachability;
 use dm_state::State;
 use tokio::time::timeout;
 
@@ -135,12 +134,7 @@ async fn new_structure(
     // The target's keys name target tables. Only the worker knows which tables the source had at its position.
     for key in structure.foreign_keys.iter_mut().filter(|_| request.from_target && !request.from_source) {
         let parent = key.parent(&routed.table);
-        let keeps_name = match rules.router.way_to(&parent, &rules.block_allow) {
-            Reachability::None => !rules.block_allow.allows_table(&parent),
-            Reachability::SameName => true,
-            Reachability::Route => false,
-        };
-        if keeps_name {
+        if rules.router.parent_keeps_name(&parent, &rules.block_allow) {
             key.set_parent(table, &parent);
         } else if key.changes_rows() {
             let why = format!(

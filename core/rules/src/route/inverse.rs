@@ -33,6 +33,18 @@ impl Router {
         }
     }
 
+    /// Whether `parent`, which a foreign key in the target references, certainly has the same name in the source.
+    ///
+    /// False if a route may lead to it, or if the source table of that name is routed elsewhere. References to a
+    /// table that the task does not replicate keep their name.
+    pub fn parent_keeps_name(&self, parent: &TableName, allowed: &BlockAllowList) -> bool {
+        match self.way_to(parent, allowed) {
+            Reachability::None => !allowed.allows_table(parent),
+            Reachability::SameName => true,
+            Reachability::Route => false,
+        }
+    }
+
     /// Whether a rule that names the target table may lead there. One that names only its schema leads to any table of it.
     pub fn names_table(&self, target: &TableName, allowed: &BlockAllowList) -> bool {
         let by_table = self.table_rules.iter().map(|(table, rule)| (Some(table), rule));

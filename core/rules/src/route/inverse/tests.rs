@@ -102,3 +102,13 @@ fn no_table_comes_by_a_way_that_there_is_not() {
         }
     }
 }
+
+#[test]
+fn a_foreign_key_parent_keeps_its_name_unless_a_route_involves_it() {
+    let (router, allowed) = (router(&["shop.old -> shop.new"]), allowed(&["shop"], &[]));
+    let keeps_name = |schema: &str, table: &str| router.parent_keeps_name(&TableName::new(schema, table), &allowed);
+    assert!(keeps_name("shop", "users"), "replicated without a route");
+    assert!(keeps_name("other", "users"), "not replicated");
+    assert!(!keeps_name("shop", "new"), "the target of a route");
+    assert!(!keeps_name("shop", "old"), "routed elsewhere");
+}
