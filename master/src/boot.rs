@@ -225,7 +225,9 @@ async fn hand_leadership_over(context: &Context) {
     let Some(to) = node.best_successor(&evict::evicted_nodes(&context.cluster)) else { return };
     info!(to, "handing leadership over before the end");
     match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await {
-        Ok(Ok(transfer)) => info!(leader = transfer.leader, gap = ?transfer.gap, "leadership handed over"),
+        Ok(Ok(transfer)) => {
+            info!(leader = transfer.leader, gap_ms = transfer.gap.as_millis(), "leadership handed over")
+        }
         Ok(Err(error)) => warn!(error = %Chain(&error), "leadership was not handed over, the others elect"),
         Err(_) => warn!("leadership was not handed over in time, the others elect"),
     }

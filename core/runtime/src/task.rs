@@ -24,7 +24,7 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        self.tracker.spawn(future.instrument(error_span!("task", name)))
+        self.tracker.spawn(future.instrument(error_span!("task", component = name)))
     }
 
     /// Waits until every task has ended. New tasks may not be spawned afterwards.

@@ -2,23 +2,14 @@
 //!
 //! Rotation: `day` (default) and `hour` start a new file with a date suffix; anything else never rotates.
 
-use std::{fmt, io, path::Path};
+mod line;
 
-use tracing::{
-    Event, Subscriber,
-    field::{Field, Visit},
-};
+use std::{io, path::Path};
+
 use tracing_appender::rolling;
-use tracing_subscriber::{
-    EnvFilter,
-    fmt::{
-        FmtContext, FormattedFields,
-        format::{FormatEvent, FormatFields, Writer},
-    },
-    layer::SubscriberExt,
-    registry::LookupSpan,
-    util::SubscriberInitExt,
-};
+use tracing_subscriber::{EnvFilter, layer::SubscriberExt, util::SubscriberInitExt};
+
+use line::{Format, LineLayer};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOptions {
@@ -59,15 +50,8 @@ pub enum Error {
 pub fn start(options: &LogOptions) -> Result<(), Error> {
     let filter = filter(&options.level)?;
     let writer = writer(options)?;
-    let json = options.format.eq_ignore_ascii_case("json");
-    let registry = tracing_subscriber::registry().with(filter);
-    let started = if json {
-        registry.with(tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(writer)).try_init()
-    } else {
-        let layer = tracing_subscriber::fmt::layer().with_ansi(false).event_format(DmText).with_writer(writer);
-        registry.with(layer).try_init()
-    };
-    started.map_err(Error::Twice)?;
+    let format = if options.format.eq_ignore_ascii_case("json") { Format::Json } else { Format::Text };
+    tracing_subscriber::registry().with(filter).with(LineLayer { format, writer }).try_init().map_err(Error::Twice)?;
     log_panics();
     Ok(())
 }
@@ -184,72 +168,6 @@ fn log_panics() {
     }));
 }
 
-/// DM's text form of a log line.
-#[derive(Debug)]
-struct DmText;
-
-impl<S, N> FormatEvent<S, N> for DmText
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(&self, ctx: &FmtContext<'_, S, N>, mut w: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let meta = event.metadata();
-        let file = meta.file().and_then(|f| Path::new(f).file_name()).and_then(|f| f.to_str()).unwrap_or("unknown");
-        let mut fields = Fields::default();
-        event.record(&mut fields);
-        write!(
-            w,
-            "[{}] [{}] [{}:{}] [{:?}]",
-            jiff::Zoned::now().strftime("%Y/%m/%d %H:%M:%S%.3f %:z"),
-            meta.level(),
-            file,
-            meta.line().unwrap_or(0),
-            fields.message,
-        )?;
-        w.write_str(&fields.rest)?;
-        if let Some(scope) = ctx.event_scope() {
-            for span in scope.from_root() {
-                let extensions = span.extensions();
-                match extensions.get::<FormattedFields<N>>() {
-                    Some(f) if !f.fields.is_empty() => write!(w, " [{}={{{}}}]", span.name(), f.fields)?,
-                    Some(_) | None => write!(w, " [{}]", span.name())?,
-                }
-            }
-        }
-        writeln!(w)
-    }
-}
-
-#[derive(Default)]
-struct Fields {
-    message: String,
-    rest: String,
-}
-
-impl Fields {
-    fn add(&mut self, name: &str, text: String) {
-        use fmt::Write;
-        if name == "message" {
-            self.message = text;
-            return;
-        }
-        let plain = !text.is_empty() && !text.contains([' ', '"', '[', ']', '=', '\n']);
-        // writing to a String cannot fail
-        let _ = if plain { write!(self.rest, " [{name}={text}]") } else { write!(self.rest, " [{name}={text:?}]") };
-    }
-}
-
-impl Visit for Fields {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.add(field.name(), format!("{value:?}"));
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.add(field.name(), value.to_owned());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -268,7 +186,7 @@ mod tests {
         let file = folder.path().join("dm.log");
         let options = LogOptions { file: file.display().to_string(), ..LogOptions::default() };
         let writer = writer(&options).unwrap();
-        let layer = tracing_subscriber::fmt::layer().with_ansi(false).event_format(DmText).with_writer(writer);
+        let layer = LineLayer { format: Format::Text, writer };
         let subscriber = tracing_subscriber::registry().with(layer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!(task = "shop", note = "two words", "checkpoint saved");
@@ -276,6 +194,29 @@ mod tests {
         let text = std::fs::read_to_string(file).unwrap();
         assert!(text.contains("[INFO] [telemetry.rs:"), "{text}");
         assert!(text.contains(r#"["checkpoint saved"] [task=shop] [note="two words"]"#), "{text}");
+    }
+
+    fn line_in_nested_spans(format: Format) -> String {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let writer = writer(&LogOptions { file: file.path().display().to_string(), ..LogOptions::default() }).unwrap();
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(LineLayer { format, writer }), || {
+            let _outer = tracing::error_span!("task", component = "supervisor").entered();
+            let _subtask = tracing::error_span!("subtask", task = "shop", epoch = 9).entered();
+            let _inner = tracing::error_span!("task", component = "applier").entered();
+            tracing::info!(epoch = 10, table = "a\rb", "saved");
+        });
+        std::fs::read_to_string(file.path()).unwrap()
+    }
+
+    #[test]
+    fn span_fields_are_flat_and_the_innermost_value_wins() {
+        let text = line_in_nested_spans(Format::Text);
+        assert!(
+            text.trim_end().ends_with(r#"["saved"] [component=applier] [task=shop] [epoch=10] [table="a\rb"]"#),
+            "{text}"
+        );
+        let json: serde_json::Value = serde_json::from_str(&line_in_nested_spans(Format::Json)).unwrap();
+        assert!(json["message"] == "saved" && json["task"] == "shop" && json["epoch"] == 10, "{json}");
     }
 
     #[test]

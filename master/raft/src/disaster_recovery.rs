@@ -219,7 +219,7 @@ async fn read_store(place: &Path) -> Result<Left, BackupError> {
     let close = log.clone();
     tokio::task::spawn_blocking(move || close.close()).await.map_err(|error| Error::Fatal(error.to_string()))?;
     let last = last.ok_or_else(|| BackupError::NoStore { path: place.to_owned() })?;
-    tracing::warn!(last = last.index, ?committed, "everything in this store is taken for committed");
+    tracing::warn!(last = last.index, committed, "everything in this store is taken for committed");
     Ok(Left { identity, term, last, membership, state })
 }
 

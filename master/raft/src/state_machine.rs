@@ -267,7 +267,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             Ok((meta, state))
         })
         .await?;
-        tracing::info!(last = ?meta.last_log_id, "state replaced by a snapshot");
+        tracing::info!(last_index = meta.last_log_id.as_ref().map(|id| id.index), "state replaced by a snapshot");
         self.applied.replace(&meta, state);
         Ok(())
     }
@@ -298,7 +298,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 return Err(Corrupt::Invalid("snapshot", "it is not the state that it was made of".to_owned()).into());
             }
             snapshots.publish(&meta, &snapshot)?;
-            tracing::info!(last = ?meta.last_log_id, n_bytes = snapshot.len(), "snapshot written");
+            tracing::info!(
+                last_index = meta.last_log_id.as_ref().map(|id| id.index),
+                n_bytes = snapshot.len(),
+                "snapshot written"
+            );
             Ok(Snapshot { meta, snapshot })
         })
         .await

@@ -70,7 +70,7 @@ pub(crate) async fn transfer(
         .find(|member| member.node == transfer.leader)
         .map(|member| member.master.name)
         .unwrap_or_default();
-    info!(new_leader, ?gap, raft_gap = ?transfer.gap, "leadership transferred");
+    info!(new_leader, gap_ms = gap.as_millis(), raft_gap_ms = transfer.gap.as_millis(), "leadership transferred");
     let response = TransferLeaderResponse {
         result: true,
         msg: note,

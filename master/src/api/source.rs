@@ -110,7 +110,9 @@ async fn create(context: &Context, leading: &Arc<LeaderState>, request: &pb::Ope
             }
         }
     }
-    info!(sources = ?created, "sources created");
+    for source in &created {
+        info!(%source, "source created");
+    }
     let mut elements = placed(leading, &created, worker).await;
     for (element, note) in elements.iter_mut().zip(notes) {
         if let Some(note) = note {

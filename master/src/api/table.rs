@@ -132,7 +132,7 @@ async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -
     for &(id, ref command) in commands {
         let put = PutTableCommands { subtask: id.clone(), commands: vec![command.clone()] };
         leading.propose(Command::PutTableCommands(put)).await?;
-        info!(subtask = %id, table = %command.table, action = ?command.action, "table command stored");
+        info!(subtask = %id, table = %command.table, action = command.action.as_str(), "table command stored");
         let desired_stage = DesiredStage::Running;
         if leading.cluster.local().subtask(id).is_some_and(|subtask| subtask.desired_stage == desired_stage) {
             let resume = SetDesiredStage { task: id.task.clone(), sources: vec![id.source.clone()], desired_stage };

@@ -46,7 +46,7 @@ async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Re
     if request.dry_run {
         return Ok(planned);
     }
-    info!(lock = request.id, ?unlock, "an operator unlocks");
+    info!(lock = request.id, command = command(&request.id, &unlock), "an operator unlocks");
     let is_source_gone = request.gone && request.table.is_empty();
     let owner = lock.owner.filter(|_| !is_source_gone).map(|source| SubtaskId::new(task.clone(), source));
     let done =

@@ -16,6 +16,7 @@ use dm_state::{
     Command, Rejection, Reply, State,
     apply::session::SessionTakeover,
     command::{OpenSession, RegisterWorker},
+    reply::Opened,
     scheduler::{Millis, Redial},
 };
 use tokio::{
@@ -160,7 +161,7 @@ async fn admit(leading: &LeaderState, hello: &wire::Hello) -> Result<(SessionId,
     match leading.propose(Command::OpenSession(open)).await {
         Ok(done) => match done.reply {
             Reply::SessionOpened { session, opened } => {
-                info!(%worker, %session, ?opened, "session opened");
+                info!(%worker, %session, resumed = opened == Opened::Resumed, "session opened");
                 Ok((session, worker))
             }
             other => Err((Reason::NotReady, format!("unexpected reply {other:?}"))),

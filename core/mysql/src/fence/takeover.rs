@@ -56,8 +56,8 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
     });
     loop {
         let step = takeover.step();
-        tracing::debug!(subtask = %target.subtask, epoch = target.epoch.0, ?step, "takeover");
         let point = point(&step);
+        tracing::debug!(subtask = %target.subtask, epoch = target.epoch.0, step = point, "takeover");
         let answer = match step {
             TakeoverStep::Finished(taken) => {
                 let report = run.finish(*taken).await;

@@ -97,7 +97,7 @@ impl ClientCertVerifier for NamedClients {
         if self.allowed.is_empty() || name.as_ref().is_some_and(|name| self.allowed.contains(name)) {
             return Ok(verified);
         }
-        warn!(name = name.unwrap_or_default(), allowed = ?self.allowed, "refused a client by its common name");
+        warn!(name = name.unwrap_or_default(), allowed = self.allowed.join(","), "refused a client by its common name");
         Err(Error::InvalidCertificate(rustls::CertificateError::ApplicationVerificationFailure))
     }
 

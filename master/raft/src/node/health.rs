@@ -211,7 +211,8 @@ fn compare(watched: &Watched) -> Result<(), Error> {
             let mut present = watched.health.agreement.lock().unwrap_or_else(PoisonError::into_inner);
             agreement.checked = agreement.checked.max(present.checked);
             if agreement.differing != present.differing && !agreement.differing.is_empty() {
-                tracing::error!(nodes = ?agreement.differing, "the state of other masters differs from that of the majority");
+                let nodes = agreement.differing.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+                tracing::error!(nodes, "the state of other masters differs from that of the majority");
             }
             *present = agreement;
             Ok(())

@@ -58,6 +58,14 @@ impl Leadership {
             Self::Follower { .. } | Self::NoLeader { .. } => None,
         }
     }
+
+    fn log(&self) {
+        match self {
+            Self::Leader { token, .. } => tracing::info!(role = "leader", term = token.term, "leadership changed"),
+            Self::Follower { leader } => tracing::info!(role = "follower", leader = leader.name, "leadership changed"),
+            Self::NoLeader { .. } => tracing::info!(role = "leaderless", "leadership changed"),
+        }
+    }
 }
 
 impl Node {
@@ -150,7 +158,7 @@ pub(super) async fn watch_leadership(
                     (present, next) => present == next,
                 };
                 if !same {
-                    tracing::info!(?next, "leadership");
+                    next.log();
                     *present = next;
                 }
                 !same

@@ -170,6 +170,18 @@ pub enum TableAction {
     Add,
 }
 
+impl TableAction {
+    /// The action's name in logs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Suspend => "suspend",
+            Self::Resume => "resume",
+            Self::Copy => "copy",
+            Self::Add => "add",
+        }
+    }
+}
+
 /// The revision of the `PutOperator`. The id of a table command is larger than every revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
