@@ -3,24 +3,18 @@
 mod backup;
 mod binlog;
 mod binlog_schema;
-mod check_task;
 mod config;
 mod config_folder;
 mod cutover;
 mod encrypt;
-mod list_member;
 mod manual;
-mod offline_member;
-mod operate_leader;
+mod member;
 mod operate_source;
-mod operate_task;
 mod placement;
 mod query_status;
 mod shard_ddl_lock;
-mod start_task;
 mod table;
-mod transfer_leader;
-mod update_task;
+mod task;
 
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{QueryStatusListRequest, TaskOp, master_client::MasterClient};
@@ -68,16 +62,16 @@ const NOT_BUILT: [&str; 7] =
 /// Bad arguments, no master, a file that cannot be read, or an RPC that failed.
 pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<CommandOutput> {
     match command {
-        CtlCommand::StartTask(args) => start_task::run(globals, args).await,
-        CtlCommand::StopTask(args) => operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
-        CtlCommand::PauseTask(args) => operate_task::run(globals, TaskOp::Pause, args, false).await,
-        CtlCommand::ResumeTask(args) => operate_task::run(globals, TaskOp::Resume, args, false).await,
-        CtlCommand::CheckTask(args) => check_task::run(globals, args).await,
-        CtlCommand::UpdateTask(args) => update_task::run(globals, args).await,
+        CtlCommand::StartTask(args) => task::start_task::run(globals, args).await,
+        CtlCommand::StopTask(args) => task::operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
+        CtlCommand::PauseTask(args) => task::operate_task::run(globals, TaskOp::Pause, args, false).await,
+        CtlCommand::ResumeTask(args) => task::operate_task::run(globals, TaskOp::Resume, args, false).await,
+        CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
+        CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
         CtlCommand::OperateSource(args) => operate_source::run(globals, args).await,
-        CtlCommand::ListMember(args) => list_member::run(globals, args).await,
-        CtlCommand::OfflineMember(args) => offline_member::run(globals, args).await,
+        CtlCommand::ListMember(args) => member::list_member::run(globals, args).await,
+        CtlCommand::OfflineMember(args) => member::offline_member::run(globals, args).await,
         CtlCommand::Config(command) => config::run(globals, command).await,
         CtlCommand::Binlog(command) => binlog::run(globals, command).await,
         CtlCommand::BinlogSchema(command) => binlog_schema::run(globals, command).await,
@@ -90,7 +84,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::GetConfig(args) => config::get(globals, &args.kind, args.which).await,
         CtlCommand::GetTaskConfig(args) => config::get(globals, "task", args).await,
         CtlCommand::Encrypt { plaintext } => encrypt::run(globals, plaintext).await,
-        CtlCommand::OperateLeader(command) => operate_leader::run(globals, command).await,
+        CtlCommand::OperateLeader(command) => member::operate_leader::run(globals, command).await,
         CtlCommand::Backup(args) => backup::run(globals, args).await,
         CtlCommand::Cutover(args) => cutover::run(globals, args).await,
         CtlCommand::Completion { shell } => Ok(manual::completion(shell)),
@@ -98,7 +92,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
         CtlCommand::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
-        CtlCommand::TransferLeader { name } => transfer_leader::run(globals, name).await,
+        CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
         CtlCommand::Other(words) => refuse(&words),
     }
 }

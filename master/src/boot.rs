@@ -38,7 +38,8 @@ use crate::{
     cluster::Cluster,
     context::{Context, SESSION_TTL},
     error::Error,
-    evict, grpc, leader,
+    grpc,
+    leader::{self, evict},
     metrics::MasterMetrics,
 };
 

@@ -2,6 +2,8 @@
 //!
 //! It decides nothing. A refused command is an error here, so callers only see replies of successful commands.
 
+pub mod cluster_version;
+
 use dm_model::{MasterName, Revision};
 use dm_raft::{
     Node, StateChange,
@@ -11,7 +13,7 @@ use dm_runtime::clock;
 use dm_state::{ClientId, ClientSeq, Command, Entry, Reply, State};
 use tokio::sync::{broadcast, watch};
 
-use crate::{cluster_version, error::Error};
+use crate::error::Error;
 
 /// A command that was carried out.
 #[derive(Debug, Clone)]

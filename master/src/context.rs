@@ -1,5 +1,7 @@
 //! What all request handlers and duties of this process share. Cheap to clone; all clones are the same context.
 
+pub mod task_lock;
+
 use std::{
     collections::HashMap,
     ops::Deref,
@@ -18,9 +20,10 @@ use dm_state::scheduler::Millis;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use self::task_lock::Latches;
 use crate::{
     authorization::Authority, cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics,
-    precheck::progress::Prechecks, task_lock::Latches,
+    precheck::progress::Prechecks,
 };
 
 /// How long a session may be silent. DM's `keepalive-ttl` of workers is 60 s, because nothing fences them. Ours can be

@@ -6,6 +6,7 @@
 //! leader does not restart subtasks: the sessions of workers continue.
 
 pub mod assignments;
+pub mod evict;
 pub mod fence;
 pub mod heartbeat;
 pub mod locks;

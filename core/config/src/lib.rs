@@ -5,30 +5,23 @@
 //! valid. The crate never reads a file, the environment or a clock: texts, file contents and randomness are arguments.
 //! Errors are [`Error`]s with DM's codes; harmless oddities are returned as [`Warning`]s.
 
-pub mod ctl;
 pub mod db;
 pub mod duration;
-pub mod flags;
-pub mod logging;
-pub mod master;
+pub mod program;
 pub mod redact;
 pub mod secret;
-pub mod server_tls;
 pub mod size;
 pub mod source;
 pub mod start_time;
 pub mod subtask;
 pub mod task;
 pub mod timezone;
-pub mod worker;
 
-mod address;
-mod effective;
 mod error;
-mod toml_file;
 mod yaml;
 
 pub use error::{Error, Warning};
+pub use program::{ctl, flags, logging, master, server_tls, worker};
 pub use secret::SecretKey;
 pub use source::SourceConfig;
 pub use subtask::SubtaskConfig;

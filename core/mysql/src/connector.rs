@@ -4,6 +4,9 @@
 //! and the timeouts that end a frozen owner (control-plane.md C1). All other variables are as the user sets them. If
 //! setting up fails, connecting fails.
 
+pub mod liveness;
+pub mod session_setup;
+
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -13,10 +16,11 @@ use std::{
 use dm_config::db::{DbConfig, TlsConfig};
 use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts, prelude::Queryable};
 
+use self::session_setup::{ForeignKeyChecks, Purpose};
 use crate::{
     Error, Product, Result, error_number,
-    session_setup::{self, ForeignKeyChecks, Purpose},
-    tls, typed,
+    query::typed,
+    tls,
     wire::{self, handshake},
 };
 

@@ -1,12 +1,12 @@
 //! This crate's errors, with DM's codes.
 
+pub mod redact;
+pub mod workaround;
+
 use dm_model::error::{Class, Code, Coded, Level, Retry, Scope};
 
-use crate::{
-    redact::{self, Sent},
-    tls::{self, DatabaseTlsError},
-    workaround,
-};
+use self::redact::Sent;
+use crate::tls::{self, DatabaseTlsError};
 
 const CHECK: &str = "Please check the database connection and the database config in configuration file.";
 

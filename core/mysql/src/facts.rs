@@ -9,7 +9,7 @@ use dm_fence::ServerRun;
 use dm_model::Flavor;
 use mysql_async::Conn;
 
-use crate::{Error, Result, typed};
+use crate::{Error, Result, query::typed};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerFacts {

@@ -5,34 +5,19 @@
 //! a value of [`ApplierOutcome`]. A connection whose state is uncertain is closed, and killed by its id before its
 //! applier writes again.
 
-pub mod activity;
 pub mod applier;
-pub mod chunk;
-pub mod current_structure;
 pub mod ddl;
-mod ddl_waiting;
 pub mod intent;
 mod lost_commit;
-pub mod merged_table;
-pub mod open;
 pub mod outcome;
-pub mod prepared_xa;
-mod regions;
+pub mod records;
 pub mod remove_meta;
-pub mod resolve_commit;
 pub mod row;
 mod row_step;
 mod running_ddl;
 pub mod session;
-mod sql_mode_hint;
-pub mod stream;
-pub mod structure;
-pub mod table_check;
-pub mod table_copy;
-pub mod table_stream;
 pub mod tables;
 pub mod takeover;
-pub mod task_fact;
 pub mod tidb_server;
 
 use std::sync::{
@@ -45,10 +30,16 @@ use dm_model::{ClusterId, Epoch, Flavor, SubtaskId};
 
 use crate::{Connector, Purpose, text};
 
+pub use applier::ddl_waiting::DdlWaiting;
 pub use applier::{Applier, SqlWrite, TimedPart};
+pub use applier::{open, resolve_commit};
+pub use ddl::activity;
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl};
-pub use ddl_waiting::DdlWaiting;
 pub use outcome::ApplierOutcome;
+pub use records::{
+    chunk, current_structure, merged_table, prepared_xa, stream, structure, table_check, table_copy, table_stream,
+    task_fact,
+};
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};
 pub use tables::ensure_meta_tables;
@@ -71,7 +62,7 @@ pub struct FenceTarget {
     n_unknown: Arc<AtomicUsize>,
     /// The commits that all appliers know of.
     acknowledged: Arc<Mutex<Acknowledged>>,
-    left_answers: ddl_waiting::LeftAnswers,
+    left_answers: applier::ddl_waiting::LeftAnswers,
 }
 
 impl FenceTarget {
@@ -96,7 +87,7 @@ impl FenceTarget {
             lost_commits: lost_commit::Listener::default(),
             n_unknown: Arc::default(),
             acknowledged: Arc::default(),
-            left_answers: ddl_waiting::LeftAnswers::default(),
+            left_answers: applier::ddl_waiting::LeftAnswers::default(),
         }
     }
 

@@ -17,8 +17,9 @@ use mysql_async::{
 };
 
 use crate::{
-    Connector, Error, Purpose, Result, ServerFacts, facts,
-    schema::{self, TableEntry},
+    Connector, Error, Purpose, Result, ServerFacts,
+    catalog::schema::{self, TableEntry},
+    facts,
 };
 
 /// The longest wait for one answer or one row.

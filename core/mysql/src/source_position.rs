@@ -13,11 +13,10 @@ use crate::{
     Purpose, Result,
     checkpoint::tables::exists,
     fence::{
-        FenceTarget, chunk,
+        FenceTarget,
+        records::{chunk, table_stream, task_fact},
         row::{self, Lock, RowColumns, Which},
-        table_stream,
         tables::{FACT, PROGRESS},
-        task_fact,
     },
 };
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
 
-use super::{CommandOutput, config_folder, connect, operate_source, rpc, suggest_task, update_task};
+use super::{CommandOutput, config_folder, connect, operate_source, rpc, suggest_task, task::update_task};
 use crate::{
     app::{self, Globals},
     args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTaskArgs},

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest};
 
-use super::{CommandOutput, connect, rpc, start_task};
+use super::{CommandOutput, connect, rpc, task::start_task};
 use crate::{app::Globals, files, out};
 
 const SOURCES: &str = "sources";

@@ -1,5 +1,7 @@
 //! `shard-ddl-lock`: lists the locks from the state. How far a missing source is comes from its newest heartbeat.
 
+pub(crate) mod unlock;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{SourceId, SubtaskId, TaskName};
@@ -10,7 +12,7 @@ use dm_proto::{
 use dm_shard::{LockView, Mode, Shard};
 use jiff::Timestamp;
 
-use super::{ApiError, StateView, status, unlock};
+use super::{ApiError, StateView, status};
 use crate::context::Context;
 
 pub(crate) fn show(

@@ -1,5 +1,7 @@
 //! `list-member` and `offline-member`.
 
+pub(crate) mod leader;
+
 use std::{sync::Arc, time::Duration};
 
 use dm_model::{MasterName, WorkerName};
@@ -15,7 +17,7 @@ use tracing::info;
 
 use super::{ApiError, StateView, placement};
 use crate::{
-    cluster::client_address, context::Context, error::Error, evict, forward::marked, leader_state::LeaderState,
+    cluster::client_address, context::Context, error::Error, forward::marked, leader::evict, leader_state::LeaderState,
 };
 
 pub(crate) fn list(

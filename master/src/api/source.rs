@@ -1,5 +1,7 @@
 //! `operate-source create|update|stop|show`.
 
+mod source_change;
+
 use std::{sync::Arc, time::Duration};
 
 use dm_config::{SourceConfig, TaskConfig};
@@ -17,7 +19,7 @@ use dm_state::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::{ApiError, StateView, password, source_change, update_task::not_running};
+use super::{ApiError, StateView, password, task::update_task::not_running};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 /// Connecting to a source and reading its settings.

@@ -4,6 +4,11 @@
 //! gets an epoch that belongs to nobody, and then the silent worker cannot write any more. If a target is gone for
 //! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
 
+mod start_position;
+pub(crate) mod start_task;
+mod unfinished_copy;
+pub(crate) mod update_task;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_model::{Revision, SourceId, SubtaskId, TaskName};

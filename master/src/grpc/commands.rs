@@ -6,15 +6,19 @@ use dm_proto::pb;
 use futures::{StreamExt, stream};
 use tonic::{Request, Response, Status};
 
-use super::cutover::{self, CutoverStream};
 use super::{
-    ApiService, READ_LIMIT, StateLookup, check_size, is_unreachable, marked, member_config, no_leader,
+    ApiService, READ_LIMIT, StateLookup, check_size,
+    cutover::{self, CutoverStream},
+    is_unreachable, marked, member_config, no_leader,
     response::{DmRequest, respond},
 };
 use crate::{
     api::{
-        backup, binlog, binlog_schema, config, encrypt, leader, locks, member, placement, source, start_task, status,
-        table, task, unlock, update_task,
+        backup, binlog, binlog_schema, config, encrypt,
+        locks::{self, unlock},
+        member::{self, leader},
+        placement, source, status, table,
+        task::{self, start_task, update_task},
     },
     authorization::{Role, Rpc},
     error::Error,

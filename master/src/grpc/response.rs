@@ -8,7 +8,7 @@ use dm_proto::pb;
 use tonic::{Code, Response, Status};
 
 use crate::{
-    api::{ApiError, PerSource, SourceOutcome, start_task::StartedTask},
+    api::{ApiError, PerSource, SourceOutcome, task::start_task::StartedTask},
     error::{Error, ErrorKind},
 };
 

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use tracing::{debug, info};
 
 use super::LeaderState;
-use crate::cluster_version;
+use crate::cluster::cluster_version;
 
 const LOOK: Duration = Duration::from_millis(250);
 

@@ -15,9 +15,11 @@ use crate::{
     Error, Result,
     fence::{
         FenceTarget,
+        records::{
+            structure::{self, StructureRow},
+            task_fact::Fact,
+        },
         row::{self, Lock, RowColumns, Which},
-        structure::{self, StructureRow},
-        task_fact::Fact,
     },
 };
 

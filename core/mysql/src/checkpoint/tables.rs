@@ -8,8 +8,8 @@ use crate::{
     Error, Result,
     fence::{
         FenceTarget, SqlWrite,
+        records::task_fact::{self, Fact},
         row::{self, Lock, column},
-        task_fact::{self, Fact},
     },
     text::literal,
 };

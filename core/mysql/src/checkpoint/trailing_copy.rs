@@ -20,10 +20,12 @@ use crate::{
     Result,
     fence::{
         FenceTarget, intent,
+        records::{
+            structure,
+            task_fact::{self, Fact},
+        },
         row::{self, Lock, RowColumns, Which},
-        structure,
         tables::{FACT, PREPARED},
-        task_fact::{self, Fact},
     },
     text::literal,
 };
@@ -108,7 +110,7 @@ async fn write_rows(
     let has_passed_copy = is_past_copy(&resume);
     let mut is_ready = has_passed_copy && u32::try_from(resume.location.position.offset).is_ok();
     // DM would go on after the changes that a suspended table still lacks.
-    let has_all_tables = crate::fence::table_stream::is_empty(conn, target).await?;
+    let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
     // On another server, later transactions of MariaDB may have lower numbers than the copy, and would seem to be in it.
     if has_passed_copy

@@ -2,8 +2,13 @@
 //!
 //! A transaction is `BEGIN; fence; statements` in as few packets as possible. `COMMIT` is sent only after the fence's
 //! UPDATE has changed exactly one row (rule 2). After an error before COMMIT the transaction is rolled back, or its
-//! connection dropped (rule 5). An error at COMMIT is resolved by [`super::resolve_commit`] (rule 3). Only this
+//! connection dropped (rule 5). An error at COMMIT is resolved by [`resolve_commit`] (rule 3). Only this
 //! connection writes the applier's progress row.
+
+pub(super) mod ddl_waiting;
+pub mod open;
+pub mod resolve_commit;
+mod sql_mode_hint;
 
 use std::{
     sync::Arc,
@@ -19,8 +24,13 @@ use super::{
     session,
 };
 use crate::{
-    Error, error, error_number, fail_point, liveness, packet,
-    script::{self, Script},
+    Error,
+    connector::liveness,
+    error, error_number, fail_point,
+    query::{
+        packet,
+        script::{self, Script},
+    },
 };
 
 /// A statement of a transaction: SQL text in UTF-8, without a semicolon at its end, that returns no rows.
@@ -303,7 +313,7 @@ impl Applier {
         guard: &str,
         statements: &[SqlWrite],
     ) -> Result<Vec<u64>, ApplierOutcome> {
-        let settings = || super::sql_mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
+        let settings = || sql_mode_hint::settings(statements.iter().map(|statement| &*statement.sql));
         let takes_hints = self.connected.as_ref().is_none_or(|it| !it.facts.is_tidb && it.facts.is_at_least(8, 0));
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;

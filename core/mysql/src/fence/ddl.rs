@@ -4,6 +4,7 @@
 //! the statement, and [`running_ddl`](super::running_ddl) finds out whether a statement still runs. The caller makes
 //! sure that all earlier transactions of the table are acknowledged, and holds back later ones.
 
+pub mod activity;
 mod packet;
 mod watch;
 
@@ -16,14 +17,14 @@ use dm_fence::{
 use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
 use mysql_async::prelude::Queryable;
 
+use self::activity::Activity;
 use super::{
     ApplierOutcome, DdlWaiting, SqlWrite,
-    activity::{self, Activity},
     applier::{Applier, ApplierConnection, Fence, closed},
     intent, row_step,
     running_ddl::{self, StatementState},
 };
-use crate::{Error, ddl_jobs, error_number, fail_point, text::literal};
+use crate::{Error, catalog::ddl_jobs, error_number, fail_point, text::literal};
 
 /// Somebody ended the statement (KILL QUERY).
 const INTERRUPTED: u16 = 1317;

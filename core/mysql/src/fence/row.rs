@@ -33,7 +33,7 @@ pub async fn newest_epoch(conn: &mut Conn, target: &FenceTarget) -> Result<Optio
     let sql = format!("SELECT MAX(epoch) FROM {} WHERE {}", target.table(tables::PROGRESS), target.condition());
     match conn.query_first::<Option<u64>, _>(sql).await {
         Ok(newest) => Ok(newest.flatten().map(Epoch)),
-        Err(error) if crate::schema::is_absent(&error) => Ok(None),
+        Err(error) if crate::catalog::schema::is_absent(&error) => Ok(None),
         Err(source) => Err(crate::Error::Query { doing: "read the newest epoch", source }),
     }
 }
@@ -60,7 +60,7 @@ pub async fn appliers_present(conn: &mut Conn, target: &FenceTarget) -> Result<V
     );
     match conn.query(sql).await {
         Ok(appliers) => Ok(appliers),
-        Err(error) if crate::schema::is_absent(&error) => Ok(Vec::new()),
+        Err(error) if crate::catalog::schema::is_absent(&error) => Ok(Vec::new()),
         Err(source) => Err(crate::Error::Query { doing: "read which appliers there are", source }),
     }
 }

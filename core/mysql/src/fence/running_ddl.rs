@@ -18,7 +18,12 @@ use super::{
     FenceTarget, row_step,
     tidb_server::{self, Sender},
 };
-use crate::{Error, Result, ServerFacts, ddl_jobs, error_number, schema, text::literal};
+use crate::{
+    Error, Result, ServerFacts,
+    catalog::{ddl_jobs, schema},
+    error_number,
+    text::literal,
+};
 
 /// How often a running statement is asked about.
 pub(super) const POLL: Duration = Duration::from_millis(500);

@@ -6,7 +6,7 @@
 
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, Result, error_number, fail_point, schema};
+use crate::{Error, Result, catalog::schema, error_number, fail_point};
 
 pub const PROGRESS: &str = "dm_applier_progress";
 pub const SESSION: &str = "dm_fence_session";

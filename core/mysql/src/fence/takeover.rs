@@ -3,6 +3,8 @@
 //! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken connection is an answer
 //! like any other. Repeating a takeover is harmless.
 
+mod regions;
+
 use std::time::Duration;
 
 use dm_fence::{
@@ -13,11 +15,11 @@ use dm_model::{Pauses, error::Retry};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    FenceTarget, ensure_meta_tables, intent, regions,
+    FenceTarget, ensure_meta_tables, intent,
     row::{self, Lock, ReadError, RowColumns, Unsummed, Which},
     running_ddl, session,
 };
-use crate::{Error, Result, ServerFacts, error_number, facts, fail_point, session_setup};
+use crate::{Error, Result, ServerFacts, connector::session_setup, error_number, facts, fail_point};
 
 /// The state after a successful takeover, as appliers need it.
 #[derive(Debug)]

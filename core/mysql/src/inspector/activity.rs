@@ -6,8 +6,8 @@ use mysql_async::Value;
 use super::{Inspector, limited};
 use crate::{
     Result,
-    replica_status::{self, ReplicaLag},
-    schema,
+    catalog::schema,
+    source::replica_status::{self, ReplicaLag},
     text::literal,
 };
 

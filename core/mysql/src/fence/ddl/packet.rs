@@ -15,12 +15,12 @@ use crate::{
     Error, Product, ServerFacts, SingleStatement, error_number, fail_point,
     fence::{
         ApplierOutcome,
-        activity::Activity,
         applier::{Applier, ApplierConnection, closed},
+        ddl::activity::Activity,
         intent, row, row_step,
         running_ddl::{self, StatementState},
     },
-    packet, single_statement,
+    query::{packet, single_statement},
     text::literal,
 };
 use dm_model::Flavor;
@@ -154,12 +154,12 @@ impl Applier {
             biased;
             results = fail_point::sent("ddl", packet::run(conn, all.to_bytes(), FOR_EVER)) => results,
             never = Box::pin(watch(self.target.connector(), (product, id), announced, &show)) => match never {},
-            error = crate::liveness::lost(self.target.connector(), facts) => packet::Results::failed(error),
+            error = crate::connector::liveness::lost(self.target.connector(), facts) => packet::Results::failed(error),
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
             let is_at_step_end = |number| all.failed(results.affected.len(), product, number) == Failed::StepEnd;
-            let answer = crate::fence::ddl_waiting::answer(results.error);
+            let answer = crate::fence::applier::ddl_waiting::answer(results.error);
             if let Some(answer) = answer.filter(|it| !it.as_ref().is_err_and(|(number, _)| is_at_step_end(*number))) {
                 self.target.left_answers.put(announced, facts.run(), answer);
                 self.target.known();
@@ -195,7 +195,8 @@ impl Applier {
     /// False also when the target does not say it. The statement that follows meets the same error.
     async fn has_schema(&mut self, schema: &str) -> bool {
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else { return false };
-        let answer = tokio::time::timeout(self.answer_timeout, crate::schema::create_schema(conn, schema)).await;
+        let answer =
+            tokio::time::timeout(self.answer_timeout, crate::catalog::schema::create_schema(conn, schema)).await;
         if answer.is_err() {
             self.abandon();
         }

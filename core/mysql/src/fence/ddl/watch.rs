@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use crate::{
     Connector, Product, Purpose, Result,
     fence::{
-        activity::{self, Activity},
+        ddl::activity::{self, Activity},
         running_ddl::{self, StatementState},
     },
 };

@@ -1,0 +1,11 @@
+//! The TOML files and command-line flags of dm-master, dm-worker and dmctl.
+
+mod address;
+pub mod ctl;
+mod effective;
+pub mod flags;
+pub mod logging;
+pub mod master;
+pub mod server_tls;
+mod toml_file;
+pub mod worker;

@@ -1,0 +1,102 @@
+//! The settings that a master or a worker runs with, as a TOML file: `config master` and `config worker` show it.
+//!
+//! Flags and defaults are included; keys without effect are not. There are no secrets in it, only paths of files.
+
+use toml::{Table, Value};
+
+use super::{
+    logging::LogOptions,
+    master::{self, InitialMembership, RaftProfile},
+    server_tls::TlsPaths,
+    worker,
+};
+use crate::duration::GoDuration;
+
+impl master::ResolvedMaster {
+    pub fn to_toml(&self) -> String {
+        let mut file = File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref());
+        file.set("name", self.name.as_str());
+        file.set("master-addr", self.master_addr.as_str());
+        file.set("advertise-addr", self.advertise_addr.as_str());
+        file.set("peer-urls", self.peer_urls.join(","));
+        file.set("advertise-peer-urls", self.advertise_peer_urls.join(","));
+        file.set("data-dir", self.data_dir.as_str());
+        match &self.membership {
+            InitialMembership::Join(addresses) => file.set("join", addresses.join(",")),
+            InitialMembership::Bootstrap(members) | InitialMembership::Existing(members) => {
+                let all = members.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+                file.set("initial-cluster", all.collect::<Vec<_>>().join(","));
+                let is_new = matches!(self.membership, InitialMembership::Bootstrap(_));
+                file.set("initial-cluster-state", if is_new { "new" } else { "existing" });
+            }
+        }
+        let profile = match self.raft_profile {
+            RaftProfile::Lan => "lan",
+            RaftProfile::Fast => "fast",
+            RaftProfile::Wan => "wan",
+        };
+        file.set("raft", Table::from_iter([("profile".to_owned(), Value::from(profile))]));
+        file.0.to_string()
+    }
+}
+
+impl worker::ResolvedWorker {
+    pub fn to_toml(&self) -> String {
+        let mut file = File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref());
+        file.set("name", self.name.as_str());
+        file.set("worker-addr", self.worker_addr.as_str());
+        file.set("advertise-addr", self.advertise_addr.as_str());
+        file.set("join", self.join.join(","));
+        file.set("keepalive-ttl", i64::try_from(self.keepalive_ttl.as_secs()).unwrap_or(i64::MAX));
+        file.set("self-fence-after", GoDuration(self.self_fence_after.unwrap_or_default()).to_string());
+        file.0.to_string()
+    }
+}
+
+struct File(Table);
+
+impl File {
+    /// With the keys that both programs have.
+    fn new(log: &LogOptions, tls: Option<&TlsPaths>, secret_key_path: Option<&str>) -> Self {
+        let mut file = Self(Table::new());
+        file.set("log-level", log.level.as_str());
+        file.set("log-file", log.file.as_deref().unwrap_or_default());
+        file.set("log-format", log.format.as_str());
+        file.set("log-rotate", log.rotate.as_str());
+        file.set("secret-key-path", secret_key_path.unwrap_or_default());
+        if let Some(tls) = tls {
+            file.set("ssl-ca", tls.ca.as_str());
+            file.set("ssl-cert", tls.cert.as_str());
+            file.set("ssl-key", tls.key.as_str());
+            file.set("cert-allowed-cn", tls.allowed_cn.clone());
+        }
+        file
+    }
+
+    fn set(&mut self, key: &str, value: impl Into<Value>) {
+        self.0.insert(key.to_owned(), value.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_runs_the_same_with_the_file_that_it_shows() {
+        let more = |sample: &str| {
+            ["ssl-", "cert-", "secret-key", "self-fence"]
+                .iter()
+                .fold(sample.to_owned(), |text, key| text.replace(&format!("# {key}"), key))
+        };
+        let read = |text: &str| master::Config::from_toml(text).unwrap().0.finish("host").unwrap();
+        for given in [read(&more(master::SAMPLE)), read("master-addr = 'a:1'\njoin = 'b:1,c:1'\nraft.profile = 'wan'")]
+        {
+            assert_eq!(read(&given.to_toml()), given);
+        }
+        let read = |text: &str| worker::Config::from_toml(text).unwrap().0.finish().unwrap();
+        for given in [read(&more(worker::SAMPLE)), read(worker::SAMPLE)] {
+            assert_eq!(read(&given.to_toml()), given);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Notices connections to the target that stay open but pass nothing (ADR 0034).
+//!
+//! TCP keepalive does not find them, because a proxy answers it. A statement may run for hours, so its duration proves
+//! nothing either. [`Heartbeat`] notices that the target or the path to it has hung, and `lost` that a single
+//! applier's connection has. Neither reacts to a long statement or to a target that refuses new connections.
+
+use std::{io, time::Duration};
+
+use dm_model::error::Retry;
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::time::{sleep, timeout};
+
+use super::session_setup::APPLIER_WAIT_TIMEOUT;
+use crate::{Connector, Error, Purpose, Result, ServerFacts, facts, query::typed};
+
+/// Well below [`APPLIER_WAIT_TIMEOUT`].
+const INTERVAL: Duration = Duration::from_secs(3);
+/// Together with [`INTERVAL`] it stays below the 30 s that apply to a source.
+const SILENCE_LIMIT: Duration = Duration::from_secs(20);
+
+/// A connection that is only pinged. Open it first: a proxy that strands its old connections then strands this one, too.
+#[derive(Debug)]
+pub struct Heartbeat {
+    connector: Connector,
+    conn: Option<Conn>,
+}
+
+impl Heartbeat {
+    /// Connects, or leaves that to [`silence`](Self::silence) if the server is unavailable at present.
+    ///
+    /// # Errors
+    /// The login fails in a way that needs an operator.
+    pub async fn start(connector: &Connector) -> Result<Self> {
+        let conn = match connector.connect().await {
+            Err(error) if error.retry() == Retry::Never => return Err(error),
+            connected => connected.ok(),
+        };
+        Ok(Self { connector: connector.with_connect_timeout(2 * SILENCE_LIMIT), conn })
+    }
+
+    /// Returns when the server has left a ping or a login unanswered for 20 s. An error counts as an answer.
+    pub async fn silence(mut self) -> Duration {
+        loop {
+            sleep(INTERVAL).await;
+            match timeout(SILENCE_LIMIT, self.beat()).await {
+                Err(_) => return SILENCE_LIMIT,
+                // Repeated logins with an outdated password could lock the account.
+                Ok(Err(error)) if error.retry() == Retry::Never => std::future::pending().await,
+                Ok(_) => {}
+            }
+        }
+    }
+
+    async fn beat(&mut self) -> Result<()> {
+        if let Some(conn) = &mut self.conn
+            && conn.ping().await.is_ok()
+        {
+            return Ok(());
+        }
+        self.conn = None;
+        self.conn = Some(self.connector.connect().await?);
+        Ok(())
+    }
+}
+
+/// Drops a connection that was kept idle, unless it answers a ping.
+pub async fn drop_if_dead(idle: &mut Option<Conn>) {
+    if let Some(conn) = idle
+        && !matches!(timeout(INTERVAL, conn.ping()).await, Ok(Ok(())))
+    {
+        *idle = None;
+    }
+}
+
+/// Returns when the server no longer has the session of an applier that waits for an answer.
+/// `session` was read on that connection: unlike its registration, it distinguishes the servers of a TiDB cluster.
+///
+/// Whether the statement or its answer was swallowed, the server sees an idle session and ends it at `wait_timeout`.
+/// Nothing is asked before that time, so ordinary statements pay only for a timer.
+pub(crate) async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::Error {
+    sleep(Duration::from_secs(APPLIER_WAIT_TIMEOUT.into())).await;
+    loop {
+        let gone = timeout(SILENCE_LIMIT, Box::pin(is_gone(connector, session))).await;
+        // If it is gone, its last answer may still be on the way.
+        sleep(INTERVAL).await;
+        match gone {
+            Ok(Ok(true)) => {
+                return io::Error::new(io::ErrorKind::TimedOut, "the server no longer has this session").into();
+            }
+            Ok(Err(error)) if error.retry() == Retry::Never => std::future::pending().await,
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+/// False also if a load balancer leads to another server, which cannot know.
+async fn is_gone(connector: &Connector, session: &ServerFacts) -> Result<bool> {
+    let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+    if facts(&mut conn).await?.server_uuid != session.server_uuid {
+        return Ok(false);
+    }
+    let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {}", session.connection_id);
+    Ok(typed::first(&mut conn, &sql).await.map_err(Error::query("read the processlist"))? == Some(0_u64))
+}

@@ -1,0 +1,10 @@
+//! What only a source is asked for: its binlog stream, replication state, GTIDs and open transactions.
+
+pub mod binlog_gap;
+pub mod blockers;
+pub mod consequences;
+pub mod gtid_check;
+pub mod replica;
+pub mod replica_status;
+pub mod time_zone;
+pub mod xa;

@@ -1,0 +1,104 @@
+//! Settings with which a source applies changes without writing them to its binlog. Only reads.
+//!
+//! The binlog shows no trace of such changes, so both the precheck and running subtasks ask the server.
+
+use std::collections::BTreeMap;
+
+use dm_model::error::{Class, Code, Coded, Level, Scope};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::replica_status;
+use crate::{Error, Result, ServerFacts, catalog::probe};
+
+/// Changes that the binlog lacks, with the setting that causes it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BinlogGap {
+    #[error(
+        "the source is a {role} with {setting}=OFF, so changes from other servers are not in its binlog: \
+         restart it with {setting}=ON"
+    )]
+    ReplicaUpdates { role: &'static str, setting: &'static str },
+    #[error("changes of `{database}` are not in the binlog because of the source's {setting}")]
+    Database { database: String, setting: &'static str },
+}
+
+impl Coded for BinlogGap {
+    fn code(&self) -> Code {
+        let workaround = "Correct the setting in the source, then `resume-task`. Tables that have changed without being \
+            logged must be copied again with `table copy`.";
+        Code::new(60821, Class::SyncUnit, Scope::Upstream, Level::High, workaround)
+    }
+}
+
+/// What a server logs. These settings change only with a restart.
+#[derive(Debug)]
+pub struct BinlogSettings {
+    /// The server's name for `log_replica_updates`, if it is off.
+    disabled_replica_updates: Option<&'static str>,
+    is_galera: bool,
+    ignores_case: bool,
+    do_db: Vec<String>,
+    ignore_db: Vec<String>,
+}
+
+impl BinlogSettings {
+    /// Asks the server.
+    ///
+    /// # Errors
+    /// It does not answer, or the user lacks REPLICATION CLIENT.
+    pub async fn read(conn: &mut Conn, facts: &ServerFacts) -> Result<Self> {
+        let sql =
+            "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates', 'wsrep_on')";
+        let rows: Vec<(String, String)> = conn.query(sql).await.map_err(Error::query("read the binlog settings"))?;
+        let variables = BTreeMap::from_iter(rows);
+        let is = |name: &str, value: &str| variables.get(name).is_some_and(|found| found == value);
+        let [do_db, ignore_db] = probe::binlog_schemas(conn, facts).await?;
+        Ok(Self {
+            disabled_replica_updates: ["log_replica_updates", "log_slave_updates"]
+                .into_iter()
+                .find(|name| is(name, "OFF")),
+            is_galera: is("wsrep_on", "ON"),
+            ignores_case: facts.lower_case_table_names > 0,
+            do_db,
+            ignore_db,
+        })
+    }
+
+    /// The name of the filter in effect. A server with `binlog_do_db` disregards `binlog_ignore_db`.
+    pub fn database_filter(&self) -> Option<&'static str> {
+        let filters = [("binlog_do_db", &self.do_db), ("binlog_ignore_db", &self.ignore_db)];
+        filters.into_iter().find(|(_, list)| !list.is_empty()).map(|(setting, _)| setting)
+    }
+
+    /// Which DDL the filter drops: it goes by the session's default database (MySQL manual, "Evaluation of
+    /// Database-Level Replication and Binary Logging Options").
+    pub fn ddl_warning(&self) -> Option<String> {
+        let setting = self.database_filter()?;
+        let without_use = if self.do_db.is_empty() { "" } else { "without USE, or " };
+        Some(format!(
+            "the source has {setting}: DDL from a session {without_use}whose default database is filtered out is not \
+             logged, and never reaches the target. Run USE with the table's database before each DDL"
+        ))
+    }
+
+    /// The gap if row changes in this database are not logged.
+    pub fn database_gap(&self, database: &str) -> Option<BinlogGap> {
+        let setting = self.database_filter()?;
+        let has = |list: &[String]| {
+            list.iter().any(|name| name == database || (self.ignores_case && name.eq_ignore_ascii_case(database)))
+        };
+        let is_logged = if self.do_db.is_empty() { !has(&self.ignore_db) } else { has(&self.do_db) };
+        (!is_logged).then(|| BinlogGap::Database { database: database.to_owned(), setting })
+    }
+
+    /// The gap if the server currently receives changes from others and does not log them.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub async fn replica_gap(&self, conn: &mut Conn, facts: &ServerFacts) -> Result<Option<BinlogGap>> {
+        let Some(setting) = self.disabled_replica_updates else { return Ok(None) };
+        let role = if self.is_galera { "Galera node" } else { "replica" };
+        let receives = self.is_galera || replica_status::is_replica(conn, facts).await?;
+        Ok(receives.then_some(BinlogGap::ReplicaUpdates { role, setting }))
+    }
+}

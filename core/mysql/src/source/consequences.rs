@@ -1,0 +1,127 @@
+//! Reads the triggers, views, routines and foreign keys through which a write or a call changes other tables.
+//!
+//! `information_schema` omits what the user may not see, so an empty result counts only with the privilege. Bodies come
+//! from SHOW CREATE, because `information_schema` removes the escapes from their string literals.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{
+    ParseContext, SqlMode,
+    effects::{self, Consequences, Effect, Operation},
+    table::parse_create,
+};
+use dm_model::{TableName, name::quote_identifier};
+use mysql_async::{Conn, Row, prelude::Queryable};
+
+use crate::{
+    Error, Result,
+    catalog::{privileges::grants, schema},
+    facts,
+    text::literal,
+};
+
+/// What the server's current definitions add to `effect`. An object that does not exist adds nothing.
+///
+/// # Errors
+/// A query fails.
+pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
+    let (facts, grants) = (facts(conn).await?, grants(conn).await?);
+    let context = ParseContext { flavor: facts.flavor, ..ParseContext::default() };
+    let name = effect.object();
+    let has = |privilege| grants.has_on_table(privilege, &name.schema, &name.table);
+    let hidden = |privileges| {
+        Ok(Consequences::Hidden { grant: format!("{privileges} ON {}.*", quote_identifier(&name.schema)) })
+    };
+    let found = match effect {
+        Effect::Call(_) => {
+            if !grants.has_globally("SELECT") && !grants.has_globally("SHOW_ROUTINE") {
+                return Ok(Consequences::Hidden { grant: "SELECT ON *.*".to_owned() });
+            }
+            let list = format!(
+                "SELECT routine_type, routine_name FROM information_schema.routines \
+                 WHERE routine_schema = {} AND routine_name = {}",
+                literal(&name.schema),
+                literal(&name.table)
+            );
+            of_programs(conn, &list, &name.schema, context).await?
+        }
+        Effect::Write(_, operation) if schema::is_view(conn, name).await? => {
+            if !has("SELECT") || !has("SHOW VIEW") {
+                return hidden("SELECT, SHOW VIEW");
+            }
+            let sql = schema::create_table(conn, name).await?;
+            sql.and_then(|sql| effects::of_view(&sql, &context, &name.schema, *operation))
+        }
+        Effect::Write(..) if !has("TRIGGER") => return hidden("TRIGGER"),
+        Effect::Write(_, operation) => of_table(conn, name, *operation, context).await?,
+    };
+    Ok(found.map_or(Consequences::Unreadable, Consequences::Known))
+}
+
+async fn of_table(
+    conn: &mut Conn,
+    table: &TableName,
+    operation: Operation,
+    context: ParseContext,
+) -> Result<Option<BTreeSet<Effect>>> {
+    let (schema, name) = (literal(&table.schema), literal(&table.table));
+    let event = match operation {
+        Operation::Insert => "INSERT",
+        Operation::Update => "UPDATE",
+        Operation::Delete => "DELETE",
+    };
+    let triggers = format!(
+        "SELECT 'TRIGGER', trigger_name FROM information_schema.triggers \
+         WHERE event_object_schema = {schema} AND event_object_table = {name} AND event_manipulation LIKE '%{event}%'"
+    );
+    let Some(mut found) = of_programs(conn, &triggers, &table.schema, context).await? else { return Ok(None) };
+    if operation == Operation::Insert {
+        return Ok(Some(found));
+    }
+    let children = format!(
+        "SELECT DISTINCT table_schema, table_name FROM information_schema.key_column_usage \
+         WHERE referenced_table_schema = {schema} AND referenced_table_name = {name}"
+    );
+    for row in rows(conn, &children).await? {
+        let Some((schema, child)) = text(&row, 0).zip(text(&row, 1)) else { return Ok(None) };
+        let child = TableName::new(schema, child);
+        let sql = schema::create_table(conn, &child).await?.unwrap_or_default();
+        let Ok((_, _, definition)) = parse_create(&sql, SqlMode::default()) else { return Ok(None) };
+        let mut cascades = definition.foreign_keys.iter().filter(|key| key.changes_rows());
+        if cascades.any(|key| key.parent(&child).table.to_lowercase() == table.table.to_lowercase()) {
+            // ON DELETE SET NULL updates the child.
+            found.extend([operation, Operation::Update].map(|it| Effect::Write(child.clone(), it)));
+        }
+    }
+    Ok(Some(found))
+}
+
+/// The effects of the stored programs whose kinds and names the query `list` returns.
+async fn of_programs(
+    conn: &mut Conn,
+    list: &str,
+    schema: &str,
+    context: ParseContext,
+) -> Result<Option<BTreeSet<Effect>>> {
+    let mut found = BTreeSet::new();
+    for row in rows(conn, list).await? {
+        let kind = text(&row, 0).filter(|kind| ["TRIGGER", "FUNCTION", "PROCEDURE"].contains(&kind.as_str()));
+        let Some((kind, name)) = kind.zip(text(&row, 1)) else { return Ok(None) };
+        let shown = rows(conn, &format!("SHOW CREATE {kind} {}", TableName::new(schema, name))).await?;
+        let of_body = |row: &Row| {
+            let context = ParseContext { sql_mode: SqlMode::parse(&text(row, 1)?), ..context };
+            effects::of_program(&text(row, 2)?, &context, schema)
+        };
+        let Some(effects) = shown.first().and_then(of_body) else { return Ok(None) };
+        found.extend(effects);
+    }
+    Ok(Some(found))
+}
+
+async fn rows(conn: &mut Conn, sql: &str) -> Result<Vec<Row>> {
+    conn.query(sql).await.map_err(Error::execute(sql))
+}
+
+fn text(row: &Row, column_idx: usize) -> Option<String> {
+    row.get_opt(column_idx)?.ok()
+}

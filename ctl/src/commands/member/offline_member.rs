@@ -1,0 +1,28 @@
+//! `offline-member --master|--worker -n name`. The one command of DM that ends with 1 when the masters refuse.
+
+use anyhow::{Result, bail};
+use dm_proto::pb::OfflineMemberRequest;
+
+use crate::{
+    app::Globals,
+    args::OfflineMember,
+    commands::{CommandOutput, connect, rpc},
+    out,
+};
+
+pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<CommandOutput> {
+    let kind = match (args.master, args.worker) {
+        (true, false) => "master",
+        (false, true) => "worker",
+        (true, true) => bail!("should give only one of --master and --worker"),
+        (false, false) => bail!("should give one of --master and --worker"),
+    };
+    let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
+    let response = rpc(connect(globals).await?.offline_member(request).await)?;
+    let answer = CommandOutput::json(&response, "pb.OfflineMemberResponse", response.result)?;
+    if !answer.ok {
+        out::line(&answer.text);
+        bail!("offline member failed: {}", response.msg);
+    }
+    Ok(answer)
+}

@@ -1,0 +1,6 @@
+//! Commands that check, start, update, pause, resume and stop a task.
+
+pub(super) mod check_task;
+pub(super) mod operate_task;
+pub(super) mod start_task;
+pub(super) mod update_task;

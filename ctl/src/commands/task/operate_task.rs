@@ -1,0 +1,128 @@
+//! `stop-task`, `pause-task` and `resume-task`: by task name, task file, or all tasks of one source.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail};
+use dm_proto::pb::{
+    CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp,
+    master_client::MasterClient,
+};
+use serde::Serialize;
+use tonic::transport::Channel;
+
+use crate::{
+    app::Globals,
+    args::TaskArgs,
+    commands::{CommandOutput, connect, rpc, suggest_task},
+    files,
+};
+
+pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<CommandOutput> {
+    let mut client = connect(globals).await?;
+    match args.task {
+        Some(task) => {
+            let (name, sources) = (files::task_name(&task)?, globals.sources.clone());
+            let request = OperateTaskRequest { op: op.into(), name: name.clone(), sources, force };
+            let response = operate(&mut client, request).await?;
+            if response.msg.contains("not exist") {
+                suggest_task(&mut client, &name).await;
+            }
+            CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)
+        }
+        None => match globals.sources.as_slice() {
+            [source] => of_source(&mut client, op, source, args.batch_size.max(1), force).await,
+            _ => bail!("can only give one source by -s/--source when no task name is specified"),
+        },
+    }
+}
+
+async fn operate(client: &mut MasterClient<Channel>, request: OperateTaskRequest) -> Result<OperateTaskResponse> {
+    rpc(client.operate_task(request).await)
+}
+
+/// All tasks of a source, in plain JSON sorted by task.
+#[derive(Debug, Serialize)]
+struct OfSource {
+    result: bool,
+    msg: String,
+    tasks: Vec<OneTask>,
+}
+
+impl OfSource {
+    fn answer(&self) -> Result<CommandOutput> {
+        let mut out = Vec::new();
+        let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
+        self.serialize(&mut serde_json::Serializer::with_formatter(&mut out, formatter))?;
+        Ok(CommandOutput { ok: self.result, text: String::from_utf8(out)? })
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct OneTask {
+    task: String,
+    op: &'static str,
+    result: bool,
+    msg: String,
+    sources: Vec<OneSource>,
+}
+
+#[derive(Debug, Serialize)]
+struct OneSource {
+    result: bool,
+    msg: String,
+    source: String,
+    worker: String,
+}
+
+impl From<CommonWorkerResponse> for OneSource {
+    fn from(one: CommonWorkerResponse) -> Self {
+        Self { result: one.result, msg: one.msg, source: one.source, worker: one.worker }
+    }
+}
+
+async fn of_source(
+    client: &mut MasterClient<Channel>,
+    op: TaskOp,
+    source: &str,
+    batch_size: usize,
+    force: bool,
+) -> Result<CommandOutput> {
+    let request = QueryStatusListRequest { name: String::new(), sources: vec![source.to_owned()] };
+    let status = rpc(client.query_status(request).await)?;
+    if !status.result {
+        return OfSource { result: false, msg: status.msg, tasks: Vec::new() }.answer();
+    }
+    let names: BTreeSet<String> = status
+        .sources
+        .iter()
+        .flat_map(|s| &s.sub_task_status)
+        .map(|subtask| subtask.name.clone())
+        .filter(|name| !name.is_empty())
+        .collect();
+    let names: Vec<String> = names.into_iter().collect();
+    let mut tasks = Vec::with_capacity(names.len());
+    for batch in names.chunks(batch_size) {
+        let mut running = Vec::with_capacity(batch.len());
+        for name in batch {
+            let (mut client, name) = (client.clone(), name.clone());
+            let sources = vec![source.to_owned()];
+            running.push(tokio::spawn(async move {
+                let request = OperateTaskRequest { op: op.into(), name: name.clone(), sources, force };
+                (name, operate(&mut client, request).await)
+            }));
+        }
+        for one in running {
+            let (task, answer) = one.await?;
+            let answer = answer?;
+            tasks.push(OneTask {
+                task,
+                op: op.as_str_name(),
+                result: answer.result,
+                msg: answer.msg,
+                sources: answer.sources.into_iter().map(OneSource::from).collect(),
+            });
+        }
+    }
+    let result = tasks.iter().all(|task| task.result);
+    OfSource { result, msg: String::new(), tasks }.answer()
+}

@@ -1,0 +1,162 @@
+//! `shard-ddl-lock unlock`: turns DM's flags into a decision for the lock, and a decision back into a command line.
+//!
+//! The answer comes when the decision is in the log. Workers act on it the next time they ask the lock.
+
+use dm_model::{SourceId, SubtaskId, TableName};
+use dm_proto::{
+    convert::lock_id,
+    pb::{UnlockDdlLockOp as Op, UnlockDdlLockRequest, UnlockDdlLockResponse},
+};
+use dm_shard::{Mode, Shard, Unlock};
+use dm_state::{
+    Command, Reply,
+    command::{SetDesiredStage, UnlockShards},
+    record::DesiredStage,
+};
+use tracing::info;
+
+use crate::{api::ApiError, context::Context, error::Error, leader_state::LeaderState};
+
+pub(crate) async fn unlock(
+    _context: &Context,
+    leading: &LeaderState,
+    request: UnlockDdlLockRequest,
+) -> Result<UnlockDdlLockResponse, ApiError> {
+    let changes = try_unlock(leading, &request).await?;
+    let msg = if request.dry_run { "nothing was changed yet" } else { "" };
+    Ok(UnlockDdlLockResponse { result: true, msg: msg.to_owned(), changes })
+}
+
+async fn try_unlock(leading: &LeaderState, request: &UnlockDdlLockRequest) -> Result<Vec<String>, Error> {
+    let state = leading.read().await?;
+    let found = state.tasks().filter(|task| request.id.starts_with(task.name.as_str())).find_map(|task| {
+        let locks = task.locks.as_ref()?;
+        let lock = locks.list().into_iter().find(|lock| lock_id(&task.name, &lock.target) == request.id)?;
+        Some((task.name.clone(), locks, lock))
+    });
+    let (task, locks, lock) = found.ok_or_else(|| Error::LockUnknown { id: request.id.clone() })?;
+    let owner = request.replace_owner.as_str();
+    if !owner.is_empty() && lock.arrived.iter().all(|shard| shard.source.as_str() != owner) {
+        return Err(Error::UnlockFlags { why: "no shard of the source in `--owner` has come" });
+    }
+    let unlock = decision(request, locks.mode()).map_err(|why| Error::UnlockFlags { why })?;
+    let unlock = if request.drop_data { Unlock::DroppingData(Box::new(unlock)) } else { unlock };
+    let planned = locks.plan_unlock(&lock.target, &unlock)?;
+    if request.dry_run {
+        return Ok(planned);
+    }
+    info!(lock = request.id, command = command(&request.id, &unlock), "an operator unlocks");
+    let is_source_gone = request.gone && request.table.is_empty();
+    let owner = lock.owner.filter(|_| !is_source_gone).map(|source| SubtaskId::new(task.clone(), source));
+    let done =
+        match leading.propose(Command::UnlockShards(UnlockShards { task, target: lock.target, unlock })).await?.reply {
+            Reply::Unlocked(done) => done,
+            reply => return Err(Error::Fatal { reason: format!("unexpected reply to an unlock: {reply:?}") }),
+        };
+    if let Some(owner) = owner {
+        resume(leading, owner).await?;
+    }
+    Ok(done)
+}
+
+/// A refused DDL pauses the lock's owner, which has to carry out the decision. `pause-task` is not overruled.
+async fn resume(leading: &LeaderState, id: SubtaskId) -> Result<(), Error> {
+    let desired_stage = DesiredStage::Running;
+    if leading.cluster.local().subtask(&id).is_some_and(|subtask| subtask.desired_stage == desired_stage) {
+        let resume = SetDesiredStage { task: id.task, sources: vec![id.source], desired_stage };
+        leading.propose(Command::SetDesiredStage(resume)).await?;
+    }
+    Ok(())
+}
+
+/// Without `--action`, a command line that DM takes has DM's default.
+fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'static str> {
+    let source = match request.sources.as_slice() {
+        [] => None,
+        [source] => Some(SourceId::parse(source.as_str()).map_err(|_| "`-s` is not a source id")?),
+        _ => return Err("give at most one source with `-s`"),
+    };
+    if [request.gone, request.force_remove, request.op() != Op::InvalidLockOp].into_iter().filter(|it| *it).count() > 1
+    {
+        return Err("give only one of `--action`, `--force-remove` and `--gone`");
+    }
+    let member = match (source, request.database.is_empty(), request.table.is_empty()) {
+        (None, true, true) => None,
+        (Some(source), true, true) if request.gone => return Ok(Unlock::SourceGone(source)),
+        (Some(source), false, false) => {
+            Some(Shard { source, table: TableName::new(&request.database, &request.table) })
+        }
+        _ => return Err("a shard is named by `-s`, `-d` and `-t` together"),
+    };
+    if request.gone {
+        return member.map(Unlock::TableGone).ok_or("`--gone` needs a source (`-s`) or a shard (`-s`, `-d`, `-t`)");
+    }
+    if request.force_remove {
+        return member.is_none().then_some(Unlock::ForceRemove).ok_or("`--force-remove` is for all shards of a lock");
+    }
+    match request.op() {
+        Op::ExecLock => Ok(Unlock::Execute { member }),
+        Op::SkipLock => Ok(Unlock::Skip { member }),
+        Op::InvalidLockOp if mode == Mode::Pessimistic => Ok(Unlock::Execute { member }),
+        Op::InvalidLockOp if member.is_some() => Ok(Unlock::Skip { member }),
+        Op::InvalidLockOp => Err("give `--action exec` or `--action skip`"),
+    }
+}
+
+/// The command line for a decision, quoted for a shell.
+pub(crate) fn command(id: &str, unlock: &Unlock) -> String {
+    let naming = |Shard { source, table }: &Shard| {
+        format!(" -s {} -d {} -t {}", quoted(source.as_str()), quoted(&table.schema), quoted(&table.table))
+    };
+    let (flag, whom) = match unlock {
+        Unlock::Execute { member } => ("--action exec", member.as_ref().map(naming)),
+        Unlock::Skip { member } => ("--action skip", member.as_ref().map(naming)),
+        Unlock::TableGone(shard) => ("--gone", Some(naming(shard))),
+        Unlock::SourceGone(source) => ("--gone", Some(format!(" -s {}", quoted(source.as_str())))),
+        Unlock::ForceRemove => ("--force-remove", None),
+        Unlock::DroppingData(unlock) => return format!("{} --drop-data", command(id, unlock)),
+    };
+    format!("dmctl shard-ddl-lock unlock {} {flag}{}", quoted(id), whom.unwrap_or_default())
+}
+
+fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a flag; `g` is `--gone` and `x` is `--action exec`.
+    fn decided(flags: &str, mode: Mode) -> Option<String> {
+        let value = |flag: char, text: &str| flags.contains(flag).then(|| text.to_owned());
+        let request = UnlockDdlLockRequest {
+            sources: value('s', "s1").into_iter().collect(),
+            database: value('d', "db").unwrap_or_default(),
+            table: value('t', "it's").unwrap_or_default(),
+            force_remove: flags.contains('f'),
+            gone: flags.contains('g'),
+            op: if flags.contains('x') { Op::ExecLock } else { Op::InvalidLockOp }.into(),
+            ..UnlockDdlLockRequest::default()
+        };
+        Some(command("`id`", &decision(&request, mode).ok()?).replace("dmctl shard-ddl-lock unlock '`id`' ", ""))
+    }
+
+    #[test]
+    fn defaults_are_those_of_dm_and_nothing_else_is_guessed() {
+        assert_eq!(decided("", Mode::Pessimistic).unwrap(), "--action exec");
+        for (flags, expected) in [
+            ("sdt", r"--action skip -s s1 -d db -t 'it'\''s'"),
+            ("x", "--action exec"),
+            ("f", "--force-remove"),
+            ("gs", "--gone -s s1"),
+            ("gsdt", r"--gone -s s1 -d db -t 'it'\''s'"),
+        ] {
+            assert_eq!(decided(flags, Mode::Optimistic).unwrap(), expected);
+        }
+        for flags in ["", "g", "gsd", "gst", "xs", "xdt", "xf", "gxs", "fsdt"] {
+            assert_eq!(decided(flags, Mode::Optimistic), None, "{flags}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Checks a changed source file against the subtasks of the source, before any of them stops. Nothing is written.
+
+use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_fence::source_position::Requirement;
+use dm_model::{
+    GtidSet, SourceId,
+    error::{Report, Scope},
+};
+use dm_mysql::{Connector, Purpose, facts, gtid_check, source_position};
+use dm_state::{State, record::DesiredStage};
+use tokio::time::timeout;
+
+use crate::{
+    api::task::update_task::check_change,
+    context::Context,
+    error::Error,
+    leader::fence::config_of,
+    precheck::gather::meta_tables,
+    tables::{LIMIT, in_target},
+};
+
+pub(super) async fn check(context: &Context, state: &State, source: &SourceConfig) -> Result<(), Error> {
+    for subtask in state.subtasks_of_source(&source.source_id).filter(|subtask| !subtask.finished) {
+        let old = config_of(context, state, &subtask.id)?;
+        let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
+        let new = SubtaskConfig::resolve(&task, source, context.secret_key.as_ref())?;
+        check_change(subtask, &old, &new)?;
+        if (&old.from.host, old.from.port) != (&new.from.host, new.from.port) {
+            check_server(&old, &new).await?;
+        }
+    }
+    Ok(())
+}
+
+/// By GTIDs the server must have all transactions that the target has. By position it must be the same server.
+async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
+    let read = async {
+        let target = meta_tables(old).await?;
+        let mut conn = target.connector().connect().await.map_err(|it| Error::of_database(Scope::Downstream, it))?;
+        let positions = source_position::read(&mut conn, &target).await;
+        let _closed = conn.disconnect().await;
+        Ok(positions?)
+    };
+    let (positions, task) = (in_target(old, Box::pin(read)).await?, &new.id.task);
+    let compare = async {
+        let source = Connector::new(&new.from, Purpose::Check);
+        let mut conn = source.connect().await?;
+        let found = facts(&mut conn).await?;
+        for position in positions {
+            match position.requirement(new.enable_gtid.then_some(found.flavor)) {
+                Requirement::HasGtids(gtids) => {
+                    let behind = |report: Report| Error::ServerBehind { task: task.clone(), why: report.message };
+                    gtid_check::check(&mut conn, &found, gtids).await.map_err(behind)?;
+                    if let Some(GtidSet::MariaDb(place)) = gtids.first().filter(|_| new.mode.has_sync())
+                        && let Some(why) = gtid_check::stream_refusal(&source, place).await?
+                    {
+                        let why = format!("it cannot send its binlog from {place}: {why}");
+                        return Err(Error::ServerBehind { task: task.clone(), why });
+                    }
+                }
+                Requirement::IsServer(expected) if expected != found.server_uuid => {
+                    let (expected, found) = (expected.to_owned(), found.server_uuid);
+                    return Err(Error::OtherServer { task: task.clone(), expected, found });
+                }
+                Requirement::IsServer(_) | Requirement::Nothing => {}
+            }
+        }
+        let _closed = conn.disconnect().await;
+        Ok(())
+    };
+    let silent = |_| Error::SourceSilent { source_id: new.id.source.clone(), seconds: LIMIT.as_secs() };
+    timeout(LIMIT, Box::pin(compare)).await.map_err(silent)?
+}
+
+/// A sentence for each subtask that still goes by position after the update, although the source has `enable-gtid`.
+pub(super) async fn without_gtids(context: &Context, state: &State, source: &SourceId) -> Vec<String> {
+    let mut notes = Vec::new();
+    for subtask in state.subtasks_of_source(source) {
+        let Ok(config) = config_of(context, state, &subtask.id) else { continue };
+        let stays = async {
+            let target = meta_tables(&config).await?;
+            let mut conn = target.connector().connect().await?;
+            let stays = match source_position::resume(&mut conn, &target).await? {
+                Some(resume) if resume.location.gtid.is_none() => {
+                    subtask.desired_stage != DesiredStage::Running
+                        || !source_position::is_all_progress(&mut conn, &target, &resume).await?
+                }
+                Some(_) | None => false,
+            };
+            let _closed = conn.disconnect().await;
+            Ok(stays)
+        };
+        // The subtask itself reports a target that cannot be read.
+        if config.enable_gtid && config.mode.has_sync() && in_target(&config, Box::pin(stays)).await.unwrap_or(false) {
+            notes.push(format!(
+                "task {} still goes by position: let it catch up until no table is away, then use `pause-task` and `resume-task`",
+                subtask.id.task
+            ));
+        }
+    }
+    notes
+}

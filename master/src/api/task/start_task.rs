@@ -1,0 +1,372 @@
+//! `start-task` and `check-task`.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_config::{
+    SourceConfig, SubtaskConfig, TaskConfig, Warning,
+    start_time::StartTime,
+    task::{ShardMode, TaskMode},
+};
+use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
+use dm_mysql::session_setup::foreign_key_checks;
+use dm_proto::pb;
+use dm_shard::Mode;
+use dm_state::{
+    Command, Rejection, State,
+    apply::member::RestoredTasks,
+    command::{BumpIncarnation, CreateTask, NewSubtask, Sharding},
+    record::{ConfigText, DesiredStage, StartArguments},
+};
+use tracing::info;
+
+use super::{start_position, unfinished_copy};
+use crate::{
+    api::{
+        ApiError, PerSource, SourceOutcome, StateView, password,
+        wait::{self, Goal},
+    },
+    context::Context,
+    error::Error,
+    leader::fence::{Foreign, config_of, go_on_from_dm, remove_meta, stored_epoch},
+    leader_state::LeaderState,
+    precheck::{
+        self, FindingLimits,
+        from_dm::{self, StartFlags},
+    },
+    tables,
+};
+
+/// A task that was checked and may be started.
+pub(crate) struct CheckedTask {
+    pub(crate) task: TaskConfig,
+    pub(crate) text: String,
+    /// All sources of the file.
+    pub(crate) subtasks: Vec<SubtaskConfig>,
+    start_time: Option<String>,
+    /// Settings that have no effect, or will have none in later versions.
+    warnings: Vec<Warning>,
+}
+
+/// The result of `start-task`.
+#[derive(Debug)]
+pub(crate) struct StartedTask {
+    pub(crate) subtasks: PerSource,
+    /// The precheck's report, with its warnings.
+    pub(crate) check_result: String,
+}
+
+pub(crate) async fn start(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::StartTaskRequest,
+) -> Result<StartedTask, ApiError> {
+    let mut parsed = parse(context, &leading.read().await?, request.task, &request.start_time)?;
+    let task = parsed.task.name.clone();
+    let _latch = context.latches.take(&task)?;
+    let state = leading.read().await?;
+    let (sources, unknown) = wanted_sources(&parsed.task, &request.sources);
+    let unknown: Vec<_> = unknown.into_iter().map(not_in_file).collect();
+    if sources.is_empty() {
+        return Ok(StartedTask { subtasks: PerSource::new(unknown), check_result: String::new() });
+    }
+    let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
+    let running = state.subtasks_of_task(&task).next();
+    if let Some(running) = running
+        && config_of(context, &state, &running.id)?.shard_mode != parsed.task.shard_mode
+    {
+        return Err(Error::Unchangeable { key: "shard-mode", workaround: "stop the task on all sources first" }.into());
+    }
+    let unbound: Vec<_> = new.iter().map(|id| &id.source).filter(|id| state.worker_of(id).is_none()).cloned().collect();
+    if !unbound.is_empty() {
+        return Err(Error::Rejected(Rejection::SourcesNotBound { sources: unbound }).into());
+    }
+    password::check_target(context, leading, &parsed.task).await?;
+    if !request.remove_meta {
+        from_dm::forget_passed_meta(&mut parsed.subtasks).await;
+    }
+    let verdict =
+        precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, FindingLimits::default(), &context.prechecks)
+            .await?;
+    if !verdict.is_passed() {
+        return Err(ApiError::PrecheckFailed { report: verdict.text() });
+    }
+    let flags = StartFlags {
+        accepts_replay: request.accept_replay,
+        discards_load: request.discard_load,
+        has_start_time: parsed.start_time.is_some(),
+    };
+    let plans = if request.remove_meta { Vec::new() } else { from_dm::plans(&parsed.subtasks, &new, flags).await? };
+    if !request.remove_meta {
+        unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
+    }
+    let mut msg = from_dm::text(&plans);
+    if request.shown_plan.is_some_and(|shown| shown != msg) {
+        return Err(ApiError::PlanNotConfirmed { plan: msg });
+    }
+    if !request.remove_meta && plans.is_empty() {
+        msg += &uncopied(&parsed.subtasks, &new).await;
+    }
+    if request.take_over {
+        outgrow(context, leading, &parsed.subtasks).await?;
+    }
+    let foreign = if request.take_over { Foreign::TakeOver } else { Foreign::Refuse };
+    for planned in &plans {
+        info!(subtask = %planned.subtask.id, plan = %planned.plan, "taking over from DM");
+        go_on_from_dm(leading, &planned.subtask, &planned.plan, foreign).await?;
+    }
+    if request.remove_meta {
+        let begun: Vec<SubtaskConfig> =
+            parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
+        remove_meta(leading, &begun, foreign).await?;
+    }
+    if parsed.start_time.is_none() {
+        let own = going_on(&new, &plans);
+        msg += &Box::pin(start_position::pin(leading, &parsed.task, &parsed.subtasks, &own, foreign)).await?;
+    }
+    let start = parsed.start_time.map(|time| StartArguments { start_time: Some(time), safe_mode_duration: None });
+    let create = CreateTask {
+        task: task.clone(),
+        config: ConfigText::new(parsed.text),
+        subtasks: new
+            .iter()
+            .map(|id| NewSubtask { source: id.source.clone(), start: start.clone(), take_over: request.take_over })
+            .collect(),
+        desired_stage: DesiredStage::Running,
+        sharding: sharding(&parsed.task),
+    };
+    let done = leading.propose(Command::CreateTask(create)).await?;
+    info!(%task, sources = new.len(), remove_meta = request.remove_meta, "task created");
+    if start.is_some() && !parsed.task.mode.has_load() {
+        // A search that fails belongs into the answer; one that only takes long is no failure.
+        wait::until(leading, &new, done.revision, Goal::StartTimeFound).await;
+    }
+    let outcomes = wait::until(leading, &new, done.revision, Goal::Running).await;
+    let state = leading.cluster.local();
+    let mut elements = wait::elements(&state, outcomes);
+    for source in sources.iter().filter(|source| !new.iter().any(|id| id.source == **source)) {
+        let id = SubtaskId::new(task.clone(), source.clone());
+        let note = format!("the subtask of {source} exists already and was left alone");
+        elements.push(wait::element(&state, &id, Ok(note)));
+    }
+    elements.extend(unknown);
+    elements.sort_by(|a, b| a.source.cmp(&b.source));
+    Ok(StartedTask { subtasks: PerSource { note: msg, sources: elements }, check_result: verdict.text() })
+}
+
+pub(crate) async fn check(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::CheckTaskRequest,
+) -> Result<pb::CheckTaskResponse, ApiError> {
+    let limits = FindingLimits::of(request.err_cnt, request.warn_cnt);
+    let state = leading.read().await?;
+    let mut parsed = parse(context, &state, request.task, &request.start_time)?;
+    password::check_target(context, leading, &parsed.task).await?;
+    from_dm::forget_passed_meta(&mut parsed.subtasks).await;
+    let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
+    if !verdict.is_passed() {
+        return Err(ApiError::PrecheckFailed { report: verdict.text() });
+    }
+    let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
+    let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
+    let flags = StartFlags {
+        accepts_replay: request.accept_replay,
+        discards_load: request.discard_load,
+        has_start_time: parsed.start_time.is_some(),
+    };
+    let plans = from_dm::plans(&parsed.subtasks, &new, flags).await?;
+    unfinished_copy::check(&parsed.subtasks, &going_on(&new, &plans)).await?;
+    Ok(pb::CheckTaskResponse { result: true, msg: from_dm::text(&plans) + &verdict.text() })
+}
+
+pub(crate) fn progress(
+    context: &Context,
+    _: &StateView,
+    request: pb::CheckProgressRequest,
+) -> Result<pb::CheckProgressResponse, ApiError> {
+    let (finished_steps, known_steps) = context.prechecks.of(&request.task).unwrap_or_default();
+    Ok(pb::CheckProgressResponse { finished_steps, known_steps })
+}
+
+/// The subtasks that go on from our own meta data, if there is any.
+fn going_on(new: &[SubtaskId], plans: &[from_dm::Planned]) -> Vec<SubtaskId> {
+    new.iter().filter(|id| plans.iter().all(|planned| planned.subtask.id != **id)).cloned().collect()
+}
+
+/// What the locks need from a task file.
+pub(crate) fn sharding(task: &TaskConfig) -> Option<Sharding> {
+    let mode = match task.shard_mode? {
+        ShardMode::Pessimistic => Mode::Pessimistic,
+        ShardMode::Optimistic if task.strict_optimistic_shard_mode => Mode::StrictOptimistic,
+        ShardMode::Optimistic => Mode::Optimistic,
+    };
+    Some(Sharding { mode, sources: task.instances.iter().map(|instance| instance.source_id.clone()).collect() })
+}
+
+/// Names the tables that an earlier run has not seen. They are not copied unasked: the earlier allow list is not known,
+/// and a table that was created or renamed since comes with the binlog.
+async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
+    let mut names = Vec::new();
+    for subtask in subtasks {
+        // Before the first start there are no meta tables. The subtask itself reports other errors.
+        if subtask.mode == TaskMode::All
+            && new.contains(&subtask.id)
+            && let Ok(tables) = tables::unknown_to_meta(subtask).await
+        {
+            names.extend(tables.iter().map(|table| format!("{table} of {}", subtask.id.source)));
+        }
+    }
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "the task goes on from its meta data, which does not know these tables; use `table copy` for those that were \
+         added to the allow list after the full copy: {}",
+        names.join(", ")
+    )
+}
+
+/// The outcome for a source of `-s` that the task file does not name.
+fn not_in_file(source: String) -> SourceOutcome {
+    SourceOutcome { source, worker: String::new(), result: Err(ApiError::SourceNotInTask) }
+}
+
+/// Makes the epochs of this cluster greater than all that another cluster has left in the targets. If they are not yet,
+/// the incarnation is raised. That ends every session once, and the workers take all subtasks over again.
+async fn outgrow(context: &Context, leading: &Arc<LeaderState>, subtasks: &[SubtaskConfig]) -> Result<(), Error> {
+    let mut newest = None;
+    for subtask in subtasks {
+        newest = newest.max(stored_epoch(context, subtask).await?);
+    }
+    let Some(newest) = newest else { return Ok(()) };
+    loop {
+        let state = leading.read().await?;
+        if Epoch::new(state.incarnation(), state.applied()) > newest {
+            return Ok(());
+        }
+        info!(stored = %newest, incarnation = %state.incarnation(), "raising the incarnation above another cluster's epochs");
+        leading.propose(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep })).await?;
+    }
+}
+
+/// Everything that can be checked without a database.
+pub(crate) fn parse(context: &Context, state: &State, text: String, start_time: &str) -> Result<CheckedTask, Error> {
+    let (task, mut warnings) = TaskConfig::parse(&text)?;
+    let mut subtasks = Vec::new();
+    for instance in &task.instances {
+        let source = state
+            .source(&instance.source_id)
+            .ok_or_else(|| dm_config::Error::NoSource { source_id: instance.source_id.to_string() })?;
+        let (source, of_source) = SourceConfig::parse(source.config.as_str())?;
+        warnings
+            .extend(of_source.into_iter().map(|Warning(text)| Warning(format!("source {}: {text}", source.source_id))));
+        let subtask = SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?;
+        if let Some(refusal) = subtask.refusals().into_iter().next() {
+            return Err(refusal.into());
+        }
+        if !subtask.sync.safe_mode_duration.is_zero() && foreign_key_checks(&subtask.target.session).is_some() {
+            warnings.push(Warning::no_effect(
+                "safe-mode-duration",
+                "with `foreign_key_checks`, a replaced row would lose its children",
+            ));
+        }
+        subtasks.push(subtask);
+    }
+    let start_time = match start_time {
+        "" => None,
+        text => {
+            StartTime::parse(text)?;
+            Some(text.to_owned())
+        }
+    };
+    task.check_start(start_time.as_deref())?;
+    Ok(CheckedTask { task, text, subtasks, start_time, warnings })
+}
+
+/// The sources to start, and those of `-s` that the file does not have. Without `-s` all sources of the file are
+/// started.
+fn wanted_sources(task: &TaskConfig, named: &[String]) -> (BTreeSet<SourceId>, Vec<String>) {
+    if named.is_empty() {
+        return (task.instances.iter().map(|instance| instance.source_id.clone()).collect(), Vec::new());
+    }
+    let (mut wanted, mut unknown) = (BTreeSet::new(), Vec::new());
+    for name in named {
+        match SourceId::parse(name.clone()) {
+            Ok(id) if task.instance(&id).is_some() => drop(wanted.insert(id)),
+            Ok(_) | Err(_) => unknown.push(name.clone()),
+        }
+    }
+    (wanted, unknown)
+}
+
+/// The subtasks that do not exist yet. With `--remove-meta` none may exist, because the meta data of a task in use is
+/// not removed.
+fn new_subtasks(
+    state: &State,
+    task: &TaskName,
+    sources: &BTreeSet<SourceId>,
+    remove_meta: bool,
+) -> Result<Vec<SubtaskId>, Error> {
+    let exists = |source: &SourceId| state.subtask(&SubtaskId::new(task.clone(), source.clone())).is_some();
+    let existing: Vec<SourceId> = if remove_meta {
+        state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect()
+    } else {
+        sources.iter().filter(|source| exists(source)).cloned().collect()
+    };
+    if (remove_meta && !existing.is_empty()) || existing.len() == sources.len() {
+        return Err(Rejection::SubtasksExist { task: task.clone(), sources: existing }.into());
+    }
+    let new = sources.iter().filter(|source| !existing.contains(source));
+    Ok(new.map(|source| SubtaskId::new(task.clone(), source.clone())).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::{ClusterId, Revision, UnixMillis, error::Coded};
+    use dm_state::{
+        EntryMetadata, apply,
+        command::{Bootstrap, Expect, PutSource},
+    };
+
+    use super::*;
+
+    fn source(name: &str) -> SourceId {
+        SourceId::parse(name).unwrap()
+    }
+
+    /// Sources a and b exist; the task runs on a.
+    fn state() -> State {
+        let mut state = State::default();
+        let put = |name| {
+            Command::PutSource(PutSource { source: source(name), config: ConfigText::new(""), expect: Expect::Absent })
+        };
+        let create = CreateTask {
+            task: TaskName::parse("t").unwrap(),
+            config: ConfigText::new(""),
+            subtasks: vec![NewSubtask::new(source("a"))],
+            desired_stage: DesiredStage::Running,
+            sharding: None,
+        };
+        let commands = [
+            Command::Bootstrap(Bootstrap { cluster_id: ClusterId("c".into()), founders: Vec::new() }),
+            put("a"),
+            put("b"),
+            Command::CreateTask(create),
+        ];
+        for (index, command) in (1..).zip(commands) {
+            apply(&mut state, EntryMetadata::new(Revision(index), UnixMillis(0)), command);
+        }
+        state
+    }
+
+    #[test]
+    fn what_exists_is_left_alone_unless_all_of_it_exists_or_meta_shall_go() {
+        let (state, task) = (state(), TaskName::parse("t").unwrap());
+        let both = BTreeSet::from([source("a"), source("b")]);
+        let new = new_subtasks(&state, &task, &both, false).unwrap();
+        assert_eq!(new, [SubtaskId::new(task.clone(), source("b"))]);
+        let number = |result: Result<_, Error>| result.unwrap_err().code().number;
+        assert_eq!(number(new_subtasks(&state, &task, &BTreeSet::from([source("a")]), false)), 46014);
+        assert_eq!(number(new_subtasks(&state, &task, &BTreeSet::from([source("b")]), true)), 46014);
+    }
+}

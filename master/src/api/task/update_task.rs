@@ -1,0 +1,305 @@
+//! `config task update`: changes the text of an existing task. Settings that decide which rows were copied, and to
+//! which tables, must stay.
+//!
+//! Source transactions are numbered before any filter, so a subtask continues at the right place whatever the new
+//! filters are.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_config::{SubtaskConfig, redact};
+use dm_model::{Revision, SourceId, SubtaskId, TableName, UnitKind};
+use dm_proto::pb;
+use dm_state::{
+    Command, Rejection, State,
+    command::{PutTableCommands, UpdateTask},
+    record::{ConfigText, DesiredStage, Subtask, TableAction, TableCommand},
+};
+use tracing::info;
+
+use super::start_task::{self, CheckedTask};
+use crate::{
+    api::{
+        ApiError, password,
+        wait::{self, Goal, WaitOutcome},
+    },
+    context::Context,
+    error::Error,
+    leader::fence::config_of,
+    leader_state::LeaderState,
+    precheck, tables,
+};
+
+pub(crate) async fn update(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::UpdateTaskRequest,
+) -> Result<pb::UpdateTaskResponse, ApiError> {
+    let state = leading.read().await?;
+    let new = start_task::parse(context, &state, request.task, "")?;
+    let name = new.task.name.clone();
+    let _latch = context.latches.take(&name)?;
+    let state = leading.read().await?;
+    let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
+    let pairs = judge(context, &state, &new)?;
+    password::check_target(context, leading, &new.task).await?;
+    let verdict = precheck::of_update(&new.task, &pairs).await?;
+    if !verdict.is_passed() {
+        return Err(ApiError::PrecheckFailed { report: verdict.text() });
+    }
+    let with_verdict = |msg: &str| format!("{msg} {}", verdict.text()).trim().to_owned();
+    check_routes(&pairs).await?;
+    let added = added_tables(&pairs).await?;
+    // After `start-task -s` the subtasks have different texts.
+    let texts: Vec<_> = state.subtasks_of_task(&name).map(|it| (it.id.source.as_str(), it.config.as_str())).collect();
+    let is_same = task.config.as_str() == new.text && texts.iter().all(|(_, text)| *text == new.text);
+    let mut changes = differences(&texts, &new.text);
+    for (source, tables) in &added {
+        changes.extend(tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")));
+    }
+    if request.dry_run || is_same {
+        let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
+        return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
+    }
+    let command = UpdateTask {
+        task: name.clone(),
+        config: ConfigText::new(new.text),
+        expect: Some(task.config_revision),
+        sharding: start_task::sharding(&new.task),
+        added: added.clone(),
+    };
+    let done = leading.propose(Command::UpdateTask(command)).await?;
+    info!(task = %name, "task updated");
+    let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
+    let mut msg = not_running(leading, &ids, done.revision).await;
+    if let Err(error) = add_latecomers(leading, &pairs, &added).await {
+        msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());
+    }
+    Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(&msg), changes })
+}
+
+/// A subtask's configuration before and after the update.
+type Pair = (SubtaskConfig, SubtaskConfig);
+type Added = BTreeMap<SourceId, BTreeSet<TableName>>;
+
+/// The existing tables that only the new allow list takes in.
+async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
+    let mut added = Added::new();
+    for (old, new) in pairs {
+        if old.block_allow_list != new.block_allow_list {
+            let (mut tables, before) = (tables::replicated(new).await?, old.rules()?.block_allow);
+            tables.retain(|table| !before.allows_table(table));
+            added.extend((!tables.is_empty()).then(|| (new.id.source.clone(), tables)));
+        }
+    }
+    Ok(added)
+}
+
+/// Adds tables that were created after the first look: the old allow list may have dropped their first events.
+async fn add_latecomers(leading: &LeaderState, pairs: &[Pair], added: &Added) -> Result<(), Error> {
+    let mut now = added_tables(pairs).await?;
+    for (_, new) in pairs {
+        let mut late = now.remove(&new.id.source).unwrap_or_default();
+        late.retain(|table| added.get(&new.id.source).is_none_or(|added| !added.contains(table)));
+        if !late.is_empty() {
+            let commands = late.into_iter().map(|table| TableCommand { table, action: TableAction::Add }).collect();
+            leading.propose(Command::PutTableCommands(PutTableCommands { subtask: new.id.clone(), commands })).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A table that is away still has older changes for its present target.
+async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
+    for (old, new) in pairs {
+        if old.routes == new.routes {
+            continue;
+        }
+        let away = tables::away(new).await?;
+        let routers = [old.rules()?.router, new.rules()?.router];
+        for table in away {
+            let [before, after] =
+                routers.each_ref().map(|router| router.route_table(&table, new.id.source.as_str()).ok());
+            if before != after {
+                let why = format!("its route cannot change while it is away on {}", new.id.source);
+                return Err(Error::Table { table: table.to_string(), why });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the subtasks run with their new texts, and returns those that do not.
+pub(crate) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revision: Revision) -> String {
+    let state = leading.cluster.local();
+    let is_wanted = |id: &&SubtaskId| {
+        state
+            .subtask(id)
+            .is_some_and(|subtask| subtask.desired_stage == DesiredStage::Running && subtask.owner.is_some())
+    };
+    let wanted: Vec<SubtaskId> = ids.iter().filter(is_wanted).cloned().collect();
+    let outcomes = wait::until(leading, &wanted, revision, Goal::Running).await;
+    let late: Vec<String> = outcomes
+        .iter()
+        .filter(|(_, outcome)| **outcome != WaitOutcome::Reached)
+        .map(|(id, _)| id.to_string())
+        .collect();
+    if late.is_empty() {
+        return String::new();
+    }
+    format!("not running with the new configuration yet, please see `query-status`: {}", late.join(", "))
+}
+
+/// Refuses what cannot be changed in an existing task.
+fn judge(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
+    let mut pairs = Vec::new();
+    for subtask in state.subtasks_of_task(&new.task.name) {
+        let source_id = subtask.id.source.to_string();
+        let next = new.subtasks.iter().find(|next| next.id == subtask.id);
+        let next = next.ok_or(dm_config::Error::NoSource { source_id })?;
+        let present = config_of(context, state, &subtask.id)?;
+        check_change(subtask, &present, next)?;
+        pairs.push((present, next.clone()));
+    }
+    Ok(pairs)
+}
+
+/// Refuses a change of the task or of the source that the subtask cannot follow now.
+pub(crate) fn check_change(subtask: &Subtask, old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Error> {
+    match refusal(old, new, SubtaskPhase::of(subtask, old)) {
+        Some((key, workaround)) => Err(Error::Unchangeable { key, workaround }),
+        None => Ok(()),
+    }
+}
+
+/// How far a subtask is, as far as it matters for a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SubtaskPhase {
+    Copying,
+    Replicating,
+    /// An operator has paused it after the full copy.
+    Paused,
+}
+
+impl SubtaskPhase {
+    fn of(subtask: &Subtask, config: &SubtaskConfig) -> Self {
+        let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
+        match (replicates || !config.mode.has_load(), subtask.desired_stage) {
+            (false, _) => Self::Copying,
+            (true, DesiredStage::Running) => Self::Replicating,
+            (true, DesiredStage::Paused | DesiredStage::Stopped) => Self::Paused,
+        }
+    }
+}
+
+const NEW_TASK: &str = "start a new task for it";
+
+/// The first setting that may not change now, and what to do instead.
+fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Option<(&'static str, &'static str)> {
+    let place = |config: &SubtaskConfig| (config.target.host.clone(), config.target.port);
+    let never = [
+        ("task-mode", old.mode != new.mode),
+        ("shard-mode", old.shard_mode != new.shard_mode),
+        ("meta-schema", old.meta_schema != new.meta_schema),
+        ("case-sensitive", old.case != new.case),
+        ("host and port of target-database", place(old) != place(new)),
+        ("where", old.dump.row_condition() != new.dump.row_condition()),
+    ];
+    if let Some((key, _)) = never.into_iter().find(|(_, differs)| *differs) {
+        return Some((key, NEW_TASK));
+    }
+    let tables = [
+        ("routes", old.routes != new.routes),
+        ("block-allow-list", old.block_allow_list != new.block_allow_list),
+        ("filters", old.filters != new.filters),
+        ("online-ddl and its table rules", old.online_ddl != new.online_ddl),
+    ];
+    let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
+    match phase {
+        SubtaskPhase::Copying => changed.next().map(|key| (key, "wait until the full copy has ended")),
+        // the change would send rows to another table from some place in the binlog on, so somebody has to prepare that
+        // table
+        SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
+        SubtaskPhase::Paused => None,
+    }
+}
+
+/// How the texts of the subtasks differ from the new one. If they are not all the same, each difference names its sources.
+fn differences(texts: &[(&str, &str)], new: &str) -> Vec<String> {
+    let mut sources_of: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (source, text) in texts {
+        sources_of.entry(text).or_default().push(source);
+    }
+    let mut changes = Vec::new();
+    for (old, sources) in sources_of.iter().filter(|(old, _)| **old != new) {
+        changes.extend((sources_of.len() > 1).then(|| format!("on {}:", sources.join(", "))));
+        let lines = difference(&redact::secrets(old), &redact::secrets(new));
+        changes.extend(lines.is_empty().then(|| "only a password, a key or the ends of lines".to_owned()));
+        changes.extend(lines);
+    }
+    changes
+}
+
+/// The lines of two texts that differ, with `-` and `+`: everything between their common beginning and their common
+/// end.
+fn difference(old: &str, new: &str) -> Vec<String> {
+    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let begin = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
+    let (old, new) = (&old[begin..], &new[begin..]);
+    let end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
+    let (old, new) = (&old[..old.len() - end], &new[..new.len() - end]);
+    let gone = old.iter().map(|line| format!("- {line}"));
+    gone.chain(new.iter().map(|line| format!("+ {line}"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_config::{SourceConfig, TaskConfig};
+
+    use super::*;
+
+    fn config(target: &str, rest: &str) -> SubtaskConfig {
+        let source = "source-id: s\nfrom: {host: h, user: u}\n";
+        let text = format!(
+            "name: t\ntask-mode: all\ntarget-database: {{host: {target}, port: 4000, user: u}}\nmysql-instances:\n  - source-id: s\n{rest}"
+        );
+        let (task, _) = TaskConfig::parse(&text).unwrap();
+        SubtaskConfig::resolve(&task, &SourceConfig::parse(source).unwrap().0, None).unwrap()
+    }
+
+    #[test]
+    fn what_decides_which_rows_are_where_stays() {
+        let old = config("a", "");
+        let routed = "    route-rules: [r]\nroutes: {r: {schema-pattern: x, target-schema: y}}\n";
+        let allowed = "    block-allow-list: b\nblock-allow-list: {b: {do-dbs: [x]}}\n";
+        let syncer = "    syncer: {worker-count: 3}\n";
+        let word = |new: &SubtaskConfig, phase| refusal(&old, new, phase).map(|(key, _)| key);
+        for (target, rest, copying, replicating, paused) in [
+            ("b", "", Some("host and port of target-database"), Some("host and port of target-database"), true),
+            ("a", routed, Some("routes"), Some("routes"), false),
+            ("a", allowed, Some("block-allow-list"), None, false),
+            ("a", syncer, None, None, false),
+            ("a", "    mydumper: {where: 'id > 5'}\n", Some("where"), Some("where"), true),
+            ("a", "    mydumper: {extra-args: '--where id'}\n", Some("where"), Some("where"), true),
+            ("a", "    mydumper: {extra-args: '--threads 2'}\n", None, None, false),
+            ("a", "online-ddl: false\n", Some("online-ddl and its table rules"), None, false),
+        ] {
+            let new = config(target, rest);
+            assert_eq!(word(&new, SubtaskPhase::Copying), copying, "{rest}");
+            assert_eq!(word(&new, SubtaskPhase::Replicating), replicating, "{rest}");
+            assert_eq!(word(&new, SubtaskPhase::Paused).is_some(), paused, "{rest}");
+        }
+    }
+
+    #[test]
+    fn the_lines_that_differ_are_told() {
+        assert_eq!(difference("a\nb\nc\nd", "a\nx\nd"), ["- b", "- c", "+ x"]);
+        assert_eq!(difference("a\nb", "a\nb"), [""; 0]);
+        assert_eq!(difference("a", "a\nb"), ["+ b"]);
+        assert_eq!(differences(&[("s1", "a"), ("s2", "a")], "b"), ["- a", "+ b"]);
+        assert_eq!(differences(&[("s1", "a"), ("s2", "b")], "b"), ["on s1:", "- a", "+ b"]);
+        assert_eq!(differences(&[("s1", "from: {password: a}")], "from: {password: b}").len(), 1);
+    }
+}
