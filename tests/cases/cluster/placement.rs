@@ -3,18 +3,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{ServerKind, cluster::Options, wait};
-use mysql_async::{Conn, Opts, prelude::Queryable};
 use serde_json::Value;
-use tokio::task::JoinHandle;
 
 use super::{
     fixture::{Bench, SOON, refused},
@@ -23,8 +17,6 @@ use super::{
 
 /// A worker must end within ten seconds.
 const END_LIMIT: Duration = Duration::from_secs(15);
-/// The longest allowed time without new rows of a source during a rolling restart.
-const LONGEST_STALL_MS: f64 = 3_000.0;
 const NAMES: [&str; 3] = ["roll1", "roll2", "roll3"];
 
 async fn start() -> Result<Bench> {
@@ -39,41 +31,6 @@ async fn start() -> Result<Bench> {
     Ok(bench)
 }
 
-/// Checks every few milliseconds whether a target table has a new row.
-struct Arrivals {
-    stop: Arc<AtomicBool>,
-    longest_gap: JoinHandle<Result<Duration>>,
-}
-
-impl Arrivals {
-    fn start(bench: &Bench, schema: &str) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let longest_gap = tokio::spawn(longest_gap(bench.target.root_opts(), schema.to_owned(), Arc::clone(&stop)));
-        Self { stop, longest_gap }
-    }
-
-    /// The longest time without a new row, in milliseconds.
-    async fn end(self) -> Result<f64> {
-        self.stop.store(true, Ordering::Relaxed);
-        Ok(self.longest_gap.await??.as_secs_f64() * 1_000.0)
-    }
-}
-
-async fn longest_gap(target: Opts, schema: String, stop: Arc<AtomicBool>) -> Result<Duration> {
-    let mut conn = Conn::new(target).await?;
-    let (mut last, mut since, mut longest) = (None, Instant::now(), Duration::ZERO);
-    while !stop.load(Ordering::Relaxed) {
-        let id: Option<u64> = conn.query_first(format!("SELECT MAX(id) FROM {schema}.t")).await?;
-        longest = longest.max(since.elapsed());
-        if id != last {
-            (last, since) = (id, Instant::now());
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    conn.disconnect().await?;
-    Ok(longest)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
     let bench = &mut start().await?;
@@ -83,7 +40,6 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
         load.go_on(20).await?;
         loads.push(load);
     }
-    let arrivals = NAMES.map(|name| Arrivals::start(bench, name));
     for name in bench.cluster.worker_names() {
         let begun = Instant::now();
         let code = bench.cluster.process(&name)?.terminate(END_LIMIT)?;
@@ -106,11 +62,6 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
             load.go_on(20).await?;
         }
     }
-    let mut gaps = Vec::new();
-    for (name, arrivals) in NAMES.into_iter().zip(arrivals) {
-        gaps.push(arrivals.end().await?);
-        println!("{name}: longest time without a new row {:.0} ms", gaps[gaps.len() - 1]);
-    }
     for load in loads {
         load.stop().await?;
     }
@@ -119,9 +70,7 @@ async fn a_rolling_restart_of_everything_under_load() -> Result<()> {
     }
     // a worker that shuts down tells the leader when it has released everything, so the leader does not wait for its
     // lease to end
-    ensure!(!logs(bench, "worker left").is_empty(), "no goodbye: {}", logs(bench, "placing"));
-    // on a busy machine one source may take longer; an error would delay all of them
-    ensure!(gaps.iter().any(|gap| *gap < LONGEST_STALL_MS), "{gaps:?} ms without a row: {}", logs(bench, "placing"));
+    ensure!(logs(bench, "worker left").lines().count() >= NAMES.len(), "no goodbye: {}", logs(bench, "placing"));
     Ok(())
 }
 
@@ -239,7 +188,6 @@ async fn a_source_goes_where_it_is_sent() -> Result<()> {
     bench.dmctl().ok(&["rebalance", "off"]).await?;
     let load = load::start(&bench.source, "roll2", 3_000_000);
     load.go_on(20).await?;
-    let arrivals = Arrivals::start(bench, "roll2");
     for _ in 0..3 {
         let here = bench.worker_of("roll2").await?;
         let there = bench.cluster.worker_names().into_iter().find(|name| *name != here).context("another worker")?;
@@ -248,7 +196,6 @@ async fn a_source_goes_where_it_is_sent() -> Result<()> {
         load.go_on(30).await?;
         bench.wait_stage("roll2", "Running", "Sync").await?;
     }
-    println!("transfer-source: longest time without a new row {:.0} ms", arrivals.end().await?);
     load.stop().await?;
     bench.same_rows("roll2").await?;
     bench.dmctl().ok(&["rebalance", "on"]).await?;

@@ -19,7 +19,7 @@ struct Merge(Bench);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     let (bench, file) = (&merge.0, merge.task_file(&["odd"])?);
     let counter = "(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id";
     for (one, other, told) in [
@@ -36,7 +36,7 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
-    let merge = &mut Box::pin(Merge::start()).await?;
+    let merge = &mut Box::pin(Merge::start(3)).await?;
     merge.rename("s1", "listed").await?;
     let lock = merge.lock("listed", "s2").await?;
     ensure!(lock["synced"] == json!(["s1"]) && lock["unsynced"] == json!(["s2"]) && lock["kind"] == "switch", "{lock}");
@@ -67,7 +67,7 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unlock_sets_the_missing_shard_aside() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     for (table, flags) in [("executed", "-o s1"), ("lost", "--gone -s s2 -d s2 -t lost")] {
         merge.rename("s1", table).await?;
         merge.lock(table, "s2").await?;
@@ -83,7 +83,7 @@ async fn unlock_sets_the_missing_shard_aside() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unlock_after_a_change_by_hand() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     for (table, flags) in [("skipped", "-a skip"), ("forced", "-f")] {
         let alter = |schema| format!("ALTER TABLE {schema}.{table} ADD c INT");
         merge.0.at_source(&[&alter("s1"), &format!("UPDATE s1.{table} SET c = 7")]).await?;
@@ -99,7 +99,7 @@ async fn unlock_after_a_change_by_hand() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unlock_repeats_a_refused_ddl() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     merge.0.at_target(&["INSERT INTO m.retried VALUES (99, 1)"]).await?;
     merge.0.at_source(&["ALTER TABLE s1.retried ADD UNIQUE (v)", "ALTER TABLE s2.retried ADD UNIQUE (v)"]).await?;
     let lock = merge.lock("retried", "1062").await?;
@@ -116,7 +116,7 @@ async fn unlock_repeats_a_refused_ddl() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_table_is_suspended_and_resumed() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     merge.ok("table suspend merge s1.single --dry-run").await?;
     for line in
         ["resume merge s1.single", "suspend merge s1.nothing", "copy merge s1.late", "copy merge s1.single -s s2"]
@@ -155,7 +155,7 @@ async fn mistaken(merge: &Merge) -> Result<()> {
 /// The row that `part2` gets between its ALTER and the DROP arrives.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     mistaken(merge).await?;
     merge.rename("s1", "part2").await?;
     merge.rename("s2", "part4").await?;
@@ -171,7 +171,7 @@ async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     let tables = "SELECT table_name FROM information_schema.tables WHERE table_schema = 'own'";
     // Replication has not read the RENAME when the table is suspended.
     merge.ok("pause-task merge -s s1").await?;
@@ -198,7 +198,7 @@ async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_adds_tables() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     let (dmctl, file) = (merge.0.dmctl(), merge.task_file(&["late"])?);
     let told = wait::until("the leader to know that the copy is over", SOON, || async {
         dmctl.ok(&["config", "task", "update", &file, "--dry-run"]).await.map(Some)
@@ -214,7 +214,7 @@ async fn an_update_adds_tables() -> Result<()> {
 /// The backup has a lock that is over, and lacks one that is open.
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_masters_learn_the_lock_again() -> Result<()> {
-    let merge = &mut Box::pin(Merge::start()).await?;
+    let merge = &mut Box::pin(Merge::start(3)).await?;
     merge.rename("s1", "restored").await?;
     merge.lock("restored", "s2").await?;
     let file = merge.0.folder().join("merge.dmb").display().to_string();
@@ -240,7 +240,7 @@ async fn restored_masters_learn_the_lock_again() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_is_declared_gone() -> Result<()> {
-    let merge = &Box::pin(Merge::start()).await?;
+    let merge = &Box::pin(Merge::start(1)).await?;
     merge.ok("stop-task merge -s s2").await?;
     merge.rename("s1", "alone").await?;
     merge.lock("alone", "not started").await?;
@@ -258,8 +258,8 @@ async fn a_source_is_declared_gone() -> Result<()> {
 }
 
 impl Merge {
-    async fn start() -> Result<Self> {
-        let merge = Self(Bench::start(ServerKind::MariaDb, Options::default()).await?);
+    async fn start(n_masters: usize) -> Result<Self> {
+        let merge = Self(Bench::start(ServerKind::MariaDb, Options { n_masters, ..Options::default() }).await?);
         for (id, source) in (1..).zip(SOURCES) {
             merge.0.create_source(source).await?;
             merge.0.at_source(&[&format!("CREATE DATABASE {source}")]).await?;

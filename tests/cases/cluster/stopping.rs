@@ -41,7 +41,7 @@ enum Ask {
 }
 
 async fn start() -> Result<Bench> {
-    let bench = Bench::start(ServerKind::MariaDb, Options::default()).await?;
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, ..Options::default() }).await?;
     bench.create_source("src").await?;
     Ok(bench)
 }
