@@ -136,7 +136,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
                 decode::run(options.pace(), out)?;
             }
             Part::Statements => {
-                writeln!(out, "statements: rows of values to the text of SQL statements (dm-sync-core)")?;
+                writeln!(out, "statements: rows of values to the text of SQL statements (dm-row)")?;
                 statements::run(options.pace(), out)?;
             }
         }

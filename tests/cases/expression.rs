@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use dm_expression::FOLDED_COLLATIONS;
-use dm_sync_core::{
+use dm_row::{
     keys::collation::{fold_of_collation, push_folded},
     literal::Dialect,
 };

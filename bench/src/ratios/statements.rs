@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use dm_binlog::{Value, value::DecimalText};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_model::TableName;
-use dm_sync_core::{
+use dm_row::{
     change::RowChange,
     literal::Dialect,
     mapping::{Mapping, Spec},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use anyhow::{Result, ensure};
-use dm_sync_core::literal::{Dialect, charset::Charset, text::push_quoted};
+use dm_row::literal::{Dialect, charset::Charset, text::push_quoted};
 use dm_tests::{Pair, Server, ServerKind, ServerOptions, Version};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -107,7 +107,7 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
         let ((name, code), character) = &run[0];
         writeln!(lines, "{name} {code:x} {character:x} {:x}", run.len())?;
     }
-    ensure!(wrong.is_empty(), "worker/sync-core/src/literal/charset/differences.txt lacks:\n{lines}");
+    ensure!(wrong.is_empty(), "worker/row/src/literal/charset/differences.txt lacks:\n{lines}");
     Ok(())
 }
 

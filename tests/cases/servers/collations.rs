@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_sync_core::{
+use dm_row::{
     keys::collation::{Fold, fold_of_collation, push_folded},
     literal::Dialect,
 };

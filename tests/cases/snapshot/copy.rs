@@ -2,7 +2,7 @@
 //! privileges.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_sync_core::chunk::table_filter::TableFilter;
+use dm_snapshot::table_filter::TableFilter;
 use dm_tests::ServerKind;
 use dm_worker::{
     status::UnitView,

@@ -6,7 +6,7 @@ use dm_ddl::{
     ParseContext, SqlMode,
     lexer::{TokenKind, lex, without_comments},
 };
-use dm_sync_core::query_text::decode;
+use dm_replication::source::query_text::decode;
 use dm_tests::{Server, ServerOptions, Version};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use rand::{prelude::*, rngs::StdRng};

@@ -7,7 +7,7 @@
 mod rules;
 mod scenario;
 
-use dm_sync_core::table_stream::Owner;
+use dm_replication::table_stream::Owner;
 
 pub use self::scenario::{Mutant, SCENARIOS, Scenario};
 use self::{

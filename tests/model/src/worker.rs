@@ -9,12 +9,14 @@ use dm_fence::{
     Acknowledged, CommittedAbove, Consistency, Intent, ProgressRow, Resume, SequenceNumber, Slicing, TakenOver,
 };
 use dm_model::{BinlogPosition, Epoch};
-use dm_sync_core::{
-    appliers::{ApplierWork, Appliers, SentBatch},
-    batch::Limit,
+use dm_replication::{
+    apply::{
+        appliers::{ApplierWork, Appliers, SentBatch},
+        batch::Limit,
+        graph::{Access, Graph, Resource, TransactionLoad},
+        watermark::{Boundary, TransactionOutcome, Watermark},
+    },
     engine::Reached,
-    graph::{Access, Graph, Resource, TransactionLoad},
-    watermark::{Boundary, TransactionOutcome, Watermark},
 };
 
 use crate::{

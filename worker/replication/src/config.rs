@@ -9,14 +9,17 @@ use dm_checkpoint::replay::Replay;
 use dm_ddl::{Timestamps, table::SchemaDefaults, translate::Translator};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
+use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
 use dm_rules::{
     OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
 };
+use dm_schema::{StoredStructure, history, views::Views};
+use dm_snapshot::{overlap_filter::Copied, timeline::SnapshotPosition};
 
 use crate::{
-    batch::StoredStructure, binlog_operator::Operator, chunk::timeline::SnapshotPosition,
-    expression_filter::ExpressionFilters, literal::Dialect, overlap_filter::Copied, safe_mode::SafeModeReason,
-    sqlgen::WriteMode, table_stream::TableStream, views::Views, xa::Xid,
+    apply::safe_mode::SafeModeReason,
+    source::{binlog_operator::Operator, xa::Xid},
+    table_stream::TableStream,
 };
 
 /// The rules of a subtask.
@@ -63,6 +66,16 @@ pub struct Config {
 }
 
 impl Config {
+    /// What the schema history needs to know about the task.
+    pub fn history_settings(&self) -> history::Settings<'_> {
+        history::Settings {
+            flavor: self.flavor,
+            servers: &self.translator.servers,
+            collations: &self.charsets.collations,
+            may_keep_dropped: self.merges.is_sharded || !self.event_filter.is_empty(),
+        }
+    }
+
     /// Whether a rule may leave out rows of the table, or changes of them.
     pub(crate) fn filters_rows_of(&self, table: &TableName) -> bool {
         use dm_rules::{EventName, event_filter::FilterDecision};
@@ -139,7 +152,7 @@ pub struct Merges {
     pub targets: BTreeSet<TableName>,
     /// Replicated tables that the source had when the subtask started, and that had no stored structure. Spelled as in the binlog.
     pub unseen: Vec<TableName>,
-    /// The stored structures name every replicated table ([`table_list`](crate::table_list)). So one of `unseen` that they
+    /// The stored structures name every replicated table ([`table_list`](crate::tables::table_list)). So one of `unseen` that they
     /// do not name is created later.
     pub is_listed: bool,
     /// Where tables of the task's other sources can go.

@@ -23,6 +23,7 @@ use std::{
 use dm_ddl::table::Table;
 use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::{GtidSet, TableName, UnixMillis};
+use dm_schema::{StoredStructure, is_schema};
 use dm_shard::MergedTable;
 
 use self::{check::Check, copy::Attempts, refusal::Retries};
@@ -34,13 +35,11 @@ pub use self::{
     refusal::{Reaction, RefusalKind, StreamFailure},
 };
 use crate::{
-    batch::{Metadata, StoredStructure},
-    catalog::target_of,
+    apply::batch::Metadata,
     engine::{Config, Input, Reached, Status},
-    family::Families,
     name_case::Spelling,
-    table_list::History,
-    table_stream::{TableState, TableStream, is_schema},
+    table_stream::{TableState, TableStream},
+    tables::{catalog::target_of, family::Families, table_list::History},
 };
 
 /// See the module.

@@ -22,6 +22,8 @@ use std::sync::Arc;
 
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{Location, UnixMillis};
+use dm_schema::schema_versions::SchemaVersions;
+pub use dm_schema::views::Views;
 
 pub use self::{
     command::Command,
@@ -37,13 +39,12 @@ use self::{
     committer::{Committer, IdleProgress},
     reader::{Reader, Server, Turn},
 };
+use crate::name_case::Spelling;
 pub use crate::{
+    apply::watermark::Reached,
     config::{BeforeCopy, Config, Limits, Merges, SourceCharsets, Start, StreamRole},
     stop::{Error, EventSpan, RunError},
-    views::Views,
-    watermark::Reached,
 };
-use crate::{name_case::Spelling, schema_versions::SchemaVersions};
 
 /// See the module.
 #[derive(Debug)]

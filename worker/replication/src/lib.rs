@@ -1,56 +1,44 @@
-//! The part of a subtask's replication that needs no I/O: rows become statements, transactions become batches, tables
-//! become chunks.
+//! The decisions of incremental replication: binlog events in, target transactions and checkpoints out.
 //!
-//! There is no clock, file, socket or randomness here: everything is passed in and returned as values.
+//! An [`engine::Engine`] is the state machine of one binlog stream. It groups events into numbered transactions, routes
+//! their [`tables`], and lets [`apply`] schedule them. The [`coordinator`] moves a table to another stream while it
+//! waits for a shard DDL lock, a long DDL or a [`table_copy`]. Rows, snapshots and structures are the subjects of
+//! [`dm_row`], [`dm_snapshot`] and [`dm_schema`].
+//!
+//! There is no clock, file, socket or randomness here: the worker passes inputs and executes the returned commands.
+//!
+//! Transactions are applied in parallel unless they have a conflict key in common:
+//!
+//! ```
+//! use dm_fence::SequenceNumber;
+//! use dm_replication::apply::{batch::Limit, graph::{Graph, TransactionLoad}};
+//!
+//! let mut graph = Graph::default();
+//! for (number, key) in [(1, 0xA), (2, 0xA), (3, 0xB)] {
+//!     graph.add(SequenceNumber(number), TransactionLoad::Rows { n_rows: 1, n_bytes: 10 }, vec![key], vec![]);
+//! }
+//! let one_row = Limit { n_rows: 1, n_bytes: 1024 };
+//! assert_eq!(graph.batch(one_row), [SequenceNumber(1)]);
+//! assert_eq!(graph.batch(one_row), [SequenceNumber(3)]);
+//! assert!(graph.batch(one_row).is_empty());
+//!
+//! graph.commit(SequenceNumber(1));
+//! assert_eq!(graph.batch(one_row), [SequenceNumber(2)]);
+//! ```
 
-pub mod appliers;
-pub mod as_of;
-pub mod batch;
-pub mod binlog_operator;
-pub mod cascade;
-pub mod catalog;
-pub mod change;
-mod changed_tables;
-pub mod chunk;
+pub mod apply;
 pub mod config;
 pub mod coordinator;
-mod ddl_findings;
-mod ddl_scope;
-pub mod ddl_session;
 pub mod engine;
-pub mod expression_filter;
-mod family;
-pub mod graph;
-pub mod keys;
-pub mod literal;
-pub mod literal_row;
-pub mod mapping;
-mod mapping_spec;
 #[cfg(test)]
 mod mutants;
 pub mod name_case;
-pub mod online_ddl;
-pub mod overlap_filter;
-pub mod postponed;
-pub mod postponed_row;
-pub mod query_text;
-pub mod reconnect;
-pub mod safe_mode;
-pub mod savepoints;
-pub mod schema_versions;
-pub mod sharing;
-pub mod sqlgen;
+pub mod source;
 pub mod statement_format;
 pub mod stop;
 pub mod stream;
-pub mod structures;
 pub mod table_check;
 pub mod table_copy;
-pub mod table_list;
-pub mod table_map_check;
 pub mod table_stream;
-pub mod tool_table;
+pub mod tables;
 pub mod transaction;
-mod views;
-pub mod watermark;
-pub mod xa;

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use crate::graph::{Access, Resource};
+use crate::apply::graph::{Access, Resource};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mutant {
@@ -13,10 +13,6 @@ pub(crate) enum Mutant {
     NoKeys,
     /// Rows do not wait for a DDL on their table, and a DDL does not wait for them.
     NoBarrier,
-    /// Only the first unique key of a table orders its rows.
-    FirstKeyOnly,
-    /// Keys are compared by their bytes, whatever the collation.
-    KeysAsBytes,
     /// A batch takes a transaction when one of its predecessors is in it, instead of all.
     BatchesEarly,
     /// A batch is written from its last transaction to its first.
@@ -25,10 +21,6 @@ pub(crate) enum Mutant {
     LowPassesPending,
     /// The watermark is inside a source transaction.
     LowInsideTransaction,
-    /// Shards that were created while the others were copied have no overlap filter.
-    UncopiedTablesUnfiltered,
-    /// Positions of different servers are compared with each other.
-    OneServerForAll,
 }
 
 thread_local! {

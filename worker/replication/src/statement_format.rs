@@ -15,8 +15,9 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
 };
 use dm_rules::{EventName, event_filter::FilterDecision};
+use dm_schema::history::LaterStatement;
 
-use crate::{as_of::LaterStatement, config::Config, name_case::Spelling};
+use crate::{config::Config, name_case::Spelling};
 
 /// Why a statement cannot be ignored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

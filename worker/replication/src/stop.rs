@@ -8,8 +8,9 @@ use dm_model::{
     BinlogPosition, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
+use dm_row::{literal, mapping};
 
-use crate::{literal, mapping, xa::Xid};
+use crate::source::xa::Xid;
 
 const SKIP: &str = "use `binlog skip` or `binlog replace` for this statement, or filter it in the task";
 
@@ -92,7 +93,7 @@ pub enum Error {
     OverlapFilter {
         table: TableName,
         #[source]
-        source: crate::overlap_filter::Error,
+        source: dm_snapshot::overlap_filter::Error,
     },
     #[error("the event filter refuses event {}: {rule}", .event.map_or("query", dm_rules::EventName::as_str))]
     Filter { rule: String, event: Option<dm_rules::EventName> },
@@ -104,7 +105,7 @@ pub enum Error {
     Expression {
         table: TableName,
         #[source]
-        source: crate::expression_filter::Error,
+        source: dm_row::expression_filter::Error,
     },
     #[error("cannot route")]
     Route(#[source] dm_rules::Error),
@@ -123,7 +124,7 @@ pub enum Error {
     #[error("table {table} belongs to an online schema change tool, so the target does not have it")]
     OnlineDdl { table: TableName },
     #[error("cannot replicate the online schema change of {table}: {problem}")]
-    OnlineSwap { table: TableName, problem: crate::online_ddl::Problem },
+    OnlineSwap { table: TableName, problem: dm_schema::online_ddl::Problem },
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error(

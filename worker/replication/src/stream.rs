@@ -6,8 +6,9 @@
 
 use dm_binlog::Header;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};
+use dm_snapshot::timeline::ChangePosition;
 
-use crate::{chunk::timeline::ChangePosition, stop::EventSpan, watermark::Boundary};
+use crate::{apply::watermark::Boundary, stop::EventSpan};
 
 /// How far into a transaction the stream is.
 #[derive(Debug, Clone, PartialEq, Eq)]

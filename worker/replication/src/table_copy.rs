@@ -13,6 +13,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dm_ddl::{table::Table, translate::Feature};
 use dm_model::{TableName, name::quote_identifier};
+use dm_row::{
+    literal::text::push_quoted,
+    mapping::{Mapping, Spec},
+};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
@@ -22,13 +26,10 @@ use dm_rules::{
 
 pub use self::{empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
 use crate::{
-    catalog::is_replicated,
     config::Config,
-    family::connects,
-    literal::text::push_quoted,
-    mapping::{Mapping, Spec},
     name_case::Spelling,
     table_stream::{TableState, TableStream, TargetRows},
+    tables::{catalog::is_replicated, family::connects},
 };
 
 /// Tables that are copied from one snapshot: one table and its family.

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use dm_ddl::table::Table;
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error::Report};
+use dm_schema::is_schema;
 use serde::{Deserialize, Serialize};
 
-use crate::ddl_session::DdlSession;
+use crate::source::ddl_session::DdlSession;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableStream {
@@ -110,10 +111,6 @@ pub enum Owner {
 /// The name under which a schema moves between streams.
 pub fn schema_name(schema: &str) -> TableName {
     TableName::new(schema, "")
-}
-
-pub fn is_schema(name: &TableName) -> bool {
-    name.table.is_empty()
 }
 
 impl TableStream {

@@ -4,17 +4,22 @@
 //! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
 //! fixed sizes, so that the same stream is always numbered in the same way.
 
+pub mod postponed;
+pub mod postponed_row;
+
 use std::collections::BTreeSet;
 
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
+use dm_row::change::{ChangeKind, RowChange};
 
 use crate::{
-    batch::Metadata,
-    change::{ChangeKind, RowChange},
-    graph::{Access, Resource},
-    postponed_row::PostponedRow,
-    xa::{ArchivedEvents, StoredEvents},
+    apply::{
+        batch::Metadata,
+        graph::{Access, Resource},
+    },
+    source::xa::{ArchivedEvents, StoredEvents},
+    transaction::postponed_row::PostponedRow,
 };
 
 /// A transaction of row changes that is not committed yet.

@@ -39,7 +39,7 @@ pub struct ExpressionFilters {
 
 /// The filters of one table, compiled for one structure.
 #[derive(Debug)]
-pub(crate) struct RowFilter {
+pub struct RowFilter {
     structure: Table,
     /// With the predicates for the old and the new row.
     filters: Vec<(FilteredChange, [Option<Predicate>; 2])>,
@@ -47,10 +47,10 @@ pub(crate) struct RowFilter {
 }
 
 /// Compiled filters by table, with the version of the structures for which they were compiled.
-pub(crate) type RowFilters = BTreeMap<TableName, (u64, Arc<RowFilter>)>;
+pub type RowFilters = BTreeMap<TableName, (u64, Arc<RowFilter>)>;
 
 impl RowFilter {
-    pub(crate) fn compile<'a>(
+    pub fn compile<'a>(
         of_table: impl Iterator<Item = &'a Filter>,
         structure: &Table,
         zone: Option<&TimeZone>,
@@ -70,12 +70,12 @@ impl RowFilter {
         Ok(Self { structure: structure.clone(), filters, folds })
     }
 
-    pub(crate) fn reads(&self, kind: RowsKind, column: usize) -> bool {
+    pub fn reads(&self, kind: RowsKind, column: usize) -> bool {
         self.of(kind).flatten().flatten().any(|predicate| predicate.columns.contains(&column))
     }
 
     /// `images`: the old and the new row.
-    pub(crate) fn drops(&self, kind: RowsKind, images: [&[dm_binlog::Value<'_>]; 2]) -> Result<bool, Error> {
+    pub fn drops(&self, kind: RowsKind, images: [&[dm_binlog::Value<'_>]; 2]) -> Result<bool, Error> {
         for [old, new] in self.of(kind) {
             if self.holds(old.as_ref(), images[0])? && self.holds(new.as_ref(), images[1])? {
                 return Ok(true);

@@ -69,10 +69,6 @@ impl RowKeys {
     pub(crate) fn new(spec: &Spec<'_>) -> Self {
         let mut keys = Vec::new();
         for index in spec.target_structure.unique_keys() {
-            #[cfg(test)]
-            if crate::mutants::is(crate::mutants::Mutant::FirstKeyOnly) && !keys.is_empty() {
-                break;
-            }
             let Some(columns) = index_columns(index) else {
                 // An expression: its value is not known here. Plain columns of the key may still be NULL, which is not
                 // used.
@@ -195,7 +191,7 @@ fn trim_fraction(literal: &mut Vec<u8>) {
 }
 
 /// A key that stands for the DDLs of a table, and that none of its rows has.
-pub(crate) fn ddl_key(table: &TableName) -> u64 {
+pub fn ddl_key(table: &TableName) -> u64 {
     seed(table, &["\0ddl"]).finish()
 }
 

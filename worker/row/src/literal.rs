@@ -31,6 +31,14 @@ pub enum Dialect {
     TiDb,
 }
 
+impl Dialect {
+    /// An ALTER DATABASE waits for the running DDLs of its schema, and all rows and queries there wait behind it. So it
+    /// is not sent while such a DDL runs.
+    pub fn alters_schema_under_lock(self) -> bool {
+        self == Self::MySql
+    }
+}
+
 /// Why a value has no literal.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -251,7 +259,7 @@ impl LiteralPlan {
     }
 
     /// Whether the target's column can hold a date or time that a source in UTC has written as text.
-    pub(crate) fn check_text(&self, text: &str) -> Result<(), Error> {
+    pub fn check_text(&self, text: &str) -> Result<(), Error> {
         match &self.kind {
             LiteralKind::Timestamp { range } => range.check_text(text),
             _ => Ok(()),
@@ -259,7 +267,7 @@ impl LiteralPlan {
     }
 
     /// The charset of character data, for comparing values as the target does.
-    pub(crate) fn charset(&self) -> Option<Charset> {
+    pub fn charset(&self) -> Option<Charset> {
         match &self.kind {
             LiteralKind::Text(charset) => Some(*charset),
             LiteralKind::Integer { .. }
@@ -403,7 +411,7 @@ fn json_text(binary: &[u8]) -> Result<String, Error> {
     dm_binlog::json::to_text(binary).map_err(|error| Error::Json(Box::new(error)))
 }
 
-pub(crate) fn write_to(out: &mut Vec<u8>, arguments: std::fmt::Arguments<'_>) {
+pub fn write_to(out: &mut Vec<u8>, arguments: std::fmt::Arguments<'_>) {
     // Writing to memory cannot fail.
     let _infallible = out.write_fmt(arguments);
 }

@@ -20,7 +20,7 @@ pub use self::error::{Error, USE_DATETIME};
 use self::non_strict::Strictness;
 pub(crate) use self::non_strict::from_verb;
 pub use crate::mapping_spec::Spec;
-pub(crate) use crate::mapping_spec::index_columns;
+pub use crate::mapping_spec::index_columns;
 use crate::{
     keys::RowKeys,
     literal::{
@@ -69,7 +69,7 @@ impl ColumnComparison {
 
 /// Where a value comes from.
 #[derive(Debug, Clone)]
-pub(crate) enum ValueOrigin {
+pub enum ValueOrigin {
     Row { column: usize, plan: LiteralPlan },
     Constant { literal: Vec<u8> },
 }
@@ -172,7 +172,7 @@ impl Mapping {
     }
 
     /// For a target that lacks some rows on purpose: an update of such a row must not insert it.
-    pub(crate) fn without_upserts(self: Arc<Self>) -> Arc<Self> {
+    pub fn without_upserts(self: Arc<Self>) -> Arc<Self> {
         let built = Arc::into_inner(self).expect("invariant: a mapping that was just built is not shared");
         Arc::new(Self { upsertable: false, replaceable: false, ..built })
     }
@@ -190,13 +190,13 @@ impl Mapping {
     }
 
     /// The beginning of a statement that writes rows, such as `INSERT`, with the options that its values need.
-    pub(crate) fn verb(&self, verb: &'static str) -> Cow<'static, str> {
+    pub fn verb(&self, verb: &'static str) -> Cow<'static, str> {
         self.strictness.verb(verb)
     }
 
     /// Makes a statement strict again if the target might cut this literal of the written column `at`. `sql` begins
     /// with [`verb`](Self::verb); the literal is a part of it.
-    pub(crate) fn guard_literal(&self, sql: &mut [u8], at: usize, literal: Range<usize>) {
+    pub fn guard_literal(&self, sql: &mut [u8], at: usize, literal: Range<usize>) {
         if !self.strictness.allows(at, &sql[literal]) {
             self.strictness.make_strict(sql);
         }
@@ -260,11 +260,7 @@ impl Mapping {
     }
 
     /// What happens to the row, and the hashes of everything that conflicts on, sorted, without doubles.
-    pub(crate) fn edit(
-        &self,
-        before: Option<&[Value<'_>]>,
-        after: Option<&[Value<'_>]>,
-    ) -> Result<(Edit, Vec<u64>), Error> {
+    pub fn edit(&self, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>) -> Result<(Edit, Vec<u64>), Error> {
         let mut keys = Vec::with_capacity(4);
         let mut scratch = Vec::new();
         for row in [before, after].into_iter().flatten() {

@@ -27,7 +27,7 @@ pub struct Spec<'a> {
 }
 
 /// The column names of an index; `None` when a part is an expression.
-pub(crate) fn index_columns(index: &Index) -> Option<Vec<&str>> {
+pub fn index_columns(index: &Index) -> Option<Vec<&str>> {
     let mut names = Vec::with_capacity(index.parts.len());
     for part in &index.parts {
         match &part.on {

@@ -4,7 +4,7 @@ use dm_ddl::{Piece, StatementKind, statement::TableRole};
 use dm_model::TableName;
 
 /// Without those that it only names.
-pub(crate) fn changed_tables(piece: &Piece) -> Vec<TableName> {
+pub fn changed_tables(piece: &Piece) -> Vec<TableName> {
     let is_changed = |role: TableRole| match role {
         TableRole::Target | TableRole::RenameFrom | TableRole::RenameTo | TableRole::ExchangePartner => true,
         TableRole::LikeSource | TableRole::ForeignKeyParent => false,
@@ -14,14 +14,14 @@ pub(crate) fn changed_tables(piece: &Piece) -> Vec<TableName> {
 
 /// The names that no table has after a DDL.
 #[derive(Debug)]
-pub(crate) enum FreedNames {
+pub enum FreedNames {
     None,
     Table(TableName),
     AllOfSchema(String),
 }
 
 impl FreedNames {
-    pub(crate) fn by(piece: &Piece) -> Self {
+    pub fn by(piece: &Piece) -> Self {
         if let (StatementKind::DropDatabase, Some(schema)) = (piece.kind(), piece.database()) {
             return Self::AllOfSchema(schema.to_owned());
         }
@@ -31,7 +31,7 @@ impl FreedNames {
         piece.target().filter(is_freed).map_or(Self::None, Self::Table)
     }
 
-    pub(crate) fn contains(&self, table: &TableName) -> bool {
+    pub fn contains(&self, table: &TableName) -> bool {
         match self {
             Self::None => false,
             Self::Table(name) => name == table,

@@ -29,45 +29,62 @@ use crate::{
 
 mod applied;
 mod checks;
-pub(crate) mod foreign_keys;
+pub mod foreign_keys;
 mod from_target;
-pub(crate) mod keys;
-pub(crate) mod lineage;
+pub mod keys;
+pub mod lineage;
 mod redefined;
 mod substitutes;
 #[cfg(test)]
 mod tests;
 mod undone;
 
+/// The part of a task's configuration that is needed to derive an earlier structure.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings<'a> {
+    /// The flavor of the source.
+    pub flavor: Flavor,
+    pub servers: &'a Servers,
+    /// The source's collations by ID.
+    pub collations: &'a BTreeMap<u16, String>,
+    /// The task may filter out a DROP of a table or column, which the target then keeps.
+    pub may_keep_dropped: bool,
+}
+
 /// A statement in the source's binlog that may have changed tables. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct LaterStatement {
     /// Where it ends.
     pub end: BinlogPosition,
-    pub(crate) sql: Arc<str>,
+    pub sql: Arc<str>,
     /// `None`: it cannot be read.
-    pub(crate) pieces: Option<Arc<[Piece]>>,
+    pub pieces: Option<Arc<[Piece]>>,
     /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
     pub(crate) is_guarded: bool,
     /// The definitions that it removes. A statement about a view or a stored program has no pieces.
-    pub(crate) removed: Arc<[Removed]>,
+    pub removed: Arc<[Removed]>,
     /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.
     pub renamed_table: Option<Arc<Table>>,
 }
 
-#[cfg(test)]
 impl LaterStatement {
-    /// A statement of a session in the schema `d`.
-    pub(crate) fn of_sql(sql: &str) -> Self {
+    /// Parses a statement of a session with default settings, in the given default schema. It has no binlog position.
+    pub fn parse(sql: &str, schema: &str) -> Self {
         let statement = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).ok();
         Self {
             end: BinlogPosition::default(),
             sql: sql.into(),
-            pieces: statement.as_ref().map(|it| dm_ddl::split(it, "d").unwrap().into()),
-            removed: statement.iter().flat_map(|it| it.removed("d")).collect(),
+            pieces: statement.as_ref().and_then(|it| dm_ddl::split(it, schema).ok()).map(Into::into),
+            removed: statement.iter().flat_map(|it| it.removed(schema)).collect(),
             is_guarded: statement.is_some_and(|it| it.is_guarded()),
             renamed_table: None,
         }
+    }
+
+    /// A statement of a session in the schema `d`.
+    #[cfg(test)]
+    pub(crate) fn of_sql(sql: &str) -> Self {
+        Self::parse(sql, "d")
     }
 }
 
@@ -90,7 +107,7 @@ impl Whereabouts {
 
 /// What happened to a table since some place in the binlog.
 #[derive(Debug)]
-pub(crate) enum Since {
+pub enum Since {
     /// Its rows have the same columns.
     Unchanged,
     /// These pieces may have changed its columns, or made it anew; the text of the first one.
@@ -179,7 +196,7 @@ enum Evidence {
 }
 
 impl Since {
-    pub(crate) fn of(table: &TableName, later: &[LaterStatement]) -> Self {
+    pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
         // Tools that change a table by a copy alter the copy and rename it.
         let mut related = BTreeSet::from([table.clone()]);
         let mut changes = Vec::new();
@@ -361,7 +378,7 @@ fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     tracker.table(name).is_some_and(|after| after.column(MARK).is_some())
 }
 
-pub(crate) fn has_word(sql: &str, name: &str) -> bool {
+pub fn has_word(sql: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || name.contains(c);
     sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
 }

@@ -20,7 +20,7 @@ use dm_rules::{
     online_ddl::{OnlineDdl, TableKind},
 };
 
-pub(crate) use self::derived::SwapStructures;
+pub use self::derived::SwapStructures;
 pub use self::problem::Problem;
 use crate::{
     changed_tables::changed_tables,
@@ -31,42 +31,42 @@ use crate::{
 /// A swap that can be undone without losing a value, because nothing was written since. It is not stored: a new owner
 /// has not seen all writes.
 #[derive(Debug, Clone)]
-pub(crate) struct Undo {
-    pub(crate) real: TableName,
-    pub(crate) original: TableName,
+pub struct Undo {
+    pub real: TableName,
+    pub original: TableName,
     structure: Table,
 }
 
 /// What a statement means.
 #[derive(Debug, Default)]
-pub(crate) struct Rewritten {
+pub struct Rewritten {
     /// The DDL that takes its place.
-    pub(crate) pieces: Vec<Piece>,
+    pub pieces: Vec<Piece>,
     /// The tool tables that it changes. `None`: the table is gone.
-    pub(crate) tool_tables: BTreeMap<TableName, Option<ToolTable>>,
-    pub(crate) undos: Vec<Undo>,
+    pub tool_tables: BTreeMap<TableName, Option<ToolTable>>,
+    pub undos: Vec<Undo>,
     /// An operator has to say what the target executes. The pieces are then only good for following structures.
-    pub(crate) problem: Option<(TableName, Problem)>,
+    pub problem: Option<(TableName, Problem)>,
     /// The real tables that the pieces drop only to make their structures unknown.
-    pub(crate) living_on: Vec<TableName>,
+    pub living_on: Vec<TableName>,
     /// The result is not valid: the statement must be rewritten again with the structures of this table.
-    pub(crate) needs: Option<TableName>,
+    pub needs: Option<TableName>,
 }
 
-pub(crate) struct Rewriter<'a> {
-    pub(crate) patterns: &'a OnlineDdl,
-    pub(crate) block_allow: &'a BlockAllowList,
+pub struct Rewriter<'a> {
+    pub patterns: &'a OnlineDdl,
+    pub block_allow: &'a BlockAllowList,
     /// Whether the full copy read the table after this statement.
-    pub(crate) is_copied_later: &'a dyn Fn(&TableName) -> bool,
-    pub(crate) structures: &'a Structures,
-    pub(crate) looked_up: &'a BTreeMap<TableName, SwapStructures>,
-    pub(crate) undos: &'a [Undo],
-    pub(crate) context: ParseContext,
-    pub(crate) result: Rewritten,
+    pub is_copied_later: &'a dyn Fn(&TableName) -> bool,
+    pub structures: &'a Structures,
+    pub looked_up: &'a BTreeMap<TableName, SwapStructures>,
+    pub undos: &'a [Undo],
+    pub context: ParseContext,
+    pub result: Rewritten,
 }
 
 impl Rewriter<'_> {
-    pub(crate) fn rewrite(mut self, pieces: &[Piece]) -> Result<Rewritten, dm_ddl::Error> {
+    pub fn rewrite(mut self, pieces: &[Piece]) -> Result<Rewritten, dm_ddl::Error> {
         for piece in pieces {
             match changed_tables(piece).as_slice() {
                 [from, to] if is_rename(piece) && (self.is_tools(from) || self.is_tools(to)) => {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 
-use crate::batch::{ObsoleteVersions, StoredStructure};
+use crate::{ObsoleteVersions, StoredStructure};
 
 /// The meaning of a row for its table, from its transaction on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

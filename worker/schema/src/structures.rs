@@ -18,22 +18,21 @@ use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
 
 use crate::{
-    as_of::{
-        LaterStatement, Since, TableFacts,
+    StoredStructure,
+    changed_tables::FreedNames,
+    ddl_findings::DdlFindings,
+    history::{
+        LaterStatement, Settings, Since, TableFacts,
         foreign_keys::KeysThen,
         lineage::{Lineage, change_of_schema},
     },
-    batch::StoredStructure,
-    changed_tables::FreedNames,
-    config::Config,
-    ddl_findings::DdlFindings,
+    is_schema,
     table_map_check::fits_with_row_id,
-    table_stream::is_schema,
     tool_table::ToolTable,
     views::is_removed_as_view,
 };
 
-pub(crate) const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
+pub const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
 
 /// The state of a table's structure.
 #[derive(Debug, Clone)]
@@ -50,15 +49,15 @@ pub enum Knowledge {
 #[derive(Debug)]
 pub struct SourceStructure {
     pub now: Option<Table>,
-    pub(crate) since: Since,
-    pub(crate) foreign_keys: KeysThen,
+    pub since: Since,
+    pub foreign_keys: KeysThen,
     /// The statements since the place. Empty unless the target has to show the foreign keys.
-    pub(crate) later: Vec<LaterStatement>,
-    pub(crate) lineage: Lineage,
+    pub later: Vec<LaterStatement>,
+    pub lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
-    pub(crate) change_of_schema: Option<String>,
+    pub change_of_schema: Option<String>,
     /// See [`is_removed_as_view`].
-    pub(crate) is_removed_as_view: Option<bool>,
+    pub is_removed_as_view: Option<bool>,
 }
 
 impl SourceStructure {
@@ -82,9 +81,9 @@ impl SourceStructure {
         &self,
         table: &TableName,
         target: Option<&Table>,
-        config: &Config,
+        settings: Settings<'_>,
     ) -> Result<Option<Arc<Table>>, String> {
-        let Some(mut structure) = self.columns_and_keys(table, target, config)? else { return Ok(None) };
+        let Some(mut structure) = self.columns_and_keys(table, target, settings)? else { return Ok(None) };
         let has_none = structure.foreign_keys.is_empty();
         match (self.foreign_keys.known(target), &self.foreign_keys) {
             (Some(keys), _) => structure.foreign_keys = keys.to_vec(),
@@ -95,13 +94,13 @@ impl SourceStructure {
     }
 
     /// The same, but its foreign keys may be those of another time or of the target.
-    pub(crate) fn columns_and_keys(
+    pub fn columns_and_keys(
         &self,
         table: &TableName,
         target: Option<&Table>,
-        config: &Config,
+        settings: Settings<'_>,
     ) -> Result<Option<Table>, String> {
-        self.since.structure_with_keys(self.facts(table, target, config))
+        self.since.structure_with_keys(self.facts(table, target, settings))
     }
 
     /// The structure of the rows with this table map. `target`: what their target table has now. The error says why nothing tells it.
@@ -110,24 +109,23 @@ impl SourceStructure {
         table: &TableName,
         map: &dm_binlog::MappedTable,
         target: Option<&Table>,
-        config: &Config,
+        settings: Settings<'_>,
     ) -> Result<Arc<Table>, String> {
-        let facts = TableFacts { rows: Some((map, config.flavor)), ..self.facts(table, target, config) };
+        let facts = TableFacts { rows: Some((map, settings.flavor)), ..self.facts(table, target, settings) };
         let with_row_id = |why| {
-            let found = self.columns_and_keys(table, target, config).ok().flatten();
-            found.filter(|it| self.confirms_row_id(it, map, config)).ok_or(why)
+            let found = self.columns_and_keys(table, target, settings).ok().flatten();
+            found.filter(|it| self.confirms_row_id(it, map, settings)).ok_or(why)
         };
         self.since.structure(facts).or_else(with_row_id).map(Arc::new)
     }
 
     /// Whether the rows have these columns and a hidden row id: the source's table shows that no column is missing.
-    pub(crate) fn confirms_row_id(&self, structure: &Table, map: &dm_binlog::MappedTable, config: &Config) -> bool {
-        fits_with_row_id(structure, map, config.flavor) && !self.lineage.contradicts(structure)
+    pub fn confirms_row_id(&self, structure: &Table, map: &dm_binlog::MappedTable, settings: Settings<'_>) -> bool {
+        fits_with_row_id(structure, map, settings.flavor) && !self.lineage.contradicts(structure)
     }
 
-    fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, config: &'a Config) -> TableFacts<'a> {
-        let (servers, collations) = (&config.translator.servers, &config.charsets.collations);
-        let may_keep_dropped = config.merges.is_sharded || !config.event_filter.is_empty();
+    fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, settings: Settings<'a>) -> TableFacts<'a> {
+        let Settings { servers, collations, may_keep_dropped, .. } = settings;
         TableFacts {
             table,
             rows: None,
@@ -151,7 +149,7 @@ pub struct Structures {
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceStructure>>,
     asked: BTreeSet<TableName>,
-    pub(crate) found: DdlFindings,
+    pub found: DdlFindings,
     /// Stored structures that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
     /// The last transaction for which stored structures were taken.
@@ -187,7 +185,7 @@ impl Trial<'_> {
         self.structures.schema_defaults(schema)
     }
 
-    pub(crate) fn found(&self) -> &DdlFindings {
+    pub fn found(&self) -> &DdlFindings {
         &self.structures.found
     }
 
@@ -215,7 +213,7 @@ impl Trial<'_> {
     }
 
     /// From now on these tables follow the pieces, also those that rename their parents.
-    pub(crate) fn include(&mut self, tables: impl IntoIterator<Item = TableName>) {
+    pub fn include(&mut self, tables: impl IntoIterator<Item = TableName>) {
         for table in tables.into_iter().filter(|_| !self.is_followed) {
             if let (Some(structure), true) = (self.structures.table(&table), self.named.insert(table.clone())) {
                 self.tried.put(table, structure.clone());
@@ -274,7 +272,7 @@ impl Structures {
 
     /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns the changed
     /// structures. `seen`: other tables that are known to exist.
-    pub(crate) fn follow(
+    pub fn follow(
         &mut self,
         piece: &Piece,
         freed: &FreedNames,
@@ -319,11 +317,11 @@ impl Structures {
         changed.into_iter().map(stored).chain(of_schema).collect()
     }
 
-    pub(crate) fn with_rows_left(&self) -> impl Iterator<Item = &TableName> {
+    pub fn with_rows_left(&self) -> impl Iterator<Item = &TableName> {
         self.with_rows_left.iter()
     }
 
-    pub(crate) fn note_existence(&mut self, entry: &StoredStructure) {
+    pub fn note_existence(&mut self, entry: &StoredStructure) {
         if entry.existence == Existence::RowsLeft {
             self.with_rows_left.insert(entry.table.clone());
         } else {
@@ -337,7 +335,7 @@ impl Structures {
     }
 
     /// The tables that exist or may exist, and whose structure is not known.
-    pub(crate) fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
+    pub fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
         self.without_structure.iter().map(|(table, existence)| (table, *existence))
     }
 
@@ -396,7 +394,7 @@ impl Structures {
     }
 
     /// The source's answer. Ignored when nothing was requested (late, twice).
-    pub(crate) fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
+    pub fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
             self.answers.insert(table.clone(), Arc::new(SourceStructure::new(&table, now, later)));
         }
@@ -413,12 +411,7 @@ impl Structures {
 
     /// The structure of a table, or the defaults of a schema, before the DDL that is being read. It is stored under the number of an
     /// earlier transaction, if one is given: under the DDL's own number it would count as the DDL's result.
-    pub(crate) fn learn_before_ddl(
-        &mut self,
-        table: TableName,
-        structure: Arc<Table>,
-        earlier: Option<SequenceNumber>,
-    ) {
+    pub fn learn_before_ddl(&mut self, table: TableName, structure: Arc<Table>, earlier: Option<SequenceNumber>) {
         let from_sequence_number = earlier.unwrap_or_default();
         let entry = StoredStructure::new(table, from_sequence_number, Some(structure));
         self.unsaved.extend(earlier.map(|_| entry.clone()));
@@ -445,25 +438,25 @@ impl Structures {
     }
 
     /// Whether a former owner has stored the result of this transaction.
-    pub(crate) fn is_stored(&self, transaction: SequenceNumber) -> bool {
+    pub fn is_stored(&self, transaction: SequenceNumber) -> bool {
         self.taken_for == Some(transaction)
     }
 
     /// The source's answer, also for a table whose structure is known.
-    pub(crate) fn answer_of(&self, table: &TableName) -> Option<&Arc<SourceStructure>> {
+    pub fn answer_of(&self, table: &TableName) -> Option<&Arc<SourceStructure>> {
         self.answers.get(table)
     }
 
-    pub(crate) fn forget_answer(&mut self, table: &TableName) {
+    pub fn forget_answer(&mut self, table: &TableName) {
         self.answers.remove(table);
     }
 
-    pub(crate) fn tool_tables(&self) -> &BTreeMap<TableName, ToolTable> {
+    pub fn tool_tables(&self) -> &BTreeMap<TableName, ToolTable> {
         &self.tool_tables
     }
 
     /// Changes a table of an online schema change tool. Returns what has to be stored.
-    pub(crate) fn set_tool_table(
+    pub fn set_tool_table(
         &mut self,
         table: TableName,
         known: Option<ToolTable>,
@@ -476,23 +469,23 @@ impl Structures {
     }
 
     /// As [`set_tool_table`](Self::set_tool_table), outside a DDL: the next transaction stores it.
-    pub(crate) fn learn_tool_table(&mut self, table: TableName, known: ToolTable, from: SequenceNumber) {
+    pub fn learn_tool_table(&mut self, table: TableName, known: ToolTable, from: SequenceNumber) {
         let entry = self.set_tool_table(table, Some(known), from);
         self.unsaved.push(entry);
     }
 
     /// The tables whose stored structures were taken last.
-    pub(crate) fn last_taken(&self) -> &[TableName] {
+    pub fn last_taken(&self) -> &[TableName] {
         &self.taken
     }
 
     /// What was stored under the number of this transaction is not its result: it belongs to another table.
-    pub(crate) fn expect_result(&mut self) {
+    pub fn expect_result(&mut self) {
         self.taken_for = None;
     }
 
     /// What is known of a table, for the stream that applies it from `from_sequence_number` on.
-    pub(crate) fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredStructure {
+    pub fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredStructure {
         let structure = match is_schema(table) {
             true => self.tracker.schema_defaults(&table.schema).map(SchemaDefaults::to_table),
             false => self.table(table).cloned(),
@@ -510,7 +503,7 @@ impl Structures {
         }
     }
 
-    pub(crate) fn set(&mut self, entry: StoredStructure) {
+    pub fn set(&mut self, entry: StoredStructure) {
         self.note_existence(&entry);
         let StoredStructure { table, structure, tool_table, .. } = entry;
         self.version += 1;

@@ -30,7 +30,7 @@ pub fn misfit(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -
 
 /// Whether the structure matches if the map's last column is the row id of Alibaba Cloud RDS. Without column names in
 /// the map it may be an ordinary BIGINT, so the caller needs other evidence that the structure is complete.
-pub(crate) fn fits_with_row_id(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
+pub fn fits_with_row_id(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
     flavor == Flavor::MySql && may_end_with_row_id(structure, map) && misfit_with_hidden(structure, map, 1).is_none()
 }
 

@@ -41,7 +41,7 @@ impl ToolTable {
     }
 
     /// The table that is gone in the source and is kept in the target because of this one.
-    pub(crate) fn keeps(&self) -> Option<&TableName> {
+    pub fn keeps(&self) -> Option<&TableName> {
         match self {
             Self::Ghost(ghost) => ghost.dropped.as_ref(),
             Self::Original { of, .. } => Some(of),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dm_ddl::effects::Removed;
 use dm_model::TableName;
 
-use crate::as_of::LaterStatement;
+use crate::history::LaterStatement;
 
 /// What the source had at the start of the run, and what its binlog has told since.
 #[derive(Debug, Clone, Default)]
@@ -29,11 +29,11 @@ impl Views {
     }
 
     /// The tables that the source had at the start of the run.
-    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableName> {
+    pub fn tables(&self) -> impl Iterator<Item = &TableName> {
         self.others.iter()
     }
 
-    pub(crate) fn contains(&self, name: &TableName) -> bool {
+    pub fn contains(&self, name: &TableName) -> bool {
         self.views.contains(name)
     }
 

@@ -4,8 +4,9 @@
 
 use std::cmp::Ordering;
 
+use dm_row::{change::LiteralRow, literal::write_to};
+
 use super::Error;
-use crate::{change::LiteralRow, literal::write_to};
 
 /// The literals of a key's columns, valid on the source and in its time zone `+00:00`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,16 +6,16 @@
 use std::sync::Arc;
 
 use dm_ddl::table::Table;
+use dm_row::{
+    literal::{text::push_binary, write_to},
+    mapping::{Mapping, Spec, ValueOrigin},
+};
 
 use super::{
     Chunk, ChunkKey, Error,
     bound::Bound,
     select,
     text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_text},
-};
-use crate::{
-    literal::{text::push_binary, write_to},
-    mapping::{Mapping, Spec, ValueOrigin},
 };
 
 /// How one table is copied; compiled once.

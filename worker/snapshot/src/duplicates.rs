@@ -5,8 +5,7 @@
 
 use dm_ddl::table::{Index, Table};
 use dm_model::{TableName, name::quote_identifier};
-
-use crate::mapping::index_columns;
+use dm_row::mapping::index_columns;
 
 /// What happens to a batch that the target has refused for a duplicate key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
-
-use crate::cascade::{Cascades, Link};
+use dm_row::cascade::{Cascades, Link};
 
 /// How far the copy of a table came before it was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,18 +1,37 @@
 //! The snapshot: how a table is split into chunks, how a chunk is read and written, and which later changes still have
 //! to be applied.
 //!
-//! This module computes the plan, the bounds, the SELECT statements, the rendering of rows, and the overlap filter. It
+//! This crate computes the plan, the bounds, the SELECT statements, the rendering of rows, and the overlap filter. It
 //! executes nothing: it returns statements and takes their results. A plan depends only on the structure and the
 //! answers, so it can be computed again until it is stored. Answers that do not match the table are errors.
 //!
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
 //! exactly one chunk. The last one only contains rows that were added after planning.
+//!
+//! [`probe`] and [`ranges`] find the bounds, [`select`] and [`copy`] write the SQL, and the [`ledger`] records finished
+//! chunks. Chunks may be read at different binlog positions. The [`timeline`] orders these, so that the
+//! [`overlap_filter`] can skip the changes that a chunk already contains:
+//!
+//! ```
+//! use dm_model::{BinlogPosition, Location};
+//! use dm_snapshot::timeline::{ChangePosition, SnapshotPosition, Timeline, Unordered};
+//!
+//! let at = |offset| Location::new(BinlogPosition::new("bin.000001", offset), None);
+//! let [first, second] = [100, 900].map(|offset| SnapshotPosition { server: "a".into(), location: at(offset) });
+//! let timeline = Timeline::new([first.clone(), second.clone()])?;
+//!
+//! let change = timeline.rank(&ChangePosition { server: "a", read: &at(400), end: &at(500).position, gtid: None })?;
+//! assert!(change > timeline.rank_of(&first).unwrap(), "the first chunk needs the change");
+//! assert!(change <= timeline.rank_of(&second).unwrap(), "the second chunk contains it");
+//! # Ok::<(), Unordered>(())
+//! ```
 
 pub mod bound;
 pub mod copy;
 pub mod duplicates;
 pub mod family;
 pub mod ledger;
+pub mod overlap_filter;
 pub mod probe;
 pub mod ranges;
 pub mod revision;
@@ -25,9 +44,9 @@ pub mod timeline;
 use std::collections::BTreeSet;
 
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
+use dm_row::mapping::{self, index_columns};
 
 use self::bound::Bound;
-use crate::mapping::{self, index_columns};
 
 /// A part of a table: keys above `lower` up to and including `upper`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +81,7 @@ pub enum Error {
     #[error("a stored chunk bound is corrupt")]
     Bound,
     #[error(transparent)]
-    Literal(#[from] crate::literal::Error),
+    Literal(#[from] dm_row::literal::Error),
     #[error(transparent)]
     Mapping(#[from] mapping::Error),
 }

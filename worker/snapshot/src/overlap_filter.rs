@@ -10,15 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Value;
 use dm_model::TableName;
+use dm_row::literal;
 
-#[cfg(test)]
-use crate::mutants::{self, Mutant};
 use crate::{
-    chunk::{
-        table_filter::{Applies, TableFilter},
-        timeline::{ChangePosition, Rank, Timeline, Unordered},
-    },
-    literal,
+    table_filter::{Applies, TableFilter},
+    timeline::{ChangePosition, Rank, Timeline, Unordered},
 };
 
 /// It cannot be determined whether the copy contains a change.
@@ -97,8 +93,6 @@ impl OverlapFilter {
             }
         }
         let uncopied = targets.iter().map(|(target, filters)| (target.clone(), UncopiedTable::of(filters))).collect();
-        #[cfg(test)]
-        let uncopied = if mutants::is(Mutant::UncopiedTablesUnfiltered) { BTreeMap::new() } else { uncopied };
         let merged =
             targets.iter().filter(|(_, filters)| filters.len() > 1).map(|(target, _)| target.clone()).collect();
         drop(targets);
@@ -194,7 +188,7 @@ mod tests {
     use dm_model::{BinlogPosition, Location};
 
     use super::*;
-    use crate::chunk::{bound::Bound, timeline::SnapshotPosition};
+    use crate::{bound::Bound, timeline::SnapshotPosition};
 
     fn at(n: usize) -> Rank {
         Rank(n)

@@ -4,9 +4,9 @@
 
 use dm_ddl::table::Table;
 use dm_model::{TableName, name::quote_identifier};
+use dm_row::literal::write_to;
 
 use super::{Chunk, ChunkKey, bound::Bound, text_protocol::key_list};
-use crate::literal::write_to;
 
 /// `SELECT MIN(key), MAX(key)`. It only needs two index lookups, so it does not contain the task's `where`. For keys of
 /// [`Order::Integer`](super::Order::Integer).

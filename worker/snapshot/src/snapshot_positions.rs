@@ -8,9 +8,9 @@
 //! determines which changes are skipped. If neither is possible, the copy is refused.
 
 use dm_ddl::table::{Column, Table};
+use dm_row::mapping::index_columns;
 
 use super::{ChunkKey, Order, bound::Bound, is_coupled, table_filter::TableFilter};
-use crate::mapping::index_columns;
 
 /// The part of a source table that is in the target.
 #[derive(Debug)]

@@ -9,12 +9,12 @@ use std::cmp::Ordering;
 
 use dm_binlog::Value;
 use dm_ddl::table::Table;
-
-use super::{ChunkKey, Order, bound::Bound, is_coupled};
-use crate::{
+use dm_row::{
     change::LiteralRow,
     literal::{Error, LiteralPlan},
 };
+
+use super::{ChunkKey, Order, bound::Bound, is_coupled};
 
 /// The parts of a change that are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

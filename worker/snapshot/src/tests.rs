@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 
 use dm_binlog::Value;
 use dm_model::TableName;
+use dm_row::{literal::Dialect, mapping::Spec};
 use expect_test::expect;
 use proptest::prelude::*;
 
@@ -13,13 +14,14 @@ use super::{
     select,
     table_filter::{Applies, TableFilter},
 };
-use crate::{
-    literal::Dialect,
-    mapping::{
-        Spec,
-        sample::{int, table},
-    },
-};
+
+pub(crate) fn table(sql: &str) -> Table {
+    dm_ddl::table::parse_create(sql, dm_ddl::SqlMode(0)).expect("test table").2
+}
+
+fn int(value: i64) -> dm_binlog::Value<'static> {
+    dm_binlog::Value::Int { value, width: 8 }
+}
 
 const BY_ID: &str = "CREATE TABLE t (id BIGINT PRIMARY KEY, v INT)";
 

@@ -6,9 +6,7 @@
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::name::quote_identifier;
-
-use super::{ChunkKey, Error, bound::Bound};
-use crate::{
+use dm_row::{
     change::LiteralRow,
     literal::{
         Dialect, LiteralPlan,
@@ -16,6 +14,8 @@ use crate::{
         text::{push_hex, push_quoted},
     },
 };
+
+use super::{ChunkKey, Error, bound::Bound};
 
 /// No text in UTF-8 begins with this byte.
 const RAW_MARK: u8 = 0xFF;

@@ -11,9 +11,6 @@ use dm_model::{
     gtid::{Gtid, mariadb},
 };
 
-#[cfg(test)]
-use crate::mutants::{self, Mutant};
-
 /// The order cannot be determined: there are two servers and no GTIDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("positions of different servers have no order, and their GTIDs do not tell it")]
@@ -51,10 +48,6 @@ pub struct Timeline {
 }
 
 fn is_same(server: &str, other: &str) -> bool {
-    #[cfg(test)]
-    if mutants::is(Mutant::OneServerForAll) {
-        return true;
-    }
     server == other || server.is_empty() || other.is_empty()
 }
 

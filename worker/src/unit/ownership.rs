@@ -18,9 +18,8 @@ use dm_mysql::{
         Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over, task_fact,
     },
 };
-use dm_rules::OtherSources;
-use dm_rules::online_ddl::OnlineDdl;
-use dm_sync_core::overlap_filter::Copied;
+use dm_rules::{OtherSources, online_ddl::OnlineDdl};
+use dm_snapshot::overlap_filter::Copied;
 use tracing::info;
 
 use super::{

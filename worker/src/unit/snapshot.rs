@@ -3,7 +3,7 @@
 //! Read in this order: [`options`] (what the task asks for), [`read_view`] (a consistent view of the source),
 //! [`source`] and [`target`] (tables), [`plan`] (what is left to do), [`copy`] (rows), [`round`] (one pass over
 //! everything). The plan and its progress are in `dm_snapshot_chunk`, written under the fence together with the rows,
-//! so that a new owner continues from there. The rules about chunks, texts and skipped changes are in dm-sync-core.
+//! so that a new owner continues from there. The rules about chunks, texts and skipped changes are in dm-snapshot.
 
 mod copy;
 mod dm_load;
@@ -37,14 +37,12 @@ use dm_mysql::{
     Purpose,
     fence::{chunk, outcome::OWNERSHIP_ENDED, structure, table_stream, task_fact},
 };
-use dm_sync_core::{
-    chunk::{
-        ledger::{CorruptPlan, Ledger},
-        snapshot_positions::{self, CopiedChunks},
-        table_filter::TableFilter,
-        timeline::{ChangePosition, Rank, SnapshotPosition, Timeline},
-    },
+use dm_snapshot::{
+    ledger::{CorruptPlan, Ledger},
     overlap_filter,
+    snapshot_positions::{self, CopiedChunks},
+    table_filter::TableFilter,
+    timeline::{ChangePosition, Rank, SnapshotPosition, Timeline},
 };
 use mysql_async::Conn;
 use tokio::task::JoinSet;

@@ -19,7 +19,7 @@ use dm_model::{
 };
 pub use dm_mysql::gtid_check;
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
-use dm_sync_core::engine::SourceCharsets;
+use dm_replication::engine::SourceCharsets;
 use mysql_async::Conn;
 
 pub const NO_BINLOG: Code = Code::new(

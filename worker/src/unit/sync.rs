@@ -1,6 +1,6 @@
 //! Replication: from the source's binlog to the appliers of the target.
 //!
-//! This is the shell around `dm_sync_core::engine::Engine`. [`start`] finds the start location, [`applier`] executes
+//! This is the shell around `dm_replication::engine::Engine`. [`start`] finds the start location, [`applier`] executes
 //! transactions, [`structures`] reads the structures of tables, and [`driver`] is the event loop of one stream.
 //! [`streams`] runs the main stream and those of tables that are behind. No rule about
 //! rows, tables, DDL or positions is decided here.

@@ -6,7 +6,7 @@ use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::{fence::SqlWrite, schema::TableEntry};
 use dm_rules::route::RouteTarget;
-use dm_sync_core::chunk::{
+use dm_snapshot::{
     copy::{Copy, Verb},
     timeline::SnapshotPosition,
 };

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
-use dm_sync_core::{
+use dm_replication::apply::{
     batch::Limit,
-    cascade::{CascadeAction, Cascades, CopyTime, Link, Reach, Walk},
-    chunk::family::{CopyFamilies, CopyState},
     graph::{Access, Graph, Resource, TransactionLoad},
 };
+use dm_row::cascade::{CascadeAction, Cascades, CopyTime, Link, Reach, Walk};
+use dm_snapshot::family::{CopyFamilies, CopyState};
 
 use super::source::{Change, Rows, Schema};
 

@@ -5,14 +5,13 @@ use std::{cell::RefCell, collections::HashMap, sync::Arc};
 use dm_ddl::translate::{Capabilities, CollationPolicy, Product, Servers, Translator};
 use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, Slicing, StreamId, TableProgress};
 use dm_model::{Flavor, Location, SourceId, TableName, UnixMillis};
-use dm_sync_core::{
-    batch::Metadata,
+use dm_replication::{
+    apply::batch::Metadata,
     coordinator::Coordinator,
     engine::{Config, ReaderPause},
-    literal::Dialect,
-    sqlgen::WriteMode,
     table_stream::{Owner, TableState, TableStream},
 };
+use dm_row::{literal::Dialect, sqlgen::WriteMode};
 
 pub(super) const N_TABLES: usize = 3;
 const NAMES: [&str; N_TABLES] = ["a", "b", "c"];

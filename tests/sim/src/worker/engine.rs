@@ -1,6 +1,6 @@
 //! Which transaction an applier writes next, and up to where everything is committed.
 //!
-//! A minimal replacement of `dm-sync-core`: transactions have one key each, transactions with the same key wait for
+//! A minimal replacement of `dm-replication`: transactions have one key each, transactions with the same key wait for
 //! each other, and the watermark is the one in acknowledged progress rows.
 
 use std::collections::BTreeSet;

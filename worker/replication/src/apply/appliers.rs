@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use dm_fence::{Progress, ProgressRow, SequenceNumber};
 use dm_model::{BinlogPosition, GtidSet, UnixMillis, gtid::Gtid};
+use dm_row::literal::Dialect;
 
-use crate::{
+use crate::apply::{
     batch::BatchId,
-    literal::Dialect,
     watermark::{Reached, Watermark},
 };
 
@@ -70,7 +70,7 @@ pub struct Appliers {
 
 /// How many appliers are used at most where a task allows `n_max`.
 ///
-/// A batch contains up to [`MAX_GROWTH`](crate::batch::MAX_GROWTH) times the configured rows, so a quarter of the
+/// A batch contains up to [`MAX_GROWTH`](crate::apply::batch::MAX_GROWTH) times the configured rows, so a quarter of the
 /// appliers writes twice the rows that all of them would write with normal batches, and with fewer commits. With more
 /// appliers, the target's threads only wait for each other: in measurements, a row then cost twice as much.
 ///

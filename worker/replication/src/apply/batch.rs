@@ -11,60 +11,22 @@ use std::sync::Arc;
 use dm_ddl::{ZoneUse, table::Table};
 use dm_fence::{DdlEffect, Existence, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
-
-pub use self::pick::{Limit, MAX_GROWTH};
-pub use crate::ddl_session::DdlSession;
-use crate::{
+use dm_row::{
     change::RowChange,
     sqlgen::{self, Dml, WriteMode},
+};
+use dm_schema::StoredStructure;
+
+pub use self::pick::{Limit, MAX_GROWTH};
+pub use crate::source::ddl_session::DdlSession;
+use crate::{
+    source::xa::{ArchivedEvents, StoredEvents},
     table_stream::TableStream,
-    xa::{ArchivedEvents, StoredEvents},
 };
 
 /// Numbers the transactions that one engine sends to the target; never reused by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchId(pub u64);
-
-/// A source structure that a transaction stores in `dm_table_structure`. With an empty table name: a schema's defaults.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredStructure {
-    /// The source table.
-    pub table: TableName,
-    /// The first transaction whose rows have this structure.
-    pub from_sequence_number: SequenceNumber,
-    pub existence: Existence,
-    /// `None`: it is not known, or the table does not exist.
-    pub structure: Option<Arc<Table>>,
-    /// Set instead of the structure for a table of an online schema change tool.
-    pub tool_table: Option<crate::tool_table::ToolTable>,
-    /// The DDL also adds the table to `dm_table_check`. Never set in what is read from the target.
-    pub needs_check: bool,
-}
-
-impl StoredStructure {
-    /// Without a structure, the table is gone.
-    pub fn new(table: TableName, from_sequence_number: SequenceNumber, structure: Option<Arc<Table>>) -> Self {
-        let existence = if structure.is_some() { Existence::Exists } else { Existence::Gone };
-        Self { table, from_sequence_number, existence, structure, tool_table: None, needs_check: false }
-    }
-
-    pub fn without_structure(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
-        Self { table, from_sequence_number, existence, structure: None, tool_table: None, needs_check: false }
-    }
-
-    /// It comes from the [list](crate::table_list), and does not show that anything of the table was replicated.
-    pub(crate) fn is_only_listed(&self) -> bool {
-        self.from_sequence_number == SequenceNumber(0) && self.structure.is_none()
-    }
-}
-
-/// Stored structures of a table that no successor needs: those of transactions before `before`. What the full copy stored is
-/// not among them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObsoleteVersions {
-    pub table: TableName,
-    pub before: SequenceNumber,
-}
 
 /// What transactions write to the meta tables beside their progress.
 #[derive(Debug, Clone, Default)]

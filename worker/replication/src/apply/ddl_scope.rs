@@ -11,8 +11,9 @@ use dm_ddl::{
     table::{IndexKind, IndexOn},
 };
 use dm_model::TableName;
+use dm_row::literal::Dialect;
 
-use crate::{graph::Access, literal::Dialect};
+use crate::apply::graph::Access;
 
 /// Something in the target by which DDLs depend on each other. Names are in lower case: the target may ignore case.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -165,14 +166,6 @@ impl DdlScope {
                 self.add(DdlSubject::CheckNames(schema), access);
             }
         }
-    }
-}
-
-impl Dialect {
-    /// An ALTER DATABASE waits for the running DDLs of its schema, and all rows and queries there wait behind it. So it
-    /// is not sent while such a DDL runs.
-    pub(crate) fn alters_schema_under_lock(self) -> bool {
-        self == Self::MySql
     }
 }
 

@@ -10,15 +10,15 @@ use dm_model::{
     Pauses, TableName, UnixMillis,
     error::{Report, Retry},
 };
+use dm_schema::is_schema;
 use dm_shard::{Announcement, Member, MemberState, Verdict};
 
 use super::Coordinator;
 use crate::{
-    catalog::is_reached_by_schema,
     engine::Reached,
-    family::Families,
     table_copy::{CopyOrder, DueTable, Error, TargetKind, give_up_binlog, parents, unrepaired},
-    table_stream::{TableState, TableStream, TargetRows, is_schema},
+    table_stream::{TableState, TableStream, TargetRows},
+    tables::{catalog::is_reached_by_schema, family::Families},
 };
 
 /// After so many failures other shards no longer wait for the table. After so many refusals of rows it needs an operator.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::table::Table;
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
+use dm_row::keys::ddl_key;
 use dm_rules::route::Reachability;
 use dm_shard::{
     Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, StructureId, Verdict,
@@ -12,10 +13,9 @@ use dm_shard::{
 
 use super::Coordinator;
 use crate::{
-    ddl_session::DdlSession,
-    keys::ddl_key,
-    table_list,
+    source::ddl_session::DdlSession,
     table_stream::{ShardDdl, TableState, TableStream},
+    tables::table_list,
 };
 
 /// What has to be done because of an answer.

@@ -8,9 +8,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::TableName;
+use dm_schema::is_schema;
 
 use super::Coordinator;
-use crate::{catalog::is_reached_by_schema, engine::LongDdl, family::Families, table_stream::is_schema};
+use crate::{
+    engine::LongDdl,
+    tables::{catalog::is_reached_by_schema, family::Families},
+};
 
 /// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
 pub const LONG_DDL: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use dm_shard::Execution;
 
 use super::Coordinator;
 use crate::{
-    binlog_operator::{OperatorMatch, Operators},
+    source::binlog_operator::{OperatorMatch, Operators},
     stop::{EventSpan, RunError},
 };
 

@@ -4,16 +4,16 @@ use dm_model::{
     Location,
     error::{Report, Retry},
 };
+use dm_row::literal::Dialect;
 use dm_rules::{CaseSensitivity, route};
+use dm_schema::StoredStructure;
 
 use super::*;
 use crate::{
-    batch::StoredStructure,
     engine::{
         Error, LongDdl, Reached,
         testbed::{Shape, config, structure},
     },
-    literal::Dialect,
     table_stream::{ShardDdl, TargetRows},
 };
 

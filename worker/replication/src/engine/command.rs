@@ -4,12 +4,15 @@
 use dm_ddl::effects::Effect;
 use dm_fence::{Progress, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName};
+use dm_schema::{ObsoleteVersions, StoredStructure};
 
 use crate::{
-    batch::{Batch, BatchId, DdlCommand, ObsoleteVersions, SkipDdl, StoredStructure},
-    sharing::TargetObject,
-    watermark::Reached,
-    xa::{UnknownCommit, Xid},
+    apply::{
+        batch::{Batch, BatchId, DdlCommand, SkipDdl},
+        watermark::Reached,
+    },
+    source::xa::{UnknownCommit, Xid},
+    tables::sharing::TargetObject,
 };
 
 #[derive(Debug, Clone)]

@@ -15,6 +15,8 @@ use std::{
 
 use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_model::UnixMillis;
+use dm_row::literal::Dialect;
+use dm_schema::{ObsoleteVersions, StoredStructure, schema_versions::SchemaVersions};
 
 pub(super) use self::dispatch::IdleProgress;
 use super::{
@@ -22,14 +24,14 @@ use super::{
     reader::{Ddl, Numbered, Read, Work},
 };
 use crate::{
-    appliers::{Appliers, n_used},
-    batch::{Metadata, ObsoleteVersions, StoredStructure},
-    graph::{Graph, Relaxed, TransactionLoad},
-    literal::Dialect,
-    schema_versions::SchemaVersions,
+    apply::{
+        appliers::{Appliers, n_used},
+        batch::Metadata,
+        graph::{Graph, Relaxed, TransactionLoad},
+        watermark::{TransactionOutcome, Watermark},
+    },
     table_stream::TableStream,
     transaction::Transaction,
-    watermark::{TransactionOutcome, Watermark},
 };
 
 /// See the module.

@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use dm_ddl::statement::TableRole;
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
+use dm_schema::{StoredStructure, changed_tables::FreedNames, structures::Runs};
 
 pub use self::merged::{MergedStep, merged_steps};
 use self::{
@@ -37,12 +38,9 @@ use super::{
     reader::{Ddl, DdlEvent, Flow, Need, Part, Reader, Work},
 };
 use crate::{
-    batch::{Metadata, StoredStructure},
-    catalog::is_replicated,
-    changed_tables::FreedNames,
-    graph::Access,
-    structures::Runs,
+    apply::{batch::Metadata, graph::Access},
     table_stream::schema_name,
+    tables::catalog::is_replicated,
 };
 
 impl Reader {

@@ -8,17 +8,18 @@ use dm_ddl::{
 };
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
+use dm_schema::{StoredStructure, history::LaterStatement};
 
 use super::Reached;
 use crate::{
-    as_of::LaterStatement,
-    batch::{BatchId, StoredStructure},
-    binlog_operator::Operator,
-    savepoints::Rollback,
-    sharing::TargetObject,
-    table_list::History,
+    apply::batch::BatchId,
+    source::{
+        binlog_operator::Operator,
+        savepoints::Rollback,
+        xa::{PreparedTransactions, UnknownCommit},
+    },
     table_stream::TableStream,
-    xa::{PreparedTransactions, UnknownCommit},
+    tables::{sharing::TargetObject, table_list::History},
 };
 
 #[derive(Debug, Clone)]
@@ -80,9 +81,9 @@ pub enum Input {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DdlOutcome {
     /// The piece is completed in the target (executed now, found to be executed, or refused with an error that counts
-    /// as success, see [`DdlCommand::ignores`](crate::batch::DdlCommand::ignores)).
+    /// as success, see [`DdlCommand::ignores`](crate::apply::batch::DdlCommand::ignores)).
     Committed,
-    /// The target has refused a piece that [has a fallback](crate::batch::DdlCommand::has_fallback), and its intent says
+    /// The target has refused a piece that [has a fallback](crate::apply::batch::DdlCommand::has_fallback), and its intent says
     /// so to every later owner. The progress is committed as for `Committed`.
     FallBack,
     /// The target refuses it permanently. Locations and the statement are added to the report's message.

@@ -14,7 +14,7 @@ use super::{
     Blocked, Command, Config, DdlOutcome, Engine, Input, RunError,
     testbed::{Binlog, Shape, config, start, structure},
 };
-use crate::batch::Batch;
+use crate::apply::batch::Batch;
 
 const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, v INT)";
 
@@ -127,7 +127,7 @@ impl Slow {
     fn commit_newest(&mut self) -> Result<bool, RunError> {
         let Some((applier, batch)) = self.waiting.pop_back() else { return Ok(false) };
         for change in batch.changes() {
-            let crate::change::Edit::Insert { after } = change.edit() else { panic!("only inserts here") };
+            let dm_row::change::Edit::Insert { after } = change.edit() else { panic!("only inserts here") };
             *self.written.entry(String::from_utf8_lossy(after.get(0)).into_owned()).or_default() += 1;
         }
         let id = batch.id;

@@ -1,19 +1,19 @@
 //! Collects the DDL between the rows that are read now and the end of the source's binlog, or the rollbacks of one transaction.
 //!
 //! A driver reads the binlog from the rows' place on and gives every event to a [`LookAhead`]. Only statements are decoded; of all other
-//! events the header is enough. [`as_of`](crate::as_of) decides what the statements mean for a table.
+//! events the header is enough. [`as_of`](dm_schema::history) decides what the statements mean for a table.
 
 use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, EventType, Header, table_map::TableMap};
 use dm_ddl::{Statement, StatementKind, Treatment, split};
 use dm_model::{BinlogPosition, TableName};
+use dm_schema::history::LaterStatement;
 
 use super::{Config, reader::Text};
 use crate::{
-    as_of::LaterStatement,
-    savepoints::{Rollback, Savepoints},
-    table_list::FirstEvents,
+    source::savepoints::{Rollback, Savepoints},
+    tables::table_list::FirstEvents,
 };
 
 /// `None` for statements that change no table and remove no definition.

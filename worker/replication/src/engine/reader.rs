@@ -33,6 +33,9 @@ use dm_binlog::Tables;
 use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error, gtid::Gtid};
+use dm_row::expression_filter::RowFilters;
+use dm_schema::{StoredStructure, history::LaterStatement, online_ddl::Undo, structures::Structures, views::Views};
+use dm_snapshot::overlap_filter::OverlapFilter;
 
 pub use self::prepare_search::PrepareSearch;
 use self::{
@@ -50,29 +53,28 @@ pub(super) use self::{
 };
 use super::{BeforeCopy, Blocked, Command, Config, Counters, Error, EventSpan, RunError, Start};
 use crate::{
-    as_of::LaterStatement,
-    batch::{DdlSession, StoredStructure},
-    binlog_operator::{Operator, Operators},
-    catalog::Catalog,
-    ddl_scope::DdlScope,
-    expression_filter::RowFilters,
-    graph::{Access, Resource},
+    apply::{
+        batch::DdlSession,
+        ddl_scope::DdlScope,
+        graph::{Access, Resource},
+        safe_mode::SafeMode,
+        watermark::Boundary,
+    },
     name_case::Spelling,
-    online_ddl::Undo,
-    overlap_filter::OverlapFilter,
-    postponed::PostponedTransactions,
-    safe_mode::SafeMode,
-    savepoints::Savepoints,
-    sharing::{Sharing, TargetObject},
+    source::{
+        binlog_operator::{Operator, Operators},
+        savepoints::Savepoints,
+        xa::{ArchivedEvents, PreparedTransactions, StoredEvents},
+    },
     statement_format::Tracer,
     stream::Stream,
-    structures::Structures,
     table_check::Unchecked,
-    table_list::History,
-    transaction::{Intake, Savepoint, Slice, Transaction},
-    views::Views,
-    watermark::Boundary,
-    xa::{ArchivedEvents, PreparedTransactions, StoredEvents},
+    tables::{
+        catalog::Catalog,
+        sharing::{Sharing, TargetObject},
+        table_list::History,
+    },
+    transaction::{Intake, Savepoint, Slice, Transaction, postponed::PostponedTransactions},
 };
 
 /// What the reader passes to the committer.

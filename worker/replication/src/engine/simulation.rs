@@ -22,7 +22,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_ddl::{ParseContext, table::Table, tracker::Tracker};
 use dm_fence::{Progress, SequenceNumber, StreamId, resume};
 use dm_model::{BinlogPosition, TableName, UnixMillis};
+use dm_row::sqlgen::Dml;
 use dm_rules::{CaseSensitivity, route};
+use dm_schema::{ObsoleteVersions, StoredStructure, history::LaterStatement};
 use proptest::prelude::ProptestConfig;
 
 use self::{
@@ -36,11 +38,7 @@ use super::{
     Command, Config, DdlOutcome, Engine, Input, LookAhead, Merges, Start,
     testbed::{config, start, structure},
 };
-use crate::{
-    as_of::LaterStatement,
-    batch::{BatchId, ObsoleteVersions, StoredStructure},
-    sqlgen::Dml,
-};
+use crate::apply::batch::BatchId;
 
 /// Seeds of a normal run; `PROPTEST_CASES` may ask for more.
 const SEEDS: u32 = 2_500;
@@ -130,7 +128,7 @@ impl<'a> World<'a> {
         config.slicing.slice_rows = plan.slice_rows;
         config.mode = plan.mode;
         if plan.is_tidb {
-            config.dialect = crate::literal::Dialect::TiDb;
+            config.dialect = dm_row::literal::Dialect::TiDb;
         }
         let rules: Vec<route::Rule> =
             plan.tables.iter().filter(|source| source.name != source.target).map(rule).collect();
@@ -185,7 +183,7 @@ impl<'a> World<'a> {
         }
         let rows = self.target.rows();
         let mut fresh = start(self.plan.shape, &config);
-        let mut held = crate::overlap_filter::Copied::default();
+        let mut held = dm_snapshot::overlap_filter::Copied::default();
         if let Some(copied) = &self.copied {
             fresh.resume.location.position = copied.start(self.broken);
             fresh.resume.location.gtid = self.history.binlog.gtids(fresh.resume.location.position.offset);

@@ -4,7 +4,7 @@ use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 
 use super::{Ending, Engine, Reached};
-use crate::sharing::TargetObject;
+use crate::tables::sharing::TargetObject;
 
 /// A snapshot of the engine for `query-status`, metrics and logs.
 #[derive(Debug, Clone, PartialEq)]

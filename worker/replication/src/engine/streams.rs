@@ -1,9 +1,10 @@
 //! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
 
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
+use dm_schema::StoredStructure;
 
 use super::{Blocked, Ending, Engine, LongDdl};
-use crate::batch::{Metadata, StoredStructure};
+use crate::apply::batch::Metadata;
 
 /// An engine that stands between two transactions and reads no further.
 #[derive(Debug, Clone)]

@@ -1,23 +1,23 @@
 //! For tests: a binlog that is built event by event, target tables, and a configuration without rules.
 
 use dm_binlog::EventType;
-use dm_ddl::{SqlMode, table::Table, table::parse_create};
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
 use dm_fence::{CommittedAbove, Consistency, Resume, SequenceNumber, Slicing};
 use dm_model::{BinlogPosition, Flavor, GtidSet, Location, SourceId, TableName};
+use dm_row::{literal::Dialect, sqlgen::WriteMode};
 use dm_rules::{block_allow::BlockAllowList, event_filter::EventFilter, route::Router};
+use dm_snapshot::{
+    overlap_filter::Copied,
+    table_filter::TableFilter,
+    timeline::{Rank, SnapshotPosition, Timeline},
+};
 
 use super::{
     Config, Limits, Merges, Start,
     simulation::schema::{Datum, Kind},
-};
-use crate::{
-    chunk::{
-        table_filter::TableFilter,
-        timeline::{Rank, SnapshotPosition, Timeline},
-    },
-    literal::Dialect,
-    overlap_filter::Copied,
-    sqlgen::WriteMode,
 };
 
 pub(super) const FILE: &str = "mysql-bin.000001";
@@ -337,7 +337,7 @@ pub(crate) fn config(shape: Shape) -> Config {
         block_allow: BlockAllowList::default(),
         router: Router::default(),
         event_filter: EventFilter::default(),
-        expression_filters: crate::expression_filter::ExpressionFilters::default(),
+        expression_filters: dm_row::expression_filter::ExpressionFilters::default(),
         dialect: Dialect::MySql,
         has_condition: false,
         parent_keys: false,

@@ -5,19 +5,19 @@ use dm_model::{
     TableName, UnixMillis,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
+use dm_row::change::Edit;
+use dm_snapshot::{
+    table_filter::TableFilter,
+    timeline::{Rank, SnapshotPosition, Timeline},
+};
 use expect_test::{Expect, expect};
 
 use super::{
     Blocked, Command, Config, DdlOutcome, Engine, Input, Merges, RunError, Start,
     testbed::{Binlog, Shape, config, copied, start, structure},
 };
-use crate::{
+use crate::source::{
     binlog_operator::{BinlogAction, Operator},
-    change::Edit,
-    chunk::{
-        table_filter::TableFilter,
-        timeline::{Rank, SnapshotPosition, Timeline},
-    },
     xa::StoredEvents,
 };
 
@@ -45,7 +45,7 @@ struct Script {
     /// Whether other sources have tables of all names that are asked for.
     others_have_all: bool,
     /// The answer to `ReadRollbacks`.
-    rollbacks: Vec<crate::savepoints::Rollback>,
+    rollbacks: Vec<crate::source::savepoints::Rollback>,
     /// The source's binlog files with their events, for searches.
     files: Vec<(String, Vec<Vec<u8>>)>,
 }
@@ -242,7 +242,7 @@ fn statements_keep_the_sources_order_if_the_target_checks_foreign_keys() {
         binlog.insert(id, &[vec![Some(id.into()), None]]);
     }
     binlog.commit();
-    for mode in [crate::sqlgen::WriteMode::NORMAL, crate::sqlgen::WriteMode::SAFE] {
+    for mode in [dm_row::sqlgen::WriteMode::NORMAL, dm_row::sqlgen::WriteMode::SAFE] {
         let config = Config { mode, parent_keys: true, ..config(Shape::MariaDb) };
         let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
         script.run(&binlog).unwrap();

@@ -7,8 +7,7 @@ use dm_ddl::{
     ParseContext, SqlMode,
     lexer::{Token, TokenKind, lex},
 };
-
-use crate::literal::{
+use dm_row::literal::{
     Dialect,
     charset::{self, Charset},
 };

@@ -6,7 +6,7 @@ use dm_ddl::table::{Column, ForeignKey, Index, Table};
 use dm_model::TableName;
 
 use super::DueTable;
-use crate::{catalog::is_replicated, config::Config};
+use crate::{config::Config, tables::catalog::is_replicated};
 
 /// Two structures of a source table, both in the target's terms.
 #[derive(Debug)]

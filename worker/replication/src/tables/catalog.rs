@@ -13,16 +13,14 @@ use std::{
 
 use dm_ddl::{table::Table, translate::Feature};
 use dm_model::{Flavor, TableName};
+use dm_row::mapping::{Mapping, Spec};
 use dm_rules::online_ddl::TableKind;
+use dm_schema::{changed_tables::FreedNames, is_schema};
 
 use crate::{
-    changed_tables::FreedNames,
+    apply::{ddl_scope::DdlSubject, graph::Resource},
     config::Config,
-    ddl_scope::DdlSubject,
-    graph::Resource,
-    mapping::{Mapping, Spec},
     stop::Error,
-    table_stream::is_schema,
 };
 
 /// The result of the rules for a source table.
@@ -308,7 +306,7 @@ pub fn build(
     routed: &Routed,
     source: &Table,
     target: &Table,
-) -> Result<Arc<Mapping>, crate::mapping::Error> {
+) -> Result<Arc<Mapping>, dm_row::mapping::Error> {
     let is_filtered = config.expression_filters_of(&routed.source).next().is_some();
     let build = if config.merges.is_sharded { Mapping::of_shard } else { Mapping::build };
     build(&spec(config, routed, source, target))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::table::{ForeignKey, Table};
 use dm_model::TableName;
 
-use crate::{catalog::is_replicated, config::Config, name_case::Spelling};
+use crate::{config::Config, name_case::Spelling, tables::catalog::is_replicated};
 
 /// Connections between tables. They have no direction.
 #[derive(Debug, Default)]

@@ -12,17 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::{Piece, Statement, StatementKind, statement::Body};
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName};
+use dm_schema::{StoredStructure, changed_tables::changed_tables, views::Views};
+use dm_snapshot::overlap_filter::Copied;
 
 pub use self::history::History;
 use crate::{
-    batch::StoredStructure,
-    catalog::{is_replicated, target_of},
-    changed_tables::changed_tables,
     config::Config,
     name_case::Spelling,
-    overlap_filter::Copied,
     table_stream::TableStream,
-    views::Views,
+    tables::catalog::{is_replicated, target_of},
 };
 
 /// What the target has about the source's tables.

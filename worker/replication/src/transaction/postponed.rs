@@ -12,13 +12,17 @@ use std::{
 
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
-
-use crate::{
-    catalog::Routed,
+use dm_row::{
     change::RowChange,
     mapping::{self, Mapping},
-    postponed_row::{Error, PostponedRow},
-    transaction::Transaction,
+};
+
+use crate::{
+    tables::catalog::Routed,
+    transaction::{
+        Transaction,
+        postponed_row::{Error, PostponedRow},
+    },
 };
 
 /// A transaction with missing changes.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use dm_binlog::rows::KeptRow;
 use dm_ddl::table::Table;
-
-use crate::{
-    catalog::Routed,
+use dm_row::{
     change::{Children, RowChange},
     mapping::{self, Mapping},
 };
+
+use crate::tables::catalog::Routed;
 
 /// A row whose change is not computed yet.
 #[derive(Debug, Clone)]

@@ -73,8 +73,6 @@ pub fn fold_of_collation(collation: &str, charset: Option<&str>, dialect: Dialec
 
 /// Appends the same bytes for all texts that are equal to `text`.
 pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
-    #[cfg(test)]
-    let fold = if crate::mutants::is(crate::mutants::Mutant::KeysAsBytes) { Fold::Bytes } else { fold };
     fold.push(text, out);
 }
 

@@ -17,6 +17,21 @@ fn decimal(text: &str) -> Value<'static> {
 }
 
 #[test]
+fn rows_conflict_on_any_unique_key() {
+    let sql = "CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT, UNIQUE (a), UNIQUE (b))";
+    let first = keys(sql, &[1, 1, 1].map(int));
+    let conflicts = |row: [i64; 3]| keys(sql, &row.map(int)).iter().any(|key| first.contains(key));
+    assert_eq!([[1, 2, 2], [2, 1, 2], [2, 2, 1], [2, 2, 2]].map(conflicts), [true, true, true, false]);
+}
+
+#[test]
+fn keys_are_compared_by_their_collation() {
+    let sql = "CREATE TABLE t (k VARCHAR(9) COLLATE utf8mb4_general_ci PRIMARY KEY)";
+    assert_eq!(keys(sql, &[text("a")]), keys(sql, &[text("Ä ")]));
+    assert_ne!(keys(sql, &[text("a")]), keys(sql, &[text("b")]));
+}
+
+#[test]
 fn a_prefix_key_only_sees_its_prefix() {
     let sql = "CREATE TABLE t (k VARCHAR(20) NOT NULL, UNIQUE (k(2))) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
     assert_eq!(keys(sql, &[text("äbc")]), keys(sql, &[text("äbd")]));

@@ -66,7 +66,7 @@ impl std::fmt::Display for CharsetName {
 }
 
 /// The charset's name of a column: its own, its collation's, or the table's.
-pub(crate) fn name_of<'a>(table: &'a Table, column: &'a Column) -> Option<&'a str> {
+pub fn name_of<'a>(table: &'a Table, column: &'a Column) -> Option<&'a str> {
     let of_collation = |collation: &'a Option<String>| {
         collation.as_deref().map(charset_of_collation).filter(|name| *name != "uca1400")
     };
@@ -85,7 +85,7 @@ pub(crate) fn charset_of_collation(collation: &str) -> &str {
 
 /// The charset of a collation, by the number that both families of servers use. `None` for numbers that are newer than
 /// this table: they all belong to utf8mb4.
-pub(crate) fn of_collation_number(number: u16) -> Option<&'static str> {
+pub fn of_collation_number(number: u16) -> Option<&'static str> {
     Some(match number {
         1 | 84 => "big5",
         2 | 9 | 21 | 27 | 77 => "latin2",
@@ -213,7 +213,7 @@ impl Charset {
     }
 
     /// False for bytes without a character, if the target takes only characters.
-    pub(crate) fn can_write(self, bytes: &[u8]) -> bool {
+    pub fn can_write(self, bytes: &[u8]) -> bool {
         let Self::Other { name, decode, transcode: true } = self else { return true };
         // encoding_rs reads some of them as control characters, or as characters for private use.
         let is_made_up = |character| matches!(character, '\u{80}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}');
@@ -221,7 +221,7 @@ impl Charset {
     }
 
     /// The text of a column's bytes; `None` when they are invalid in the charset, or when it cannot be decoded here.
-    pub(crate) fn decode(self, bytes: &[u8]) -> Option<Cow<'_, str>> {
+    pub fn decode(self, bytes: &[u8]) -> Option<Cow<'_, str>> {
         match self {
             Self::Utf8 => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
             Self::Latin1 => Some(encoding_rs::WINDOWS_1252.decode_without_bom_handling(bytes).0),

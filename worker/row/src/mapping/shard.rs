@@ -38,7 +38,7 @@ impl Mapping {
     }
 
     /// For a shard whose values a copy overwrites afterwards. Only its key has to fit: other columns that do not are left out.
-    pub(crate) fn of_keys(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
+    pub fn of_keys(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
         let mut source = spec.source_structure.clone();
         let keys: Vec<usize> =
             source.identity_indexes().filter_map(|key| source.index_columns(key)).flatten().collect();

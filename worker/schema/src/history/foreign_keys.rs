@@ -18,7 +18,7 @@ use crate::changed_tables::changed_tables;
 
 /// The foreign keys of a table at an earlier position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum KeysThen {
+pub enum KeysThen {
     Known(Vec<ForeignKey>),
     /// The table had a key that is gone now, and `n_kept` that are not.
     Dropped {
@@ -45,7 +45,7 @@ struct DroppedName<'a> {
 }
 
 impl KeysThen {
-    pub(crate) fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
+    pub fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
         let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
@@ -96,7 +96,7 @@ impl KeysThen {
     }
 
     /// The keys, unless they have to be those of the target table.
-    pub(crate) fn known(&self, target: Option<&Table>) -> Option<&[ForeignKey]> {
+    pub fn known(&self, target: Option<&Table>) -> Option<&[ForeignKey]> {
         match self {
             Self::Known(keys) => Some(keys),
             Self::MayBeDropped { kept, doubtful } => {
@@ -117,7 +117,7 @@ impl KeysThen {
     }
 
     /// Whether the target table was created with its foreign keys, as far as their number shows.
-    pub(crate) fn may_be_those_of(&self, target: &Table) -> bool {
+    pub fn may_be_those_of(&self, target: &Table) -> bool {
         let n_kept = match self {
             Self::Known(kept) | Self::MayBeDropped { kept, .. } => kept.len(),
             Self::Dropped { n_kept } => *n_kept,
@@ -126,7 +126,7 @@ impl KeysThen {
         target.foreign_keys.len() >= n_kept.max(1)
     }
 
-    pub(crate) fn needs_target(&self) -> bool {
+    pub fn needs_target(&self) -> bool {
         !matches!(self, Self::Known(_))
     }
 
@@ -209,7 +209,7 @@ impl KeysThen {
 
 impl Lineage {
     /// Whether the table still has the foreign key after its first statement. `None` if nothing tells.
-    pub(crate) fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
+    pub fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
         let mut key = key.clone();
         // Later keys without a name, which may have got the free number.
         let mut rivals: Vec<&ForeignKey> = Vec::new();
@@ -242,7 +242,7 @@ impl Lineage {
 }
 
 /// All pieces that can be read, in the order of the binlog.
-pub(crate) fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item = &Piece> {
+pub fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item = &Piece> {
     later.iter().filter_map(|statement| statement.pieces.as_deref()).flatten()
 }
 
@@ -250,7 +250,7 @@ fn drops_table(piece: &Piece, table: &TableName) -> bool {
     drops(piece) && (piece.target().as_ref() == Some(table) || piece.database() == Some(&table.schema))
 }
 
-pub(crate) fn may_drop_key(piece: &Piece) -> bool {
+pub fn may_drop_key(piece: &Piece) -> bool {
     dropped_names(piece).next().is_some()
 }
 

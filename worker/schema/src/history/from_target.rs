@@ -75,7 +75,7 @@ impl Lineage {
     }
 
     /// True when the source's table of today cannot have come from `then`.
-    pub(crate) fn contradicts(&self, then: &Table) -> bool {
+    pub fn contradicts(&self, then: &Table) -> bool {
         let differs = |(idx, column): (usize, &Column)| {
             // MariaDB shows JSON as LONGTEXT.
             self.kept(column).filter(|_| column.data_type != DataType::Json).is_some_and(|kept| {
@@ -89,7 +89,7 @@ impl Lineage {
     }
 
     /// Whether today's table does not show all columns of `then` as they were.
-    pub(crate) fn redefines_columns_of(&self, then: &Table) -> bool {
+    pub fn redefines_columns_of(&self, then: &Table) -> bool {
         self.last.is_none() || then.columns.iter().any(|column| !matches!(self.fate(column), ColumnFate::Kept(_)))
     }
 
@@ -104,7 +104,7 @@ impl Lineage {
     }
 
     /// The keys at the place: today's without the added ones. Only the target can show those that are gone.
-    pub(crate) fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
+    pub fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
         if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
             return keys;
         }

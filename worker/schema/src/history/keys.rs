@@ -18,7 +18,7 @@ const MAX_VARIANTS: usize = 256;
 
 impl Lineage {
     /// The variant that leads nearest to today's keys. Of equally good ones it is the first. `None` if nothing tells.
-    pub(crate) fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
+    pub fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
         let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
         let possible: Vec<(usize, &Table)> = judged.collect();
         let &(fewest, best) = possible.iter().min_by_key(|(n_wrong, _)| *n_wrong)?;
@@ -27,7 +27,7 @@ impl Lineage {
     }
 
     /// Whether later statements may change the keys of a table that keeps its columns.
-    pub(crate) fn changes_keys(&self) -> bool {
+    pub fn changes_keys(&self) -> bool {
         !self.pieces.is_empty()
     }
 
@@ -83,7 +83,7 @@ impl Lineage {
 }
 
 /// Whether the variants of a table have different keys after the piece.
-pub(crate) fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
+pub fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
     let all: Vec<Table> = variants.iter().filter_map(|table| after(table.clone(), piece)).collect();
     all.len() < variants.len() || all.iter().any(|table| n_other_keys(table, &all[0]) > 0)
 }
@@ -113,7 +113,7 @@ mod tests {
     use dm_model::TableName;
 
     use super::*;
-    use crate::as_of::LaterStatement;
+    use crate::history::LaterStatement;
 
     fn table(keys: &str) -> Table {
         parse_create(&format!("CREATE TABLE t (p INT, q INT, {keys})"), SqlMode::default()).unwrap().2

@@ -20,7 +20,7 @@ use super::{LaterStatement, changed_tables, drops, exchanges, has_word};
 
 /// See the module.
 #[derive(Debug)]
-pub(crate) struct Lineage {
+pub struct Lineage {
     first_name: TableName,
     pub(super) last_name: TableName,
     /// The pieces that alter or rename the table, in order.
@@ -29,11 +29,11 @@ pub(crate) struct Lineage {
     pub(super) last: Option<Arc<Table>>,
     /// It is dropped under its first name. The old table of an online schema change is not, nor one that has exchanged
     /// a partition: their rows live on.
-    pub(crate) is_dropped: bool,
+    pub is_dropped: bool,
     /// No table had the name at the place.
-    pub(crate) is_created_later: bool,
+    pub is_created_later: bool,
     /// The first statement about it is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF EXISTS to its name.
-    pub(crate) may_be_created_later: bool,
+    pub may_be_created_later: bool,
 }
 
 /// What happens to a column on the way.
@@ -46,7 +46,7 @@ pub(super) enum ColumnFate {
 }
 
 impl Lineage {
-    pub(crate) fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
+    pub fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
         let (first_name, last_name) = (table.clone(), table.clone());
         let mut lineage = Self {
             first_name,
@@ -94,7 +94,7 @@ impl Lineage {
     }
 
     /// Whether a later statement gives the table this name.
-    pub(crate) fn gets_name(&self, name: &TableName) -> bool {
+    pub fn gets_name(&self, name: &TableName) -> bool {
         self.pieces.iter().any(|piece| piece.renamed_to().as_ref() == Some(name))
     }
 
@@ -105,13 +105,13 @@ impl Lineage {
     }
 
     /// Today's structure, if the table has kept its default charset.
-    pub(crate) fn with_same_default(&self) -> Option<&Table> {
+    pub fn with_same_default(&self) -> Option<&Table> {
         self.last.as_deref().filter(|_| !self.changes().any(sets_default))
     }
 
     /// What the source did with the first foreign keys of the table, if it still shows that. `n_keys`: how many were
     /// defined just before the place.
-    pub(crate) fn foreign_keys(&self, n_keys: usize) -> Option<ForeignKeyFate> {
+    pub fn foreign_keys(&self, n_keys: usize) -> Option<ForeignKeyFate> {
         let last = self.last.as_deref()?;
         let sets_engine = |change: &Change| match change {
             Change::Options(options) => options.iter().any(|it| matches!(it, TableOption::Engine(_))),
@@ -136,7 +136,7 @@ impl Lineage {
     }
 
     /// Whether a later column gets the default charset that the table had at the place.
-    pub(crate) fn uses_default(&self) -> bool {
+    pub fn uses_default(&self) -> bool {
         let before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default));
         before.flat_map(Piece::alter_changes).any(|change| match change {
             Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
@@ -213,11 +213,11 @@ impl Lineage {
     }
 }
 
-pub(crate) fn inherits_charset(column: &Column) -> bool {
+pub fn inherits_charset(column: &Column) -> bool {
     column.data_type.has_charset() && column.charset.is_none() && column.collation.is_none()
 }
 
-pub(crate) fn names_charset(options: &[TableOption]) -> bool {
+pub fn names_charset(options: &[TableOption]) -> bool {
     options.iter().any(|option| matches!(option, TableOption::Charset(_) | TableOption::Collation(_)))
 }
 

@@ -11,13 +11,13 @@ use super::problem::Problem;
 
 /// What the servers say about the real table.
 #[derive(Debug)]
-pub(crate) struct SwapStructures {
+pub struct SwapStructures {
     /// In the source, directly after the swap. `None`: it was changed again.
-    pub(crate) after: Option<Table>,
+    pub after: Option<Table>,
     /// In the target, without extracted columns. It is read only if the source's former structure is not known.
-    pub(crate) target: Option<Table>,
+    pub target: Option<Table>,
     /// The target executes an ALTER clause by clause.
-    pub(crate) is_split: bool,
+    pub is_split: bool,
 }
 
 impl SwapStructures {

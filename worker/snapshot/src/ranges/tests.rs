@@ -2,7 +2,7 @@ use dm_ddl::table::Table;
 use proptest::prelude::*;
 
 use super::*;
-use crate::mapping::sample::table;
+use crate::tests::table;
 
 /// A server with these keys, in order. Its counts of wide ranges are wrong by up to `noise` percent, as InnoDB's are.
 struct Server {

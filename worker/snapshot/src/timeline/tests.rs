@@ -229,3 +229,14 @@ fn mariadb_gtids_of_another_server_are_found_whatever_their_numbers() {
         }
     }
 }
+
+#[test]
+fn binlog_positions_of_different_servers_are_not_compared() {
+    let location = Location::new(BinlogPosition::new("bin.000001", 4), None);
+    let on = |server: &str| SnapshotPosition { server: server.into(), location: location.clone() };
+    assert_eq!(Timeline::new([on("a"), on("b")]).err(), Some(Unordered));
+    let timeline = Timeline::new([on("a")]).unwrap();
+    let end = BinlogPosition::new("bin.000001", 9);
+    let rank = |server| timeline.rank(&ChangePosition { server, read: &location, end: &end, gtid: None });
+    assert_eq!((rank("a"), rank("b")), (Ok(Rank(1)), Err(Unordered)));
+}

@@ -12,7 +12,7 @@ use dm_model::error::{Class, Code, Level, Scope};
 use super::*;
 
 /// The crates that run inside a subtask.
-const FOLDERS: [&str; 8] = [
+const FOLDERS: [&str; 11] = [
     "core/config/src",
     "core/ddl/src",
     "core/fence/src",
@@ -20,7 +20,10 @@ const FOLDERS: [&str; 8] = [
     "core/rules/src",
     "worker/src",
     "worker/binlog/src",
-    "worker/sync-core/src",
+    "worker/row/src",
+    "worker/snapshot/src",
+    "worker/schema/src",
+    "worker/replication/src",
 ];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {

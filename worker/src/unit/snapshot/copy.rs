@@ -17,13 +17,11 @@ use dm_mysql::{
     error_number,
     fence::{Applier, FenceTarget, SqlWrite, chunk as checkpoint},
 };
-use dm_sync_core::{
-    chunk::{
-        copy::{Copy, Verb},
-        ledger::{ChunkJob, Ledger},
-        timeline::SnapshotPosition,
-    },
-    sqlgen,
+use dm_row::sqlgen;
+use dm_snapshot::{
+    copy::{Copy, Verb},
+    ledger::{ChunkJob, Ledger},
+    timeline::SnapshotPosition,
 };
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::sync::mpsc;
@@ -191,7 +189,7 @@ async fn chunk_pair(
 async fn read_chunk(
     round: &CopyRound,
     table: &TableCopy,
-    chunk: &dm_sync_core::chunk::Chunk,
+    chunk: &dm_snapshot::Chunk,
     number: u32,
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
@@ -282,7 +280,7 @@ impl OpenBatch {
         values: &[Option<&[u8]>],
         table: &TableCopy,
         statement_bytes: usize,
-    ) -> Result<(), dm_sync_core::chunk::Error> {
+    ) -> Result<(), dm_snapshot::Error> {
         // Literals are longer than values, mostly by their quotes. That is exact enough, because this limit is far
         // below the server's.
         let n_expected: usize = values.iter().flatten().map(|value| value.len() + 3).sum();

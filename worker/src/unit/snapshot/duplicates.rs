@@ -1,14 +1,14 @@
 //! Handles a batch of the full copy that the target has refused for a duplicate key.
 //!
 //! Every batch is first sent as a plain INSERT, so no row is replaced or ignored without passing through here.
-//! `dm_sync_core::chunk::duplicates` has the rules.
+//! `dm_snapshot::duplicates` has the rules.
 
 use std::collections::BTreeMap;
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::Connector;
-use dm_sync_core::chunk::{
+use dm_snapshot::{
     Chunk,
     copy::{Copy, Verb},
     duplicates::{CopiedShard, DuplicateAction},

@@ -5,10 +5,8 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_mysql::workaround;
-use dm_sync_core::{
-    chunk::{self, ledger::CorruptPlan, timeline::Unordered},
-    literal, mapping,
-};
+use dm_row::{literal, mapping};
+use dm_snapshot::{ledger::CorruptPlan, timeline::Unordered};
 
 use crate::unit::{
     end::{EarlyEnd, Failure},
@@ -100,13 +98,13 @@ pub enum Error {
         table: TableName,
         target: TableName,
         #[source]
-        source: chunk::Error,
+        source: dm_snapshot::Error,
     },
     #[error("{table} cannot be split into chunks")]
     Plan {
         table: TableName,
         #[source]
-        source: chunk::Error,
+        source: dm_snapshot::Error,
     },
     #[error(transparent)]
     Engine(#[from] CannotRollBack),
@@ -131,7 +129,7 @@ pub enum Error {
     Apart {
         target: TableName,
         #[source]
-        source: chunk::snapshot_positions::NoKey,
+        source: dm_snapshot::snapshot_positions::NoKey,
     },
     #[error("{table} has no key, and its target {target} holds rows already")]
     NotEmpty { table: TableName, target: TableName },
@@ -180,11 +178,11 @@ pub enum Error {
 
 impl Error {
     /// Why a row that was read cannot be written as a statement.
-    pub fn of_row(table: &TableName, chunk: u32, error: chunk::Error) -> Self {
+    pub fn of_row(table: &TableName, chunk: u32, error: dm_snapshot::Error) -> Self {
         let table = table.clone();
         match error {
-            chunk::Error::Literal(source @ literal::Error::Timestamp) => Self::Timestamp { table, source },
-            chunk::Error::NoCharacter => Self::NoCharacter { table },
+            dm_snapshot::Error::Literal(source @ literal::Error::Timestamp) => Self::Timestamp { table, source },
+            dm_snapshot::Error::NoCharacter => Self::NoCharacter { table },
             _ => Self::Value { table, chunk },
         }
     }
@@ -242,7 +240,7 @@ impl Coded for Error {
             | Self::Altered { .. }
             | Self::Value { .. } => READ,
             Self::NotSeen { .. } | Self::Unordered(_) => gtid_check::MISSING,
-            Self::Mapping { source: chunk::Error::Mapping(error), .. } => error.code(),
+            Self::Mapping { source: dm_snapshot::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
             Self::Engine(error) => error.code(),
             Self::Triggers(error) => error.code(),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use dm_model::TableName;
 use dm_mysql::{schema::innodb_name, text::literal};
-use dm_sync_core::chunk::revision::SameTable;
+use dm_snapshot::revision::SameTable;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::debug;
 

@@ -8,7 +8,7 @@ use dm_config::{
     SubtaskConfig,
     task::{OnDuplicate, extra_args::ExtraArgs},
 };
-use dm_sync_core::sqlgen;
+use dm_row::sqlgen;
 
 use super::error::Error;
 use crate::unit::config::n_appliers;
@@ -47,7 +47,7 @@ impl CopyOptions {
     }
 
     /// The size of a chunk in bytes, so that it has at most the given rows and bytes.
-    pub(super) fn chunk_bytes_of(&self, estimate: dm_sync_core::chunk::Estimate) -> u64 {
+    pub(super) fn chunk_bytes_of(&self, estimate: dm_snapshot::Estimate) -> u64 {
         let row_bytes = estimate.n_bytes / estimate.n_rows.max(1);
         self.chunk_bytes.min(self.chunk_rows.saturating_mul(row_bytes.max(1)))
     }
@@ -75,7 +75,7 @@ mod tests {
             on_duplicate: OnDuplicate::Replace,
             ignored: Vec::new(),
         };
-        let estimate = dm_sync_core::chunk::Estimate { n_rows: 1_000_000, n_bytes: 100_000_000 };
+        let estimate = dm_snapshot::Estimate { n_rows: 1_000_000, n_bytes: 100_000_000 };
         assert_eq!(options.chunk_bytes_of(estimate), 100_000);
     }
 }

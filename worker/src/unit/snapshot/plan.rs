@@ -22,7 +22,7 @@ use dm_mysql::{
     schema::TableEntry,
 };
 use dm_rules::route::{Reachability, RouteTarget};
-use dm_sync_core::chunk::{
+use dm_snapshot::{
     ChunkKey,
     family::{CopyFamilies, CopyState},
     ledger::planned,

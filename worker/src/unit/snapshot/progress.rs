@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use dm_model::{Location, TableName};
-use dm_sync_core::chunk::ledger::{Counts, TableCounts};
+use dm_snapshot::ledger::{Counts, TableCounts};
 
 use crate::status::{LoadView, TableView};
 

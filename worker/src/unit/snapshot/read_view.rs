@@ -10,7 +10,7 @@ use dm_model::{
     error::{Chain, Retry},
 };
 use dm_mysql::{Connector, ServerFacts, schema, xa};
-use dm_sync_core::chunk::timeline::SnapshotPosition;
+use dm_snapshot::timeline::SnapshotPosition;
 use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};

@@ -14,16 +14,13 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
+use dm_row::{literal::Dialect, mapping::Spec};
 use dm_rules::route::Reachability;
-use dm_sync_core::{
-    chunk::{
-        copy::{Copy, Verb},
-        duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
-        revision,
-        snapshot_positions::{self, PartiallyCopied},
-    },
-    literal::Dialect,
-    mapping::Spec,
+use dm_snapshot::{
+    copy::{Copy, Verb},
+    duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
+    revision,
+    snapshot_positions::{self, PartiallyCopied},
 };
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;

@@ -8,7 +8,7 @@ use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::Purpose;
 use dm_rules::route::RouteTarget;
-use dm_sync_core::chunk::timeline::SnapshotPosition;
+use dm_snapshot::timeline::SnapshotPosition;
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 

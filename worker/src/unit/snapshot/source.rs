@@ -1,6 +1,6 @@
 //! What there is to copy: the source's tables, their structures, and how each is split into chunks.
 //!
-//! Asks the source; dm-sync-core decides what follows from the answers. Views, sequences and tables that the
+//! Asks the source; dm-snapshot decides what follows from the answers. Views, sequences and tables that the
 //! block-allow list excludes are left out here.
 
 use dm_config::subtask::Rules;
@@ -11,7 +11,7 @@ use dm_ddl::{
 use dm_model::TableName;
 use dm_mysql::schema::{self, TableEntry};
 use dm_rules::online_ddl::{OnlineDdl, TableKind};
-use dm_sync_core::chunk::{
+use dm_snapshot::{
     Chunk, ChunkKey, Estimate, Order, from_bounds,
     probe::Probes,
     ranges::{RangeQuestion, Ranges},

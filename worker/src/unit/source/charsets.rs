@@ -1,7 +1,7 @@
 //! The charsets that the source gives to what names none.
 
 use dm_ddl::table::SchemaDefaults;
-use dm_sync_core::engine::SourceCharsets;
+use dm_replication::engine::SourceCharsets;
 use mysql_async::{Conn, prelude::Queryable};
 
 /// MariaDB lists its collations for several charsets here only, from 10.10 on.

@@ -2,7 +2,7 @@
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 use dm_mysql::error_number;
-use dm_sync_core::reconnect::DisconnectCause;
+use dm_replication::source::reconnect::DisconnectCause;
 
 const GET_EVENT: Code = Code::new(
     36069,

@@ -25,13 +25,14 @@ use dm_mysql::{
     },
     time_zone::offset_at,
 };
-use dm_sync_core::{
-    batch::{Batch, BatchId, DdlCommand, DdlSession, ObsoleteVersions, SkipDdl, StoredStructure},
+use dm_replication::{
+    apply::batch::{Batch, BatchId, DdlCommand, DdlSession, SkipDdl},
     coordinator::RefusalKind,
     engine::DdlOutcome,
-    sqlgen::{Affected, Dml, spare_children},
-    xa::StoredEvents,
+    source::xa::StoredEvents,
 };
+use dm_row::sqlgen::{Affected, Dml, spare_children};
+use dm_schema::{ObsoleteVersions, StoredStructure};
 use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval, sleep},

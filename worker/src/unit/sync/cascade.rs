@@ -6,7 +6,7 @@ use dm_mysql::{
     fence::SqlWrite,
     script::{LiteralRows, Script},
 };
-use dm_sync_core::{
+use dm_row::{
     cascade::{CascadeStep, Walk},
     sqlgen::Dml,
 };

@@ -6,14 +6,12 @@ use dm_model::{
     BinlogPosition, UnixMillis,
     error::{Class, Code, Level, Scope},
 };
-use dm_sync_core::{
-    binlog_operator,
+use dm_replication::{
+    apply::safe_mode::SafeModeReason,
     engine::{Config, Limits, Merges, Views},
-    expression_filter::ExpressionFilters,
-    literal::Dialect,
-    safe_mode::SafeModeReason,
-    sqlgen::WriteMode,
+    source::binlog_operator,
 };
+use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
 
 use crate::{
     assignment::{Operator, OperatorKind},

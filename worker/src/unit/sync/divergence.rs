@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use dm_model::BinlogPosition;
-use dm_sync_core::sqlgen::Affected;
+use dm_row::sqlgen::Affected;
 use tracing::warn;
 
 /// If someone has emptied a table, every transaction finds missing rows. They are logged this often.

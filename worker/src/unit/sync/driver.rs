@@ -22,14 +22,16 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_checks};
-use dm_runtime::{Tasks, clock};
-use dm_sync_core::{
+use dm_replication::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
-    reconnect::{DisconnectCause, ReconnectStep, Reconnects},
-    sharing::TargetObject,
-    xa::{UnknownCommit, Xid},
+    source::{
+        reconnect::{DisconnectCause, ReconnectStep, Reconnects},
+        xa::{UnknownCommit, Xid},
+    },
+    tables::sharing::TargetObject,
 };
+use dm_runtime::{Tasks, clock};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, MissedTickBehavior, interval, sleep_until},
@@ -108,7 +110,7 @@ pub(super) struct Driver {
     /// pause.
     reopen_at: Option<Instant>,
     reconnects: Reconnects,
-    /// See [`Start::gtids_ahead`](dm_sync_core::engine::Start::gtids_ahead).
+    /// See [`Start::gtids_ahead`](dm_replication::engine::Start::gtids_ahead).
     above: Vec<GtidSet>,
     /// The engine knows the changes that DM may have written by the positions of the server at the beginning.
     has_replay: bool,

@@ -1,7 +1,7 @@
 //! What the source's log says of tables between the rows that are read now and its end.
 //!
 //! A second stream beside the one that is replicated. What it found is kept: the next table that is asked about only needs what was
-//! logged since. Which statement matters to a table is decided by `dm_sync_core::engine::LookAhead`.
+//! logged since. Which statement matters to a table is decided by `dm_replication::engine::LookAhead`.
 //! The same stream finds the rollbacks of a transaction that has several slices.
 
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::{facts, schema};
-use dm_sync_core::{
-    as_of::LaterStatement,
+use dm_replication::{
     engine::{Config, Input, LookAhead, RollbackSearch},
-    table_list::{FirstEvents, first_position},
+    tables::table_list::{FirstEvents, first_position},
 };
+use dm_schema::history::LaterStatement;
 use tokio::sync::mpsc;
 use tracing::info;
 

@@ -7,10 +7,9 @@ use std::{
 };
 
 use dm_mysql::fence::TimedPart;
-use dm_sync_core::{
-    batch::Batch,
+use dm_replication::{apply::batch::Batch, engine::Counters};
+use dm_row::{
     change::{ChangeKind, RowChange},
-    engine::Counters,
     mapping::Mapping,
 };
 use prometheus_client::metrics::histogram::Histogram;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use dm_model::error::{Report, Retry};
-use dm_sync_core::{
+use dm_replication::{
     engine::{Config, Input, PrepareSearch},
-    xa::UnknownCommit,
+    source::xa::UnknownCommit,
 };
 use tokio::sync::mpsc;
 use tracing::info;

@@ -11,8 +11,8 @@ use dm_mysql::{
     Purpose,
     fence::{FenceTarget, structure, task_fact},
 };
+use dm_replication::tables::sharing::{OtherTargets, SourceTables, TargetObject};
 use dm_rules::OtherSources;
-use dm_sync_core::sharing::{OtherTargets, SourceTables, TargetObject};
 use mysql_async::Conn;
 use tokio::sync::mpsc;
 

@@ -24,17 +24,17 @@ use dm_mysql::{
     source_position,
     time_zone::system_time_zone,
 };
-use dm_sync_core::{
-    batch::StoredStructure,
+use dm_replication::{
     coordinator::FIRST_EXECUTION_NUMBER,
     engine::{Merges, Views},
     name_case::Spelling,
-    overlap_filter::Copied,
+    source::xa::Xid,
     table_check::TablesToCheck,
-    table_list,
     table_stream::TableStream,
-    xa::Xid,
+    tables::table_list,
 };
+use dm_schema::StoredStructure;
+use dm_snapshot::overlap_filter::Copied;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 

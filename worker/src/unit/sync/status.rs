@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use dm_fence::Resume;
 use dm_model::{BinlogPosition, Location, UnixMillis};
 use dm_mysql::schema::BinlogFile;
-use dm_sync_core::engine::{Blocked, Counters, Status};
+use dm_replication::engine::{Blocked, Counters, Status};
 
 use crate::{
     counters::SubtaskMetrics,

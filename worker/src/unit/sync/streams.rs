@@ -1,6 +1,6 @@
 //! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind.
 //!
-//! This is the shell around `dm_sync_core::coordinator::Coordinator`. It starts and ends streams, writes what the
+//! This is the shell around `dm_replication::coordinator::Coordinator`. It starts and ends streams, writes what the
 //! coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait while
 //! this loop does. An error that cannot be limited to some tables ends all streams.
 
@@ -26,14 +26,14 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::fence::{SqlWrite, merged_table, stream, task_fact};
-use dm_runtime::{Tasks, clock};
-use dm_sync_core::{
-    batch::Metadata,
+use dm_replication::{
+    apply::batch::Metadata,
     coordinator::Coordinator,
     engine::{Config, Input, Start, StreamRole},
-    overlap_filter::Copied,
     table_stream::TableStream,
 };
+use dm_runtime::{Tasks, clock};
+use dm_snapshot::overlap_filter::Copied;
 use futures::future::join_all;
 use tokio::{
     sync::{mpsc, watch},

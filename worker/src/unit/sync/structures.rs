@@ -3,6 +3,8 @@
 //! One task with one connection for each side, which is opened when it is first needed and again after errors. If the
 //! text of a table cannot be read, or if a target table cannot roll back, only that question gets an error.
 
+use std::{sync::Arc, time::Duration};
+
 use dm_ddl::{
     effects::Effect,
     sql_mode::SqlMode,
@@ -17,15 +19,13 @@ use dm_mysql::{
     fence::{FenceTarget, SqlWrite, structure, table_check, table_stream},
     schema,
 };
-use dm_sync_core::{
-    as_of::{LaterStatement, Whereabouts},
-    batch::{ObsoleteVersions, StoredStructure},
-    engine::Input,
-    table_stream::TableStream,
+use dm_replication::{engine::Input, table_stream::TableStream};
+use dm_schema::{
+    ObsoleteVersions, StoredStructure,
+    history::{LaterStatement, Whereabouts},
 };
 use futures::future::BoxFuture;
 use mysql_async::Conn;
-use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 use super::look_ahead::LogAhead;

@@ -17,14 +17,14 @@ use dm_mysql::{
     fence::{SqlWrite, intent},
     schema::TableEntry,
 };
-use dm_runtime::clock;
-use dm_sync_core::{
-    batch::StoredStructure,
+use dm_replication::{
     engine::Config,
-    overlap_filter::Copied,
     table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, unrepaired},
     table_stream::{TableState, TableStream},
 };
+use dm_runtime::clock;
+use dm_schema::StoredStructure;
+use dm_snapshot::overlap_filter::Copied;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::{Mutex, watch};
 use tracing::info;

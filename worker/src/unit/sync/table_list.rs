@@ -13,7 +13,7 @@ use dm_mysql::{
     fence::task_fact::{self, Fact},
     schema,
 };
-use dm_sync_core::{engine::Config, name_case::Spelling, table_list};
+use dm_replication::{engine::Config, name_case::Spelling, tables::table_list};
 use tracing::{info, warn};
 
 use super::{

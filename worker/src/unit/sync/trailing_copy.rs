@@ -18,10 +18,8 @@ use dm_mysql::{
     },
     fence::FenceTarget,
 };
-use dm_sync_core::{
-    chunk::timeline::{ChangePosition, Timeline},
-    tool_table::ToolTable,
-};
+use dm_schema::tool_table::ToolTable;
+use dm_snapshot::timeline::{ChangePosition, Timeline};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 

@@ -11,7 +11,7 @@ use dm_mysql::{
         prepared_xa::{self, Archived},
     },
 };
-use dm_sync_core::{engine::Input, xa::Xid};
+use dm_replication::{engine::Input, source::xa::Xid};
 use mysql_async::Conn;
 use tokio::sync::mpsc;
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::SequenceNumber;
 
-use crate::graph::{Graph, TransactionLoad};
+use crate::apply::graph::{Graph, TransactionLoad};
 
 /// When many rows wait, a batch may contain this many times the requested rows …
 pub const MAX_GROWTH: usize = 8;
@@ -85,7 +85,7 @@ fn first_of(ready: &BTreeSet<SequenceNumber>, followers: &BTreeSet<SequenceNumbe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::graph::{Access, Resource};
+    use crate::apply::graph::{Access, Resource};
 
     const LIMIT: Limit = Limit { n_rows: 3, n_bytes: 1000 };
 

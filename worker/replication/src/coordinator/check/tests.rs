@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use dm_fence::{ReadPoint, TableProgress};
 use dm_model::BinlogPosition;
+use dm_schema::StoredStructure;
 
 use super::*;
 use crate::{
-    batch::{Metadata, StoredStructure},
+    apply::batch::Metadata,
     engine::testbed::{Shape, config, structure},
     table_stream::TableStream,
 };

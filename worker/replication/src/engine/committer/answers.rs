@@ -5,8 +5,7 @@ use dm_model::{Location, error::Report};
 
 use super::Committer;
 use crate::{
-    appliers::ApplierWork,
-    batch::BatchId,
+    apply::{appliers::ApplierWork, batch::BatchId},
     engine::{DdlOutcome, EventSpan, RunError, reader::Part},
 };
 

@@ -2,14 +2,14 @@
 
 use dm_fence::SequenceNumber;
 use dm_model::UnixMillis;
+use dm_row::{literal::Dialect, sqlgen::WriteMode};
 
 use super::{Command, Committer};
 use crate::{
-    appliers::{ApplierWork, SentBatch},
-    batch::Limit,
-    batch::{Batch, DdlCommand, Run, SkipDdl},
-    literal::Dialect,
-    sqlgen::WriteMode,
+    apply::{
+        appliers::{ApplierWork, SentBatch},
+        batch::{Batch, DdlCommand, Limit, Run, SkipDdl},
+    },
     transaction::Transaction,
 };
 
@@ -192,7 +192,7 @@ impl Committer {
                 suspended.extend(metadata.suspended);
             }
             if let Some(stored) = transaction.xa {
-                crate::xa::follow(&mut xa, stored);
+                crate::source::xa::follow(&mut xa, stored);
             }
             if transaction.changes.is_empty() {
                 continue;

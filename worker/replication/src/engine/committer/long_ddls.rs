@@ -7,9 +7,8 @@ use dm_model::TableName;
 
 use super::{Committer, Ddl};
 use crate::{
-    appliers::ApplierWork,
+    apply::{appliers::ApplierWork, graph::Resource},
     engine::{Blocked, LongDdl},
-    graph::Resource,
 };
 
 /// The transactions in flight that wait for a DDL, directly or through others.

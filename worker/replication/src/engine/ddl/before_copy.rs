@@ -5,12 +5,10 @@
 use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
 use dm_rules::online_ddl::TableKind;
+use dm_schema::{changed_tables::changed_tables, structures::Runs};
 
 use super::{DdlEvent, Reader, RunError, streams::pieces};
-use crate::{
-    batch::Metadata, binlog_operator::Instead, changed_tables::changed_tables, engine::Error, structures::Runs,
-    table_copy::keys,
-};
+use crate::{apply::batch::Metadata, engine::Error, source::binlog_operator::Instead, table_copy::keys};
 
 impl Reader {
     pub(in crate::engine) fn has_reached_snapshot(&self) -> bool {

@@ -11,18 +11,17 @@ use dm_ddl::{
     table::Table,
 };
 use dm_model::TableName;
+use dm_schema::{changed_tables::changed_tables, structures::Trial, views::Views};
+use dm_snapshot::{
+    overlap_filter::OverlapFilter,
+    timeline::{ChangePosition, Rank, Unordered},
+};
 
 use super::{DdlEvent, Part, existing::Existing};
 use crate::{
-    catalog::Catalog,
-    changed_tables::changed_tables,
-    chunk::timeline::{ChangePosition, Rank, Unordered},
     engine::{Config, Error, reader::Text},
-    overlap_filter::OverlapFilter,
-    sharing::Sharing,
     statement_format::Refusal,
-    structures::Trial,
-    views::Views,
+    tables::{catalog::Catalog, sharing::Sharing},
 };
 
 /// See the module.

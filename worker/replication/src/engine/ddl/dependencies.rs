@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use dm_ddl::{Piece, SqlMode, StatementKind, table::Table};
 use dm_model::TableName;
+use dm_schema::StoredStructure;
 
 use super::{Ddl, DdlEvent, Reader, decision::Decision};
 use crate::{
-    batch::StoredStructure,
-    binlog_operator::Instead,
-    ddl_scope::{DdlScope, DdlSubject},
-    graph::{Access, Resource},
+    apply::{
+        ddl_scope::{DdlScope, DdlSubject},
+        graph::{Access, Resource},
+    },
     name_case::Spelling,
+    source::binlog_operator::Instead,
 };
 
 impl Reader {

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::{Piece, StatementKind};
 use dm_fence::{Existence, StreamId};
 use dm_model::TableName;
+use dm_schema::changed_tables::changed_tables;
 
 use super::Reader;
-use crate::{changed_tables::changed_tables, table_stream::TableState};
+use crate::table_stream::TableState;
 
 /// Why a table counts for its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

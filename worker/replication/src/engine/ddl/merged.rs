@@ -13,6 +13,7 @@ use dm_ddl::{
 use dm_fence::DdlEffect;
 use dm_model::TableName;
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
+use dm_schema::changed_tables::changed_tables;
 use dm_shard::Execution;
 
 use super::{
@@ -22,12 +23,13 @@ use super::{
     rules::{effect, ignorable},
 };
 use crate::{
-    binlog_operator::{Instead, OperatorMatch},
-    catalog::{TargetKnowledge, target_of},
-    changed_tables::changed_tables,
     engine::{Config, Error},
-    sharing::TargetObject,
+    source::binlog_operator::{Instead, OperatorMatch},
     table_copy::mark_condition,
+    tables::{
+        catalog::{TargetKnowledge, target_of},
+        sharing::TargetObject,
+    },
 };
 
 /// An operator's statements are numbered below this, so that `binlog inject` does not renumber steps that are done.

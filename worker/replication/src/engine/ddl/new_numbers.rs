@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use dm_ddl::{Piece, translate::NewNumbers};
 use dm_fence::Existence;
 use dm_model::TableName;
+use dm_schema::StoredStructure;
 
 use super::{DdlEvent, Reader, decision::Decision};
-use crate::{batch::StoredStructure, catalog::is_replicated};
+use crate::tables::catalog::is_replicated;
 
 impl Reader {
     /// Call it before the structures follow the DDL.

@@ -10,7 +10,7 @@ use dm_model::TableName;
 use dm_rules::online_ddl::TableKind;
 
 use super::{Blocked, Need, Reader, streams::DdlObjects};
-use crate::catalog::is_replicated;
+use crate::tables::catalog::is_replicated;
 
 impl Reader {
     /// Whether the target changes the name of a table. The swap of an online schema change does not get there.

@@ -11,9 +11,10 @@ use dm_ddl::{
 use dm_fence::DdlEffect;
 use dm_model::TableName;
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
+use dm_schema::changed_tables::changed_tables;
 
 use super::{Part, decision::Judge};
-use crate::{changed_tables::changed_tables, engine::Error};
+use crate::engine::Error;
 
 impl Judge<'_> {
     /// What the rules keep of a piece: block-allow list, event filter, online DDL.
@@ -36,7 +37,7 @@ impl Judge<'_> {
             return Err(Error::HalfFiltered { table: table.clone(), filtered: filtered.clone() });
         }
         if let Some(table) = piece.target().filter(|_| piece.adds_system_versioning()) {
-            return Err(Error::Map { table: table.clone(), source: crate::mapping::Error::SystemVersioned { table } });
+            return Err(Error::Map { table: table.clone(), source: dm_row::mapping::Error::SystemVersioned { table } });
         }
         if self.stays_within_one_target(piece)? || self.is_view(piece) {
             return Ok(None);

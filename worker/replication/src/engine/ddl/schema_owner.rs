@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use dm_ddl::StatementKind;
 use dm_fence::StreamId;
 use dm_model::{TableName, UnixMillis};
+use dm_schema::is_schema;
 
 use super::{Blocked, DdlEvent, DdlObjects, Flow, Need, Part, Reader, RunError, decision::Decision};
 use crate::{
-    batch::Metadata,
-    catalog::is_reached_by_schema,
-    sharing::TargetObject,
-    table_stream::{TableState, is_schema, schema_name},
+    apply::batch::Metadata,
+    table_stream::{TableState, schema_name},
+    tables::{catalog::is_reached_by_schema, sharing::TargetObject},
 };
 
 impl Reader {

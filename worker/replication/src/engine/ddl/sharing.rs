@@ -2,12 +2,12 @@
 
 use dm_ddl::{Piece, StatementKind, Treatment};
 use dm_fence::Existence;
+use dm_schema::changed_tables::changed_tables;
 
 use super::DdlEvent;
 use crate::{
-    changed_tables::changed_tables,
     engine::{Command, reader::Reader},
-    sharing::TargetObject,
+    tables::sharing::TargetObject,
 };
 
 impl Reader {

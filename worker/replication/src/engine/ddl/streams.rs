@@ -12,6 +12,7 @@ use dm_ddl::{Piece, StatementKind, Treatment, statement::TableRole, tracker::Tra
 use dm_fence::StreamId;
 use dm_model::{TableName, UnixMillis};
 use dm_rules::{online_ddl::TableKind, route::Reachability};
+use dm_schema::is_schema;
 
 use super::{
     Blocked, DdlEvent, Flow, Need, Reader, RunError, Work,
@@ -19,14 +20,14 @@ use super::{
     translation,
 };
 use crate::{
-    batch::Metadata,
-    catalog::{Route, is_replicated},
-    ddl_scope::DdlSubject,
+    apply::{batch::Metadata, ddl_scope::DdlSubject, graph::Access},
     engine::{Error, EventSpan},
-    family::connects,
-    graph::Access,
     name_case::Spelling,
-    table_stream::{Owner, ShardDdl, TableState, TableStream, is_schema},
+    table_stream::{Owner, ShardDdl, TableState, TableStream},
+    tables::{
+        catalog::{Route, is_replicated},
+        family::connects,
+    },
     transaction::Transaction,
 };
 

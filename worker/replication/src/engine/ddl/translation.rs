@@ -7,9 +7,10 @@ use dm_ddl::{
     translate::{Step, Subject},
 };
 use dm_model::TableName;
+use dm_schema::ddl_findings::Doubt;
 
 use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
-use crate::{batch::DdlSession, ddl_findings::Doubt, engine::Error};
+use crate::{apply::batch::DdlSession, engine::Error};
 
 /// What servers answer to a DROP CONSTRAINT that finds nothing.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];

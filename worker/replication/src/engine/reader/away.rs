@@ -11,16 +11,15 @@ use std::{
 
 use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis, gtid::Gtid};
+use dm_schema::{StoredStructure, is_schema};
 
 use super::{Error, Reader, RunError};
 use crate::{
-    batch::StoredStructure,
-    catalog::is_reached_by_schema,
+    apply::graph::{Access, Resource},
     config::StreamRole,
     engine::Reached,
-    graph::{Access, Resource},
-    table_list::History,
-    table_stream::{Owner, TableState, TableStream, is_schema},
+    table_stream::{Owner, TableState, TableStream},
+    tables::{catalog::is_reached_by_schema, table_list::History},
 };
 
 /// The rows of `dm_table_stream` as of the transaction that is being read.

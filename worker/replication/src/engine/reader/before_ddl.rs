@@ -15,17 +15,17 @@ use dm_ddl::{
 };
 use dm_fence::{Existence, StreamId};
 use dm_model::{Flavor, Location, TableName};
-
-use super::{Blocked, Command, DdlEvent, Need, Reader};
-use crate::{
-    as_of::{
+use dm_schema::{
+    ddl_findings::{DdlFindings, Doubt, UnnamedEngine},
+    history::{
         keys::lead_apart,
         lineage::{inherits_charset, names_charset},
     },
-    catalog::Route,
-    ddl_findings::{DdlFindings, Doubt, UnnamedEngine},
     structures::{FOREIGN_KEYS_CHANGED, SourceStructure},
 };
+
+use super::{Blocked, Command, DdlEvent, Need, Reader};
+use crate::tables::catalog::Route;
 
 impl Reader {
     /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
@@ -129,10 +129,11 @@ impl Reader {
         if let Some(blocked) = self.renamed_parent(table) {
             return Err(blocked);
         }
-        let found = answer.columns_and_keys(table, target.as_ref(), &self.config).and_then(|structure| {
-            let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
-            with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
-        });
+        let found =
+            answer.columns_and_keys(table, target.as_ref(), self.config.history_settings()).and_then(|structure| {
+                let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
+                with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
+            });
         // If an earlier owner has begun the ALTER, the target may show keys that the ALTER itself has added.
         let is_begun = self.away.begun_ddls.contains_key(&self.intake.current());
         let needs = if is_begun { Translator::needs_structure_for_rows } else { Translator::needs_structure };

@@ -1,19 +1,19 @@
-//! Decides for a row that is deleted or updated whether foreign keys change other rows. See [`crate::cascade`].
+//! Decides for a row that is deleted or updated whether foreign keys change other rows. See [`dm_row::cascade`].
 
 use std::sync::Arc;
 
 use dm_binlog::{Rows, RowsKind, Value};
 use dm_checkpoint::replay::Written;
 use dm_model::TableName;
-
-use super::{Error, Need, Reader, RunError};
-use crate::{
+use dm_row::{
     cascade::{CascadeAction, CascadeStep, CopyTime, Link, Literal, Undecidable, Walk},
-    catalog::Routed,
-    chunk::timeline::Rank,
     literal::LiteralPlan,
     mapping,
 };
+use dm_snapshot::timeline::Rank;
+
+use super::{Error, Need, Reader, RunError};
+use crate::tables::catalog::Routed;
 
 /// The table of a rows event to which foreign keys refer.
 pub(super) struct Parent {

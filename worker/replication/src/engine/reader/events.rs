@@ -4,7 +4,7 @@ use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{UnixMillis, gtid::Gtid};
 
 use super::{Blocked, Error, Raw, Reader, RunError, Turn};
-use crate::{stream::source_time, xa::Xid};
+use crate::{source::xa::Xid, stream::source_time};
 
 /// Whether an event is finished.
 #[derive(Debug)]

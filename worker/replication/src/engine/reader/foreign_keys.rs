@@ -13,23 +13,25 @@ use dm_ddl::{
     table::{ForeignKey, IndexOn, Table},
 };
 use dm_model::TableName;
+use dm_row::cascade::{Cascades, Link};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
     shard_marks::{OtherWriters, ShardMarks},
 };
-
-use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling, parents};
-use crate::{
-    as_of::{
+use dm_schema::{
+    history::{
         LaterStatement, Since,
         foreign_keys::{self, KeysThen},
     },
-    cascade::{Cascades, Link},
+    structures::{Knowledge, SourceStructure},
+};
+
+use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling, parents};
+use crate::tables::{
     catalog::{Route, Routed, TargetKnowledge},
     family::Families,
     sharing::TargetObject,
-    structures::{Knowledge, SourceStructure},
 };
 
 /// See the module.
@@ -151,7 +153,8 @@ impl Reader {
         }
         Ok(match self.without_unmarked_shards(links) {
             Need::Here(links) => {
-                let acting = links.iter().filter(|link| crate::catalog::is_replicated(&self.config, &link.parent));
+                let acting =
+                    links.iter().filter(|link| crate::tables::catalog::is_replicated(&self.config, &link.parent));
                 self.foreign_keys.families =
                     Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
                 self.foreign_keys.cascades = Arc::new(Cascades::new(links));

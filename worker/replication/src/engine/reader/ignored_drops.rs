@@ -5,9 +5,9 @@
 
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
+use dm_schema::{ddl_findings::Doubt, history::has_word};
 
 use super::{Blocked, DdlEvent, Reader};
-use crate::{as_of::has_word, ddl_findings::Doubt};
 
 impl Reader {
     pub(super) fn learn_ignored_drops(

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
+use dm_schema::{ddl_findings::Doubt, history::foreign_keys::KeysThen};
 
 use super::{Blocked, Need, Reader, Spelling};
-use crate::{as_of::foreign_keys::KeysThen, ddl_findings::Doubt};
 
 impl Reader {
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {

@@ -11,11 +11,9 @@ use dm_model::{BinlogPosition, Flavor, GtidSet, Location, UnixMillis, gtid::Gtid
 
 use super::{Error, Numbered, Read, Reader, RunError, Work};
 use crate::{
-    postponed::PostponedTransaction,
-    savepoints::Savepoints,
-    transaction::{Collected, Transaction},
-    watermark::Boundary,
-    xa::StoredEvents,
+    apply::watermark::Boundary,
+    source::{savepoints::Savepoints, xa::StoredEvents},
+    transaction::{Collected, Transaction, postponed::PostponedTransaction},
 };
 
 /// The state of the numbering.

@@ -1,22 +1,22 @@
-//! Connects the reader with [`crate::online_ddl`]: looks up the structures that a swap needs, and keeps what is known
+//! Connects the reader with [`dm_schema::online_ddl`]: looks up the structures that a swap needs, and keeps what is known
 //! about the tables of the tools.
 
 use std::collections::BTreeMap;
 
 use dm_ddl::{Piece, Treatment, split};
 use dm_model::TableName;
+use dm_row::literal::Dialect;
 use dm_rules::online_ddl::TableKind;
-
-use super::{Blocked, Command, DdlEvent, Error, Need, Reader, RunError};
-use crate::{
-    as_of::Since,
-    batch::StoredStructure,
-    catalog::Route,
+use dm_schema::{
+    StoredStructure,
     changed_tables::changed_tables,
-    literal::Dialect,
+    history::Since,
     online_ddl::{Rewriter, Rewritten, SwapStructures},
     tool_table::{Ghost, ToolTable},
 };
+
+use super::{Blocked, Command, DdlEvent, Error, Need, Reader, RunError};
+use crate::tables::catalog::Route;
 
 /// What a statement means for online schema changes.
 #[derive(Debug, Default)]

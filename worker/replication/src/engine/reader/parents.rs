@@ -12,14 +12,12 @@ use dm_rules::{
     block_allow::{self, BlockAllowList},
     route::Reachability,
 };
-
-use crate::{
-    as_of::{LaterStatement, foreign_keys::pieces},
-    catalog::is_replicated,
+use dm_schema::{
     changed_tables::changed_tables,
-    config::Config,
-    name_case::Spelling,
+    history::{LaterStatement, foreign_keys::pieces},
 };
+
+use crate::{config::Config, name_case::Spelling, tables::catalog::is_replicated};
 
 /// The source table behind `parent`, which is a name in the target.
 ///
@@ -131,7 +129,7 @@ mod tests {
                 views: Views::new(today.split_whitespace().map(|table| (name(table), false))),
                 ..config(Shape::MariaDb)
             };
-            let statements: Vec<_> = later.split_terminator("; ").map(LaterStatement::of_sql).collect();
+            let statements: Vec<_> = later.split_terminator("; ").map(|sql| LaterStatement::parse(sql, "d")).collect();
             let found = source_of(&name(parent), [].iter(), &statements, &config);
             assert_eq!(found, expected.map(name), "{routes}; {today}; {later}; {parent}");
         }

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use dm_fence::SequenceNumber;
 use dm_model::Location;
+use dm_row::mapping::Mapping;
+use dm_schema::{structures::Knowledge, table_map_check::fits};
 
 use super::{Blocked, Command, Error, Need, Read, Reader, RunError};
 use crate::{
-    catalog::{self, Routed, TargetKnowledge},
     engine::EventSpan,
-    mapping::Mapping,
-    postponed::PostponedTransaction,
-    postponed_row::{self, PostponedRow},
-    structures::Knowledge,
-    table_map_check::fits,
+    tables::catalog::{self, Routed, TargetKnowledge},
+    transaction::{
+        postponed::PostponedTransaction,
+        postponed_row::{self, PostponedRow},
+    },
 };
 
 impl Reader {
@@ -44,7 +45,7 @@ impl Reader {
         let structure = match self.structures.knowledge(&routed.source) {
             Knowledge::Known(structure) if fits(&structure) => structure,
             Knowledge::Answered(answer) => {
-                let Ok(structure) = answer.structure(&routed.source, map, None, &self.config) else {
+                let Ok(structure) = answer.structure(&routed.source, map, None, self.config.history_settings()) else {
                     return wait;
                 };
                 if self.config.cascades && answer.foreign_keys.needs_target() {

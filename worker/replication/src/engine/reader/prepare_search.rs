@@ -14,8 +14,8 @@ use dm_model::{BinlogPosition, TableName};
 
 use super::{Backlog, Config, Raw};
 use crate::{
-    catalog::Catalog,
-    xa::{PreparedTransactions, UnknownCommit, Xid},
+    source::xa::{PreparedTransactions, UnknownCommit, Xid},
+    tables::catalog::Catalog,
 };
 
 /// See the module.

@@ -6,11 +6,14 @@ use dm_binlog::{
 };
 use dm_ddl::{CharsetDefaults, ParseContext, Piece, SqlMode, Statement, StatementKind, Timestamps, Treatment};
 use dm_model::{Flavor, TableName};
+use dm_row::literal::charset;
 use dm_rules::event_filter::FilterDecision;
 
 use super::{Blocked, Command, Config, Error, Reader, RunError, Spelling, events::Flow};
 use crate::{
-    batch::DdlSession, binlog_operator::Instead, literal::charset, query_text::decode, statement_format::Verdict,
+    apply::batch::DdlSession,
+    source::{binlog_operator::Instead, query_text::decode},
+    statement_format::Verdict,
     stream::source_time,
 };
 

@@ -11,7 +11,7 @@ use dm_binlog::Rows;
 use dm_model::BinlogPosition;
 
 use super::{Blocked, Command, Error, Reader, RunError};
-use crate::{savepoints::Rollback, transaction::Savepoint};
+use crate::{source::savepoints::Rollback, transaction::Savepoint};
 
 /// The rollbacks of the last transaction that had several slices. They are kept if the source sends it again.
 #[derive(Debug)]

@@ -6,17 +6,17 @@ use dm_binlog::{Rows, RowsKind, TableMap};
 use dm_checkpoint::replay::Written;
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
+use dm_row::{change::Children, expression_filter::RowFilter, mapping::Mapping};
 use dm_rules::{EventName, event_filter::FilterDecision};
+use dm_schema::{
+    structures::Knowledge,
+    table_map_check::{fits, fits_with_row_id},
+};
 
 use super::{Blocked, Command, Error, Need, Reader, RunError, events::Flow};
 use crate::{
-    catalog::{Route, Routed, TargetKnowledge},
-    change::Children,
-    expression_filter::RowFilter,
-    mapping::Mapping,
-    postponed_row::PostponedRow,
-    structures::Knowledge,
-    table_map_check::{fits, fits_with_row_id},
+    tables::catalog::{Route, Routed, TargetKnowledge},
+    transaction::postponed_row::PostponedRow,
 };
 
 /// How rows become changes.
@@ -418,7 +418,7 @@ impl Reader {
                     let Some(answer) = self.structures.answer_of(&routed.source) else {
                         return Ok(self.ask_source(&routed.source));
                     };
-                    if answer.confirms_row_id(&structure, map, &self.config) {
+                    if answer.confirms_row_id(&structure, map, self.config.history_settings()) {
                         self.structures.forget_answer(&routed.source);
                         return Ok(Need::Here(structure));
                     }
@@ -430,14 +430,17 @@ impl Reader {
         if let Some(blocked) = self.renamed_parent(&routed.source) {
             return Ok(Need::Wait(blocked));
         }
-        let structure = answer.structure(&routed.source, map, target, &self.config).map_err(|why| {
-            let table = routed.source.clone();
-            // Such a table has hidden columns, so no structure fits its rows.
-            self.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
-                true => Error::Map { table: table.clone(), source: crate::mapping::Error::SystemVersioned { table } },
-                false => Error::NoStructure { table, why },
-            })
-        })?;
+        let structure =
+            answer.structure(&routed.source, map, target, self.config.history_settings()).map_err(|why| {
+                let table = routed.source.clone();
+                // Such a table has hidden columns, so no structure fits its rows.
+                self.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
+                    true => {
+                        Error::Map { table: table.clone(), source: dm_row::mapping::Error::SystemVersioned { table } }
+                    }
+                    false => Error::NoStructure { table, why },
+                })
+            })?;
         let structure = self.with_foreign_keys(routed, &structure, &answer, target)?;
         self.structures.learn(&routed.source, Arc::clone(&structure), self.intake.current());
         Ok(Need::Here(structure))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dm_fence::SequenceNumber;
 
-use crate::graph::{Access, Resource};
+use crate::apply::graph::{Access, Resource};
 
 #[derive(Debug, Default)]
 pub(super) struct RunningDdls {

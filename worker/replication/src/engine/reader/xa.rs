@@ -10,9 +10,9 @@ use dm_model::{TableName, UnixMillis};
 
 use super::{Blocked, Command, Error, Reader, RunError, backlog::Raw, events::Flow};
 use crate::{
-    catalog::Route,
+    source::xa::{self, ArchivedEvents, PreparedTransactions, StoredEvents, UnknownCommit, Xid},
     stream::source_time,
-    xa::{self, ArchivedEvents, PreparedTransactions, StoredEvents, UnknownCommit, Xid},
+    tables::catalog::Route,
 };
 
 /// The state of the search for a PREPARE.

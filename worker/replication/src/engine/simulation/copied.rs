@@ -9,6 +9,11 @@ use std::collections::BTreeSet;
 
 use dm_ddl::table::Table;
 use dm_model::{BinlogPosition, Location, TableName};
+use dm_snapshot::{
+    bound::Bound,
+    snapshot_positions::{self, PartiallyCopied},
+    timeline::{Rank, SnapshotPosition, Timeline},
+};
 
 use super::{
     Plan, SEEDS,
@@ -20,14 +25,7 @@ use super::{
     shrink,
     target::Target,
 };
-use crate::{
-    chunk::{
-        bound::Bound,
-        snapshot_positions::{self, PartiallyCopied},
-        timeline::{Rank, SnapshotPosition, Timeline},
-    },
-    engine::testbed::{FILE, Shape, structure},
-};
+use crate::engine::testbed::{FILE, Shape, structure};
 
 /// One chunk: keys up to `upper`, read when the binlog ended at `position`.
 #[derive(Debug, Clone)]
@@ -193,7 +191,7 @@ impl SimulatedCopy {
         plan: &Plan,
         history: &History,
         broken: Option<Broken>,
-    ) -> crate::overlap_filter::Copied {
+    ) -> dm_snapshot::overlap_filter::Copied {
         let bound = |value: &Datum| match value {
             Datum::Int(number) => Bound::of_integer(i128::from(*number)),
             // Never evaluated: only the server knows the order of texts.
@@ -238,7 +236,10 @@ impl SimulatedCopy {
                 SnapshotPosition { server: "gone".into(), location: Location::new(position, Some(set)) }
             }
         });
-        crate::overlap_filter::Copied { timeline: Timeline::new(snapshot_positions).expect("one server"), filters }
+        dm_snapshot::overlap_filter::Copied {
+            timeline: Timeline::new(snapshot_positions).expect("one server"),
+            filters,
+        }
     }
 }
 

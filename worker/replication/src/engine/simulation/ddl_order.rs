@@ -7,16 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::{ProgressRow, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName, UnixMillis};
+use dm_row::literal::Dialect;
+use dm_schema::StoredStructure;
 use proptest::prelude::ProptestConfig;
 
 use super::Dice;
-use crate::{
-    batch::StoredStructure,
-    engine::{
-        Command, Config, DdlOutcome, Engine, Input, Start,
-        testbed::{Binlog, Shape, config, start, structure},
-    },
-    literal::Dialect,
+use crate::engine::{
+    Command, Config, DdlOutcome, Engine, Input, Start,
+    testbed::{Binlog, Shape, config, start, structure},
 };
 
 const SHAPE: Shape = Shape::MySqlGtid;

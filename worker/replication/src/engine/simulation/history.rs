@@ -6,15 +6,13 @@ use std::collections::BTreeMap;
 
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
+use dm_row::sqlgen::WriteMode;
 
 use super::{
     dice::Dice,
     schema::{Datum, Table},
 };
-use crate::{
-    engine::testbed::{Binlog, Shape},
-    sqlgen::WriteMode,
-};
+use crate::engine::testbed::{Binlog, Shape};
 
 /// A table of the source, and the target it goes to.
 #[derive(Debug, Clone)]

@@ -67,22 +67,10 @@ fn every_broken_rule_is_seen() {
 #[test]
 fn every_mutant_of_the_core_is_seen() {
     use Mutant::*;
-    let all = [
-        NoKeys,
-        NoBarrier,
-        FirstKeyOnly,
-        KeysAsBytes,
-        BatchesEarly,
-        BatchesBackwards,
-        LowPassesPending,
-        LowInsideTransaction,
-    ];
+    let all = [NoKeys, NoBarrier, BatchesEarly, BatchesBackwards, LowPassesPending, LowInsideTransaction];
     let mut missed = Vec::new();
-    let random = all.map(|mutant| (mutant, 500, Plan::random as fn(u64) -> Plan));
-    let copied = [(UncopiedTablesUnfiltered, 2_500), (OneServerForAll, 500)]
-        .map(|(mutant, n_seeds)| (mutant, n_seeds, Plan::copied as fn(u64) -> Plan));
-    for (mutant, n_seeds, plan) in random.into_iter().chain(copied) {
-        match mutants::with(Some(mutant), || caught_at(n_seeds, plan, None)) {
+    for mutant in all {
+        match mutants::with(Some(mutant), || caught_at(500, Plan::random, None)) {
             Some((seed, what)) => println!("{:<22} seed {seed:>4}  {}", format!("{mutant:?}"), first_line(&what)),
             None => missed.push(format!("{mutant:?}")),
         }

@@ -19,6 +19,7 @@ use dm_model::{
     TableName, UnixMillis,
     error::{Report, Retry},
 };
+use dm_row::literal::Dialect;
 use dm_rules::{CaseSensitivity, route};
 use dm_shard::{LockAnswer, Verdict};
 use proptest::prelude::ProptestConfig;
@@ -29,13 +30,12 @@ use self::{
 };
 use super::Dice;
 use crate::{
-    batch::Metadata,
+    apply::batch::Metadata,
     coordinator::Coordinator,
     engine::{
         Blocked, Command, Config, Engine, Error, Input, ReaderPause, RunError, Start, StreamRole,
         testbed::{config, start},
     },
-    literal::Dialect,
     table_stream::{TableState, TableStream},
 };
 

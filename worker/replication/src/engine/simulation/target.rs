@@ -9,6 +9,8 @@ use std::{
 use dm_ddl::tracker::Tracker;
 use dm_fence::{CommittedAbove, Progress, ProgressRow, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
+use dm_row::sqlgen::Dml;
+use dm_schema::{ObsoleteVersions, StoredStructure};
 
 use super::{
     Structures, apply_ddl,
@@ -16,11 +18,7 @@ use super::{
     schema::{Datum, Table},
     server::{Server, ServerTable},
 };
-use crate::{
-    batch::{ObsoleteVersions, StoredStructure},
-    engine::{Config, testbed::structure},
-    sqlgen::Dml,
-};
+use crate::engine::{Config, testbed::structure};
 
 pub(super) struct Target {
     server: Server,

@@ -170,7 +170,7 @@ fn a_ddl_before_the_copy_of_its_table_is_in_the_copy() {
     let mut start = start(Shape::MariaDb, &config);
     start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
     let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures = vec![crate::batch::StoredStructure::new(t(), dm_fence::SequenceNumber(0), structure)];
+    start.structures = vec![dm_schema::StoredStructure::new(t(), dm_fence::SequenceNumber(0), structure)];
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
     expect![[r#"
@@ -210,7 +210,7 @@ fn changed_between_snapshot_positions(sql: &str, shards: &[&str]) -> (Result<(),
     let tests = shards.iter().map(|shard| (TableName::new("s", *shard), test())).collect();
     start.copied = copied("", &[oldest, newest], tests);
     let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures = vec![crate::batch::StoredStructure::new(s1, dm_fence::SequenceNumber(0), structure)];
+    start.structures = vec![dm_schema::StoredStructure::new(s1, dm_fence::SequenceNumber(0), structure)];
     let mut script = Script::new(config, start, CREATE);
     let end = script.run(&binlog).map(drop);
     (end, script.log)
@@ -249,7 +249,7 @@ fn a_ddl_that_only_looks_at_a_copied_table_is_replicated() {
     let mut start = start(Shape::MariaDb, &config);
     start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
     let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures = vec![crate::batch::StoredStructure::new(t(), dm_fence::SequenceNumber(0), structure)];
+    start.structures = vec![dm_schema::StoredStructure::new(t(), dm_fence::SequenceNumber(0), structure)];
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
     assert!(

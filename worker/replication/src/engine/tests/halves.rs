@@ -1,15 +1,13 @@
 //! The reader and the committer, each without the other and without the engine.
 
 use dm_fence::SequenceNumber;
+use dm_row::literal::Dialect;
+use dm_schema::schema_versions::SchemaVersions;
 
 use super::*;
-use crate::{
-    engine::{
-        committer::{Committer, IdleProgress},
-        reader::{Numbered, Read, Reader, Turn, Work},
-    },
-    literal::Dialect,
-    schema_versions::SchemaVersions,
+use crate::engine::{
+    committer::{Committer, IdleProgress},
+    reader::{Numbered, Read, Reader, Turn, Work},
 };
 
 fn into_tidb() -> Config {

@@ -1,9 +1,10 @@
 //! What waits for a DDL that does not end, on every kind of target, and which tables have to leave because of it.
 
 use dm_fence::SequenceNumber;
+use dm_row::literal::Dialect;
+use dm_schema::StoredStructure;
 
 use super::*;
-use crate::{batch::StoredStructure, literal::Dialect};
 
 const SHAPE: Shape = Shape::MariaDb;
 const LONG: &str = "ALTER TABLE t ADD UNIQUE (v)";

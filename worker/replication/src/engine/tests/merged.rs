@@ -3,10 +3,10 @@
 use dm_fence::{Existence, SequenceNumber, TableProgress};
 use dm_model::SourceId;
 use dm_rules::{CaseSensitivity, OtherSources, block_allow, route};
+use dm_schema::StoredStructure;
 
 use super::*;
 use crate::{
-    batch::StoredStructure,
     engine::testbed::{Binlog, Shape, config, start},
     table_stream::{TableState, TableStream},
 };

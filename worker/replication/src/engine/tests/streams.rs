@@ -1,12 +1,12 @@
 //! Single rules by which a table leaves its stream: what is committed before that, and what has to wait for it.
 
 use dm_fence::{SequenceNumber, TableProgress};
+use dm_schema::StoredStructure;
 
 use super::*;
 use crate::{
-    batch::StoredStructure,
+    apply::watermark::Reached,
     table_stream::{TableState, TableStream},
-    watermark::Reached,
 };
 
 const SHAPE: Shape = Shape::MySqlGtid;

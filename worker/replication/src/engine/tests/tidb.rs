@@ -1,7 +1,8 @@
 //! What runs at the same time when the target is TiDB.
 
+use dm_row::literal::Dialect;
+
 use super::*;
-use crate::literal::Dialect;
 
 fn script(create: &str) -> Script {
     let mut config = Config { dialect: Dialect::TiDb, ..config(Shape::MariaDb) };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dm_binlog::EventType;
 use dm_model::{BinlogPosition, TableName};
+use dm_snapshot::{table_filter::TableFilter, timeline::Rank};
 use expect_test::expect;
 
 use super::{
@@ -11,9 +12,8 @@ use super::{
     CREATE, Command, Engine, Input, Script, check, one_insert, t,
 };
 use crate::{
-    chunk::{table_filter::TableFilter, timeline::Rank},
     engine::PrepareSearch,
-    xa::{self, StoredEvents, UnknownCommit, Xid},
+    source::xa::{self, StoredEvents, UnknownCommit, Xid},
 };
 
 const SHAPE: Shape = Shape::MySqlGtid;

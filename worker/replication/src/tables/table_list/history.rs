@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
-
-use crate::batch::StoredStructure;
+use dm_schema::StoredStructure;
 
 /// See the module.
 #[derive(Debug, Clone, Default)]

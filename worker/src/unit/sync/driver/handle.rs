@@ -7,8 +7,8 @@ use std::sync::{
 
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
-use dm_sync_core::{
-    batch::Metadata,
+use dm_replication::{
+    apply::batch::Metadata,
     coordinator::RefusalKind,
     engine::{Input, LongDdl, ReaderPause, Status},
 };

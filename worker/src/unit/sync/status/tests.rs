@@ -7,7 +7,7 @@ use dm_model::{
     Epoch, SourceId, Stage, SubtaskId, TaskName,
     error::{Report, Retry},
 };
-use dm_sync_core::engine::{Lag, Reached};
+use dm_replication::engine::{Lag, Reached};
 
 use super::*;
 use crate::status::{Board, StatusCell};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dm_fence::{ReadPoint, SequenceNumber, StreamId};
 use dm_mysql::fence::{SqlWrite, prepared_xa, stream, table_stream};
+use dm_replication::engine::{Input, ReaderPause, StreamRole};
 use dm_runtime::clock;
-use dm_sync_core::engine::{Input, ReaderPause, StreamRole};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},

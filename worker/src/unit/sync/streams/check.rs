@@ -8,12 +8,12 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::{fence::table_check, inspector::Inspector};
-use dm_runtime::clock;
-use dm_sync_core::{
+use dm_replication::{
     coordinator::{CheckResult, CheckStep, Comparison, SourceAnswer},
     engine::Input,
     table_stream::{TableState, TableStream},
 };
+use dm_runtime::clock;
 use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Equality, Scan};
 use tokio::task::JoinSet;
 use tracing::{Instrument, info, warn};

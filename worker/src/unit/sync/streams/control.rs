@@ -8,7 +8,8 @@ use dm_mysql::{
     Purpose,
     fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared_xa, stream, table_check},
 };
-use dm_sync_core::{batch::StoredStructure, table_check::TablesToCheck, xa::Xid};
+use dm_replication::{source::xa::Xid, table_check::TablesToCheck};
+use dm_schema::StoredStructure;
 use mysql_async::Conn;
 use tokio::time::Instant;
 

@@ -10,14 +10,14 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::fence::{SqlWrite, stream};
-use dm_runtime::clock;
-use dm_sync_core::{
-    batch::Metadata,
+use dm_replication::{
+    apply::batch::Metadata,
     coordinator::{CopyStep, CopyWait},
     engine::Config,
     table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
 };
+use dm_runtime::clock;
 use tokio::{
     sync::{Mutex, watch},
     task::JoinSet,

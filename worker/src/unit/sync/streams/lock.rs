@@ -22,14 +22,14 @@ use dm_mysql::{
     error_number::may_work_in_steps,
     fence::{DdlPiece, intent, merged_table, stream},
 };
-use dm_shard::{Execution, LockAnswer, MergedTable};
-use dm_sync_core::{
-    binlog_operator::Operators,
+use dm_replication::{
     coordinator::{MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
     engine::{Input, merged_steps},
+    source::binlog_operator::Operators,
     table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
 };
+use dm_shard::{Execution, LockAnswer, MergedTable};
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, info, warn};
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{TableName, error::Chain};
 use dm_mysql::{Purpose, fence::intent};
-use dm_sync_core::{
+use dm_replication::{
     coordinator::{Coordinator, FIRST_EXECUTION_NUMBER, LONG_DDL},
     engine::Blocked,
 };

@@ -7,10 +7,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
-use dm_sync_core::{
-    batch::StoredStructure, engine::Config, name_case::Spelling, overlap_filter::Copied, structures::SourceStructure,
-    table_list, table_stream::TableStream,
-};
+use dm_replication::{engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list};
+use dm_schema::{StoredStructure, structures::SourceStructure};
+use dm_snapshot::overlap_filter::Copied;
 use tracing::warn;
 
 use super::structures::StructureReader;
@@ -68,7 +67,11 @@ pub(super) async fn learn(
                 .columns
                 .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
         }
-        match SourceStructure::new(&table, now, &later).structure_without_rows(&table, there.as_ref(), config) {
+        match SourceStructure::new(&table, now, &later).structure_without_rows(
+            &table,
+            there.as_ref(),
+            config.history_settings(),
+        ) {
             Ok(None) => {}
             Ok(structure) => learned.push(StoredStructure::new(table, resume.low_watermark, structure)),
             Err(why) => {

@@ -12,13 +12,13 @@ use dm_mysql::fence::{
     SqlWrite, stream,
     task_fact::{self, Fact},
 };
-use dm_runtime::clock;
-use dm_sync_core::{
-    batch::Metadata,
+use dm_replication::{
+    apply::batch::Metadata,
     coordinator::{Reaction, StreamFailure},
     name_case::Spelling,
     table_stream::{TableState, TableStream},
 };
+use dm_runtime::clock;
 use tracing::{info, warn};
 
 use super::{StreamEnd, Streams, structures};

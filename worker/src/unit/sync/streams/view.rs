@@ -7,11 +7,12 @@ use dm_model::{
     Location, TableName,
     error::{Report, Retry},
 };
-use dm_runtime::clock;
-use dm_sync_core::{
+use dm_replication::{
     engine::Status,
-    table_stream::{TableState, TableStream, is_schema},
+    table_stream::{TableState, TableStream},
 };
+use dm_runtime::clock;
+use dm_schema::is_schema;
 use tokio::time::timeout;
 use tracing::warn;
 

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use dm_fence::{ProgressRow, ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::error::Retry;
 use dm_mysql::fence::stream;
-use dm_sync_core::{
-    catalog::is_reached_by_schema,
-    chunk::timeline::SnapshotPosition,
+use dm_replication::{
     coordinator::RefusalKind,
     engine::{BeforeCopy, Config, Start, StreamRole},
     table_copy::Error,
     table_stream::{TableState, TableStream, TargetRows},
+    tables::catalog::is_reached_by_schema,
 };
+use dm_snapshot::timeline::SnapshotPosition;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

@@ -12,13 +12,12 @@ use dm_mysql::{
     error_number,
     fence::{SqlWrite, table_copy},
 };
-use dm_sync_core::{
-    chunk::copy::{Copy, Verb},
-    literal::Dialect,
-    mapping::Mapping,
+use dm_replication::{
     table_copy::{Error, Fit, Method, TargetKind, mark_condition},
     table_stream::TargetRows,
 };
+use dm_row::{literal::Dialect, mapping::Mapping};
+use dm_snapshot::copy::{Copy, Verb};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 

@@ -10,12 +10,11 @@ use dm_mysql::{
     fence::{table_copy, table_stream},
     schema::{self, TableEntry},
 };
-use dm_sync_core::{
-    catalog::is_replicated,
+use dm_replication::{
     name_case::Spelling,
-    sharing::TargetObject,
     table_copy::{DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
     table_stream::{TableStream, TargetRows},
+    tables::{catalog::is_replicated, sharing::TargetObject},
 };
 use mysql_async::{Conn, prelude::Queryable};
 

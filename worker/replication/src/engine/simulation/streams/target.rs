@@ -5,17 +5,18 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_ddl::table::Table;
 use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
+use dm_row::change::Edit;
+use dm_schema::{ObsoleteVersions, StoredStructure};
 
 use super::{
     routed::Contents,
     source::{FIRST_OF_D, LATE_TABLE, MAX_COLUMNS, N_ROWS, Source, add_column, name},
 };
 use crate::{
-    batch::{Batch, Metadata, ObsoleteVersions, StoredStructure},
-    change::Edit,
+    apply::batch::{Batch, Metadata},
     engine::{Command, DdlOutcome, Input, testbed::structure},
+    source::xa::{StoredEvents, Xid},
     table_stream::{TableState, TableStream},
-    xa::{StoredEvents, Xid},
 };
 
 pub(super) const N_APPLIERS: u16 = 3;
