@@ -4,6 +4,7 @@
 //! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's
 //! row may be written here while streams run: the row of any other table belongs to its stream.
 
+mod catch_up;
 mod check;
 mod copy;
 mod lock;
@@ -15,25 +16,25 @@ mod refused_execution;
 mod tests;
 
 use std::{
-    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use dm_ddl::table::Table;
-use dm_fence::{ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
-use dm_model::{GtidSet, TableName, UnixMillis};
-use dm_schema::{StoredStructure, is_schema};
+use dm_fence::{Resume, SequenceNumber, StreamId, TableProgress};
+use dm_model::{TableName, UnixMillis};
+use dm_schema::StoredStructure;
 use dm_shard::MergedTable;
 
-use self::{check::Check, copy::Attempts, refusal::Retries};
 pub use self::{
+    catch_up::{CatchUp, CatchUpPlanner},
     check::{CheckResult, CheckStep, Comparison, SourceAnswer},
-    copy::{CopyStep, CopyWait},
+    copy::{CopyPlanner, CopyStep, CopyWait},
     lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
     long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
     refusal::{Reaction, RefusalKind, StreamFailure},
 };
+use self::{check::Check, copy::Attempts, refusal::Retries};
 use crate::{
     apply::batch::Metadata,
     engine::{Config, Input, Reached, Status},
@@ -65,15 +66,6 @@ pub struct Coordinator {
     checks: BTreeMap<TableName, Check>,
     /// Counts the commits that it was told.
     revision: u64,
-}
-
-/// A catch-up stream that can begin.
-#[derive(Debug)]
-pub struct CatchUp {
-    pub start: ReadPoint,
-    pub rows: Vec<TableStream>,
-    /// See [`StreamRole::combines`](crate::engine::StreamRole::combines).
-    pub combines: bool,
 }
 
 impl Coordinator {
@@ -205,137 +197,12 @@ impl Coordinator {
         families.of(tables).into_iter().filter_map(suspend).collect()
     }
 
-    /// Gives all tables that are ready, with their partners, to a stream that has no table.
-    pub fn catch_up(&self, stream: StreamId, now: UnixMillis) -> Option<CatchUp> {
-        let held = self.held_back(now);
-        let mut ready: Vec<&TableStream> =
-            self.rows().filter(|row| self.is_ready(row, now) && !held.contains_key(&row.table)).collect();
-        let oldest = *ready.iter().min_by_key(|row| row.progress.start.number)?;
-        let start = oldest.progress.start.clone();
-        let has_several_orders = ready.iter().any(|row| row.progress.may_disagree_with(&start.source_uuid));
-        // In another order, the smallest number may be after a transaction that another table still needs.
-        let is_passed = |row: &&TableStream| {
-            has_several_orders && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
-        };
-        let postponed = self.bonds().of(ready.iter().copied().filter(is_passed).map(|row| &row.table));
-        if postponed.contains(&oldest.table) {
-            let why = "the source has failed over, and it has no common start with the tables that it needs".to_owned();
-            return Some(CatchUp {
-                start,
-                rows: vec![oldest.clone().with_state(TableState::SetAside(why))],
-                combines: false,
-            });
-        }
-        ready.retain(|row| !postponed.contains(&row.table));
-        let applied = |row: &&TableStream| {
-            let progress = TableProgress { has_several_orders, ..row.progress.clone() };
-            TableStream::new(row.table.clone(), progress, TableState::Applied(stream), row.reason.since)
-        };
-        Some(CatchUp {
-            start,
-            rows: ready.iter().map(applied).collect(),
-            combines: ready.iter().any(|row| matches!(row.reason.state, TableState::DuplicateKey(_))),
-        })
-    }
-
-    /// The tables that are ready and get no stream, each with the partner that it waits for. That may be a partner of a
-    /// partner. One that does not go on by itself comes first.
-    pub fn held_back(&self, now: UnixMillis) -> BTreeMap<TableName, TableName> {
-        let is_ready = |table: &TableName| self.rows.get(table).is_some_and(|row| self.is_ready(row, now));
-        let bonds = self.bonds();
-        let mut unready: Vec<&TableName> = bonds.tables().filter(|table| !is_ready(table)).collect();
-        unready.sort_by_key(|table| self.rows.get(table).is_none_or(TableStream::goes_on_by_itself));
-        let mut held = BTreeMap::new();
-        for partner in unready {
-            if !held.contains_key(partner) {
-                held.extend(bonds.of([partner]).into_iter().map(|table| (table, partner.clone())));
-            }
-        }
-        // A table waits for its schema, but the schema does not wait for it. Schemas may wait for each other.
-        let followers: Vec<_> = self.partners().filter(|(_, it)| is_schema(it) && self.is_away(it)).collect();
-        let mut n_before = None;
-        while n_before.replace(held.len()) != Some(held.len()) {
-            for (row, schema) in &followers {
-                let cause = held.get(*schema).or((!is_ready(schema)).then_some(*schema)).cloned();
-                if let Some(cause) = cause.filter(|_| !held.contains_key(&row.table)) {
-                    held.extend(bonds.of([&row.table]).into_iter().map(|table| (table, cause.clone())));
-                }
-            }
-        }
-        held.retain(|table, _| is_ready(table));
-        held
-    }
-
-    /// The tables that have to begin in one stream.
-    fn bonds(&self) -> Families {
-        let by_keys = LazyCell::new(|| self.families());
-        let waits_for_schema = |row: &&TableStream| self.schema_before_copy(std::slice::from_ref(&row.table)).is_some();
-        let late_copies: BTreeSet<&TableName> =
-            self.rows().filter(|row| row.is_to_copy()).filter(waits_for_schema).map(|row| &row.table).collect();
-        let binds = |(row, partner): &(&TableStream, &TableName)| match row.reason.state {
-            _ if is_schema(partner) => false,
-            TableState::AtJointDdl => true,
-            // Such a copy waits for its schema, which may wait for the other table.
-            _ if !is_schema(&row.table) && (late_copies.contains(&row.table) || late_copies.contains(partner)) => false,
-            // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
-            TableState::SetAside(_) if by_keys.neighbours(&row.table).is_empty() => false,
-            // The lock may wait for this very table.
-            TableState::Ready
-                if self.is_wait_for_target_over(row, partner) && by_keys.neighbours(&row.table).is_empty() =>
-            {
-                false
-            }
-            // A partner in the main stream is only missed by a DDL that names it.
-            _ => self.stream_of(partner) != Some(StreamId::MAIN),
-        };
-        Families::new(self.partners().filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())))
-    }
-
-    /// A DDL waits for a table that is behind to learn whether they share a target. If that table has come to the lock,
-    /// the target is merged for good.
-    fn is_wait_for_target_over(&self, row: &TableStream, partner: &TableName) -> bool {
-        let is_at_lock = self.rows.get(partner).is_some_and(|it| matches!(it.reason.state, TableState::AtShardDdl(_)));
-        is_at_lock
-            && match is_schema(&row.table) {
-                true => row.table.schema != partner.schema,
-                false => self.target_of(&row.table) == self.target_of(partner),
-            }
-    }
-
     fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
         self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
     }
 
     fn is_away(&self, table: &TableName) -> bool {
         self.rows.get(table).is_some_and(TableStream::is_away)
-    }
-
-    fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
-        !row.reason.is_paused
-            && self.awaited_ddl(&row.table).is_none()
-            && !self.is_schema_busy(&row.table)
-            && match row.reason.state {
-                TableState::Ready | TableState::AtJointDdl => true,
-                TableState::DuplicateKey(_) => self.retries.get(&row.table).is_none_or(|it| it.is_due(now)),
-                TableState::Applied(_)
-                | TableState::AtShardDdl(_)
-                | TableState::Refused(_)
-                | TableState::SetAside(_)
-                | TableState::Copy { .. } => false,
-            }
-    }
-
-    /// Tables that would wait for ever at a DDL: the main stream has passed it, and applies one of its tables. That one
-    /// was copied again in between.
-    pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
-        let is_passed =
-            |row: &&TableStream| row.reason.state == TableState::AtJointDdl && row.progress.since <= main_watermark;
-        let set_aside = |row: &TableStream| {
-            let partner = row.reason.partners.iter().find(|it| self.stream_of(it) == Some(StreamId::MAIN))?;
-            let why = format!("its next DDL needs {partner} as it was then, but that table was copied later");
-            Some(row.clone().with_state(TableState::SetAside(why)))
-        };
-        self.rows().filter(is_passed).filter_map(set_aside).collect()
     }
 
     /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.
@@ -361,9 +228,4 @@ impl Coordinator {
         }
         Some(row)
     }
-}
-
-/// True without GTIDs: such a source cannot fail over.
-fn includes(all: Option<&GtidSet>, part: Option<&GtidSet>) -> bool {
-    all.zip(part).is_none_or(|(all, part)| all.contains_set(part))
 }

@@ -51,7 +51,7 @@ impl Spelling {
     }
 
     /// Corrects what was stored under the names of the source's catalogue.
-    pub fn correct_start(self, start: &mut Start) {
+    pub(crate) fn correct_start(self, start: &mut Start) {
         for entry in &mut start.structures {
             entry.table = self.of_table(&entry.table);
         }

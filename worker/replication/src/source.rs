@@ -1,8 +1,8 @@
 //! What reading a source's binlog involves besides rows: sessions, savepoints, XA, operator rules and reconnects.
 
 pub mod binlog_operator;
-pub mod ddl_session;
+pub(crate) mod ddl_session;
 pub mod query_text;
 pub mod reconnect;
-pub mod savepoints;
+pub(crate) mod savepoints;
 pub mod xa;

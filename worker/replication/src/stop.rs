@@ -396,7 +396,7 @@ impl RunError {
     }
 
     /// An error of a DDL event, which `binlog skip` and `binlog replace` can resolve.
-    pub fn at_ddl(error: &Error, span: EventSpan, sql: &str) -> Self {
+    pub(crate) fn at_ddl(error: &Error, span: EventSpan, sql: &str) -> Self {
         let report = match error {
             Error::Translate(Refusal::Unsupported(unsupported)) => unsupported.to_report(),
             other => Report::of(other, Retry::Never),
@@ -405,13 +405,13 @@ impl RunError {
     }
 
     /// An error from elsewhere that belongs to the event at `span`.
-    pub fn of_report(mut report: Report, span: EventSpan) -> Self {
+    pub(crate) fn of_report(mut report: Report, span: EventSpan) -> Self {
         report.message = format!("startLocation: [{}], endLocation: [{}]: {}", span.start, span.end, report.message);
         Self { report, start: Some(span.start), end: Some(span.end), ddl: None, tables: Vec::new() }
     }
 
     /// An error from elsewhere that belongs to the DDL at `span`.
-    pub fn of_ddl_report(mut report: Report, span: EventSpan, sql: &str) -> Self {
+    pub(crate) fn of_ddl_report(mut report: Report, span: EventSpan, sql: &str) -> Self {
         if !["binlog skip", "binlog replace"].iter().any(|way| report.workaround.contains(way)) {
             let more = if report.workaround.is_empty() { "" } else { "; or " };
             report.workaround = format!("{}{more}{SKIP}", report.workaround);

@@ -143,7 +143,7 @@ impl Stream {
     }
 
     /// The rows of an XA transaction follow, for it is committed here.
-    pub fn decide_xa(&mut self) {
+    pub(crate) fn decide_xa(&mut self) {
         self.open();
         if let TransactionPhase::Open(transaction) = &mut self.phase {
             (transaction.xa, transaction.whole) = (false, true);
@@ -151,7 +151,7 @@ impl Stream {
     }
 
     /// The open transaction is an XA transaction.
-    pub fn mark_xa(&mut self) {
+    pub(crate) fn mark_xa(&mut self) {
         match &mut self.phase {
             TransactionPhase::Between => {}
             TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.xa = true,
@@ -159,7 +159,7 @@ impl Stream {
     }
 
     /// The announced statement only begins here, or was given up.
-    pub fn mark_deferred(&mut self) {
+    pub(crate) fn mark_deferred(&mut self) {
         if let TransactionPhase::Announced(transaction) = &mut self.phase {
             transaction.deferred = true;
         }
@@ -173,7 +173,7 @@ impl Stream {
     }
 
     /// True between BEGIN and COMMIT.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         matches!(self.phase, TransactionPhase::Open(_))
     }
 
@@ -192,11 +192,11 @@ impl Stream {
         Boundary { position: self.event_end.clone(), gtid }
     }
 
-    pub fn event_start(&self) -> &BinlogPosition {
+    pub(crate) fn event_start(&self) -> &BinlogPosition {
         &self.event_start
     }
 
-    pub fn event_end(&self) -> &BinlogPosition {
+    pub(crate) fn event_end(&self) -> &BinlogPosition {
         &self.event_end
     }
 
@@ -207,13 +207,13 @@ impl Stream {
     }
 
     /// Start of the transaction that is being read, or of the event when there is none.
-    pub fn transaction_start(&self) -> &BinlogPosition {
+    pub(crate) fn transaction_start(&self) -> &BinlogPosition {
         self.transaction().map_or(&self.event_start, |transaction| &transaction.start)
     }
 
     /// Where the server that is connected has the transaction that is being read. After a change of servers [`read`](Self::read) is
     /// a place in the former one's log until the first transaction ends.
-    pub fn transaction_location(&self) -> Location {
+    pub(crate) fn transaction_location(&self) -> Location {
         Location::new(self.transaction_start().clone(), self.read.gtid.clone())
     }
 

@@ -150,7 +150,7 @@ impl TableStream {
         matches!(self.reason.state, TableState::Copy { .. })
     }
 
-    pub fn is_to_repair(&self) -> bool {
+    pub(crate) fn is_to_repair(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { is_repair: true, .. })
     }
 
@@ -168,7 +168,7 @@ impl TableStream {
     }
 
     #[must_use]
-    pub fn with_state(mut self, state: TableState) -> Self {
+    pub(crate) fn with_state(mut self, state: TableState) -> Self {
         self.reason.state = state;
         self
     }

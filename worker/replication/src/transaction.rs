@@ -46,7 +46,7 @@ impl Transaction {
     }
 
     /// The keys that only its inserts have.
-    pub fn inserted_keys(&self) -> BTreeSet<u64> {
+    pub(crate) fn inserted_keys(&self) -> BTreeSet<u64> {
         let is_insert = |change: &&RowChange| change.kind() == ChangeKind::Insert;
         let mut keys: BTreeSet<u64> =
             self.changes.iter().filter(is_insert).flat_map(RowChange::keys).copied().collect();
@@ -91,7 +91,7 @@ pub struct SlicePreview {
 }
 
 impl SlicePreview {
-    pub fn count_row(&mut self, n_bytes: u64) {
+    pub(crate) fn count_row(&mut self, n_bytes: u64) {
         if is_full(self.slice, self.raw) {
             self.n_cuts += 1;
             self.raw = RawSize::default();
@@ -178,7 +178,7 @@ impl Intake {
     }
 
     /// The number of the first slice of the transaction that is being read.
-    pub fn transaction_first(&self) -> SequenceNumber {
+    pub(crate) fn transaction_first(&self) -> SequenceNumber {
         self.transaction_first
     }
 
@@ -196,18 +196,18 @@ impl Intake {
     }
 
     /// True when rows of so many bytes certainly fit into this slice. A row has at least one byte.
-    pub fn has_room_for(&self, n_bytes: u64) -> bool {
+    pub(crate) fn has_room_for(&self, n_bytes: u64) -> bool {
         u64::from(self.raw.n_rows).saturating_add(n_bytes) < u64::from(self.slice.n_rows)
             && self.raw.n_bytes.saturating_add(n_bytes) < self.slice.n_bytes
     }
 
     /// True when it is full because of its bytes, not its rows.
-    pub fn is_full_of_bytes(&self) -> bool {
+    pub(crate) fn is_full_of_bytes(&self) -> bool {
         self.is_full() && self.raw.n_rows < self.slice.n_rows
     }
 
     /// Counts one row of the source, whether it is replicated or not; `n_bytes` is the size of its images in the event.
-    pub fn count_row(&mut self, n_bytes: u64) {
+    pub(crate) fn count_row(&mut self, n_bytes: u64) {
         self.raw = self.raw.with(n_bytes);
     }
 
@@ -216,7 +216,7 @@ impl Intake {
         self.raw.n_rows > 0
     }
 
-    pub fn preview(&self) -> SlicePreview {
+    pub(crate) fn preview(&self) -> SlicePreview {
         SlicePreview { slice: self.slice, raw: self.raw, n_cuts: 0 }
     }
 
@@ -238,12 +238,12 @@ impl Intake {
     }
 
     /// The transaction changes rows of this table that nobody has named: all others on the table come before it or behind it.
-    pub fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
+    pub(crate) fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
         self.uses.extend([(schema, Access::Shared), (table, Access::Exclusive)]);
     }
 
     /// Adds a row whose change cannot be computed yet.
-    pub fn postpone(&mut self, row: PostponedRow, uses: [Resource; 2], safe: bool) {
+    pub(crate) fn postpone(&mut self, row: PostponedRow, uses: [Resource; 2], safe: bool) {
         self.safe |= safe;
         self.n_bytes += row.row.n_bytes() + row.children.as_ref().map_or(0, |children| children.walk.n_bytes());
         if !self.postponed_tables.contains(&row.routed.target) {
@@ -255,7 +255,7 @@ impl Intake {
 
     /// True when rows of this target table were postponed in the transaction that is being read. Later rows have to
     /// wait, too, because a slice may end between them.
-    pub fn postpones(&self, target: &TableName) -> bool {
+    pub(crate) fn postpones(&self, target: &TableName) -> bool {
         self.postponed_tables.contains(target)
     }
 
@@ -271,7 +271,7 @@ impl Intake {
 
     /// The source tables with changes after a savepoint, with repetitions. `None` when slices were cut since: they are
     /// being written to the target and cannot be undone.
-    pub fn changed_since(&self, savepoint: Savepoint) -> Option<impl Iterator<Item = &TableName>> {
+    pub(crate) fn changed_since(&self, savepoint: Savepoint) -> Option<impl Iterator<Item = &TableName>> {
         let changes = self.changes.get(savepoint.n_changes..)?.iter().map(RowChange::source);
         let postponed = self.postponed.get(savepoint.n_postponed..)?.iter().map(|row| &row.routed.source);
         (savepoint.slice == self.next).then(|| changes.chain(postponed))

@@ -33,10 +33,10 @@ use crate::{
 
 /// A column that is written.
 #[derive(Debug, Clone)]
-pub(crate) struct MappedColumn {
+pub struct MappedColumn {
     /// Its name in the target, quoted.
     pub(crate) quoted: String,
-    pub(crate) from: ValueOrigin,
+    pub from: ValueOrigin,
     pub(crate) equality: ColumnComparison,
 }
 
@@ -226,7 +226,7 @@ impl Mapping {
         self.columns.iter().map(|column| column.quoted.as_str())
     }
 
-    pub(crate) fn column(&self, index: usize) -> Option<&MappedColumn> {
+    pub fn column(&self, index: usize) -> Option<&MappedColumn> {
         self.columns.get(index)
     }
 

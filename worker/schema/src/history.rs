@@ -60,7 +60,7 @@ pub struct LaterStatement {
     /// `None`: it cannot be read.
     pub pieces: Option<Arc<[Piece]>>,
     /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
-    pub(crate) is_guarded: bool,
+    pub is_guarded: bool,
     /// The definitions that it removes. A statement about a view or a stored program has no pieces.
     pub removed: Arc<[Removed]>,
     /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.

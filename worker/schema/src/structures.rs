@@ -56,7 +56,7 @@ pub struct SourceStructure {
     pub lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub change_of_schema: Option<String>,
-    /// See [`is_removed_as_view`].
+    /// See `views::is_removed_as_view`.
     pub is_removed_as_view: Option<bool>,
 }
 

@@ -169,7 +169,7 @@ impl Ledger {
     }
 
     /// As [`timeline`](Self::timeline), for some tables.
-    pub fn timeline_of(&self, is_meant: impl Fn(&TableName) -> bool) -> Result<Timeline, Unordered> {
+    pub(crate) fn timeline_of(&self, is_meant: impl Fn(&TableName) -> bool) -> Result<Timeline, Unordered> {
         let rows = self.tables.iter().filter(|(table, _)| is_meant(table)).flat_map(|(_, rows)| rows.values());
         let mut snapshot_positions: Vec<(&str, &Location)> = Vec::new();
         for row in rows.filter(|row| row.state != ChunkState::Planned) {

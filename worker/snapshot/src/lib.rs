@@ -8,7 +8,7 @@
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
 //! exactly one chunk. The last one only contains rows that were added after planning.
 //!
-//! [`probe`] and [`ranges`] find the bounds, [`select`] and [`copy`] write the SQL, and the [`ledger`] records finished
+//! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`ledger`] records finished
 //! chunks. Chunks may be read at different binlog positions. The [`timeline`] orders these, so that the
 //! [`overlap_filter`] can skip the changes that a chunk already contains:
 //!
@@ -35,7 +35,7 @@ pub mod overlap_filter;
 pub mod probe;
 pub mod ranges;
 pub mod revision;
-pub mod select;
+mod select;
 pub mod snapshot_positions;
 pub mod table_filter;
 mod text_protocol;

@@ -10,7 +10,7 @@ use super::{Chunk, ChunkKey, bound::Bound, text_protocol::key_list};
 
 /// `SELECT MIN(key), MAX(key)`. It only needs two index lookups, so it does not contain the task's `where`. For keys of
 /// [`Order::Integer`](super::Order::Integer).
-pub fn min_max(name: &TableName, table: &Table, key: &ChunkKey) -> Vec<u8> {
+pub(crate) fn min_max(name: &TableName, table: &Table, key: &ChunkKey) -> Vec<u8> {
     let columns = key_columns(table, key);
     let column = columns.first().map(String::as_str).unwrap_or("NULL");
     let mut sql = Vec::new();
@@ -19,7 +19,7 @@ pub fn min_max(name: &TableName, table: &Table, key: &ChunkKey) -> Vec<u8> {
 }
 
 /// `SELECT MIN(key), MAX(key)` of the keys from `low_watermark` to `high`; for keys of [`Order::Integer`](super::Order::Integer).
-pub fn min_max_in(name: &TableName, table: &Table, key: &ChunkKey, low_watermark: i128, high: i128) -> Vec<u8> {
+pub(crate) fn min_max_in(name: &TableName, table: &Table, key: &ChunkKey, low_watermark: i128, high: i128) -> Vec<u8> {
     let columns = key_columns(table, key);
     let column = columns.first().map(String::as_str).unwrap_or("NULL");
     let mut sql = Vec::new();
@@ -35,7 +35,13 @@ pub fn min_max_in(name: &TableName, table: &Table, key: &ChunkKey, low_watermark
 /// The query for the number of rows that the server expects from `low` to `high`. It only needs two index lookups,
 /// whatever the range contains (MySQL omits them if an index is forced). The column is called `rows` and is NULL when
 /// there are none.
-pub fn expected_rows(name: &TableName, table: &Table, key: &ChunkKey, low_watermark: i128, high: i128) -> Vec<u8> {
+pub(crate) fn expected_rows(
+    name: &TableName,
+    table: &Table,
+    key: &ChunkKey,
+    low_watermark: i128,
+    high: i128,
+) -> Vec<u8> {
     let columns = key_columns(table, key);
     let column = columns.first().map(String::as_str).unwrap_or("NULL");
     let index = quote_identifier(&key.index);
@@ -51,7 +57,7 @@ pub fn expected_rows(name: &TableName, table: &Table, key: &ChunkKey, low_waterm
 }
 
 /// The key `n_rows` rows after `after`; no row when there are fewer.
-pub fn probe(
+pub(crate) fn probe(
     name: &TableName,
     table: &Table,
     key: &ChunkKey,
@@ -68,7 +74,7 @@ pub fn probe(
 }
 
 /// The largest key, as the probes' last question.
-pub fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: Option<&str>) -> Vec<u8> {
+pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: Option<&str>) -> Vec<u8> {
     let columns = key_columns(table, key);
     let mut sql = Vec::new();
     write_to(&mut sql, format_args!("SELECT {} FROM {name}", key_list(table, key).join(",")));

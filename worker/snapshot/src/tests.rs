@@ -1,6 +1,10 @@
 use std::collections::BTreeSet;
 
 use dm_binlog::Value;
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
 use dm_model::TableName;
 use dm_row::{literal::Dialect, mapping::Spec};
 use expect_test::expect;
@@ -16,11 +20,11 @@ use super::{
 };
 
 pub(crate) fn table(sql: &str) -> Table {
-    dm_ddl::table::parse_create(sql, dm_ddl::SqlMode(0)).expect("test table").2
+    parse_create(sql, SqlMode(0)).expect("test table").2
 }
 
-fn int(value: i64) -> dm_binlog::Value<'static> {
-    dm_binlog::Value::Int { value, width: 8 }
+fn int(value: i64) -> Value<'static> {
+    Value::Int { value, width: 8 }
 }
 
 const BY_ID: &str = "CREATE TABLE t (id BIGINT PRIMARY KEY, v INT)";

@@ -111,9 +111,10 @@ impl Rules {
             Question::Suspend { table, stream, committed } => {
                 (core.suspended(&[name(table)], &[(StreamId(stream.into()), resume(committed))].into(), NOW), 0)
             }
-            Question::CatchUp(stream) => {
-                core.catch_up(StreamId(stream.into()), NOW).map(|it| (it.rows, it.start.number.0 as u8))?
-            }
+            Question::CatchUp(stream) => core
+                .catch_up_planner()
+                .catch_up(StreamId(stream.into()), NOW)
+                .map(|it| (it.rows, it.start.number.0 as u8))?,
             Question::Meet { stream, main, catch_up } => {
                 (core.returned(StreamId(stream.into()), &held(main), &held(catch_up))?, 0)
             }

@@ -105,7 +105,7 @@ impl Appliers {
     }
 
     /// The transactions after `last_read` come from this server.
-    pub fn set_server(&mut self, uuid: &str, last_read: SequenceNumber) {
+    pub(crate) fn set_server(&mut self, uuid: &str, last_read: SequenceNumber) {
         if !self.server_uuid.is_empty() && self.server_uuid != uuid {
             let last = self.inherited.as_ref().map_or(last_read, |inherited| inherited.last.max(last_read));
             self.former_server = Some((self.server_uuid.clone(), last));
@@ -121,30 +121,30 @@ impl Appliers {
         self.appliers.iter().filter(|applier| applier.work != ApplierWork::Opening).count()
     }
 
-    pub fn n_busy(&self) -> usize {
+    pub(crate) fn n_busy(&self) -> usize {
         self.appliers.iter().filter(|applier| !matches!(applier.work, ApplierWork::Opening | ApplierWork::Free)).count()
     }
 
     /// Appliers busy with batches.
-    pub fn n_with_batches(&self) -> usize {
+    pub(crate) fn n_with_batches(&self) -> usize {
         self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Batch(_))).count()
     }
 
-    pub fn n_with_ddls(&self) -> usize {
+    pub(crate) fn n_with_ddls(&self) -> usize {
         self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count()
     }
 
     /// DDLs may occupy half of the appliers, so that waiting DDLs leave some for rows.
-    pub fn has_room_for_ddl(&self) -> bool {
+    pub(crate) fn has_room_for_ddl(&self) -> bool {
         self.n_with_ddls() < usize::from(self.n_max / 2).max(1)
     }
 
     /// This only happens where a single applier is allowed.
-    pub fn are_all_with_ddls(&self) -> bool {
+    pub(crate) fn are_all_with_ddls(&self) -> bool {
         self.n_with_ddls() >= usize::from(self.n_max)
     }
 
-    pub fn is_opening(&self) -> bool {
+    pub(crate) fn is_opening(&self) -> bool {
         self.appliers.iter().any(|applier| applier.work == ApplierWork::Opening)
     }
 
@@ -244,13 +244,13 @@ impl Appliers {
     }
 
     /// The applier whose DDL is `transaction`.
-    pub fn applier_of_ddl(&self, transaction: SequenceNumber) -> Option<u16> {
+    pub(crate) fn applier_of_ddl(&self, transaction: SequenceNumber) -> Option<u16> {
         let is_it = |applier: &ApplierState| matches!(applier.work, ApplierWork::Ddl { transaction: its, .. } if its == transaction);
         self.appliers.iter().position(is_it).map(|idx| idx as u16)
     }
 
     /// Checks that no transaction is in two appliers.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         for applier in &self.appliers {
             let transactions = match &applier.work {

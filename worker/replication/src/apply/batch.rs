@@ -6,16 +6,14 @@
 
 mod pick;
 
-use std::sync::Arc;
-
-use dm_ddl::{ZoneUse, table::Table};
-use dm_fence::{DdlEffect, Existence, Progress, SequenceNumber};
+use dm_ddl::ZoneUse;
+use dm_fence::{DdlEffect, Progress, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
 use dm_row::{
     change::RowChange,
     sqlgen::{self, Dml, WriteMode},
 };
-use dm_schema::StoredStructure;
+use dm_schema::{ObsoleteVersions, StoredStructure};
 
 pub use self::pick::{Limit, MAX_GROWTH};
 pub use crate::source::ddl_session::DdlSession;

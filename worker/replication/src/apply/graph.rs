@@ -86,7 +86,7 @@ impl Graph {
     }
 
     /// As [`add`](Self::add), with fewer predecessors.
-    pub fn add_relaxed(
+    pub(crate) fn add_relaxed(
         &mut self,
         transaction: SequenceNumber,
         load: TransactionLoad,
@@ -269,12 +269,12 @@ impl Graph {
     }
 
     /// Rows that could be sent now.
-    pub fn n_ready_rows(&self) -> usize {
+    pub(crate) fn n_ready_rows(&self) -> usize {
         self.n_ready_rows
     }
 
     /// Checks the invariants: edges point forward, and who waits for nobody is ready or sent.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         let mut n_before: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
         for (transaction, node) in &self.nodes {
             for successor in &node.successors {

@@ -45,7 +45,7 @@ impl SafeMode {
     }
 
     /// Removes reasons whose time is over.
-    pub fn on_time(&mut self, now: UnixMillis) {
+    pub(crate) fn on_time(&mut self, now: UnixMillis) {
         self.holders.retain(|holder| !matches!(holder, SafeModeReason::UntilTime(last) if now > *last));
     }
 

@@ -137,17 +137,17 @@ impl Watermark {
     }
 
     /// How many registered transactions are not committed.
-    pub fn n_pending(&self) -> usize {
+    pub(crate) fn n_pending(&self) -> usize {
         self.pending.len()
     }
 
     /// Source time of the oldest transaction that is not committed.
-    pub fn oldest_pending(&self) -> Option<UnixMillis> {
+    pub(crate) fn oldest_pending(&self) -> Option<UnixMillis> {
         self.pending.first_key_value().and_then(|(_, pending)| pending.src_ts)
     }
 
     /// True when every transaction before this one is committed.
-    pub fn is_settled_before(&self, transaction: SequenceNumber) -> bool {
+    pub(crate) fn is_settled_before(&self, transaction: SequenceNumber) -> bool {
         self.pending.range(..transaction).next().is_none()
     }
 
@@ -166,7 +166,7 @@ impl Watermark {
     }
 
     /// GTIDs of what [`committed_above`](Self::committed_above) gives; `None` without GTIDs.
-    pub fn gtids_above(&self) -> Option<GtidSet> {
+    pub(crate) fn gtids_above(&self) -> Option<GtidSet> {
         let low = self.location.gtid.as_ref()?;
         let mut above = GtidSet::empty(low.flavor());
         for gtids in self.committed.values().filter_map(|run| run.end.as_ref()?.gtids.as_ref()) {

@@ -2,7 +2,7 @@
 
 use dm_fence::{StreamId, TableProgress};
 
-use super::{Coordinator, includes};
+use super::{Coordinator, catch_up::includes};
 use crate::{
     engine::ReaderPause,
     table_stream::{TableState, TableStream},

@@ -1,5 +1,6 @@
 //! Single decisions of the coordinator. The simulation of streams tries how they work together.
 
+use dm_fence::ReadPoint;
 use dm_model::{
     Location,
     error::{Report, Retry},
@@ -118,17 +119,18 @@ fn a_row_of_a_shard_is_tried_again() {
     let reaction = core.on_failure(failure(&report, "m1", RefusalKind::DuplicateKey), NOW);
     assert_eq!(reaction, Reaction::Suspend { tables: vec![name("m1")], state: state.clone() });
     core.committed(Metadata { structures: Vec::new(), suspended: vec![row("m1", state, &[])] });
-    let goes_on = [NOW, UnixMillis(60_000)].map(|now| core.catch_up(StreamId::CATCH_UP[0], now).is_some());
+    let goes_on =
+        [NOW, UnixMillis(60_000)].map(|now| core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], now).is_some());
     assert_eq!(goes_on, [false, true]);
 }
 
 #[test]
 fn a_family_is_copied_when_all_its_tables_are_marked() {
     let (mut core, family) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
-    assert_eq!(core.copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
+    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
     core.committed(Metadata { structures: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
-    assert_eq!(core.copy_step(Some(&[name("a")]), NOW), None);
-    assert_eq!(core.copy_step(None, NOW), Some(CopyStep::Start(family)));
+    assert_eq!(core.copy_planner().copy_step(Some(&[name("a")]), NOW), None);
+    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Start(family)));
 }
 
 #[test]
@@ -147,9 +149,9 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
         let mut schema = row("", TableState::Ready, &["m1"]);
         schema.progress = TableProgress::at(ReadPoint { number: SequenceNumber(3), ..ReadPoint::default() });
         let core = coordinator(vec![copied, schema]);
-        let step = core.copy_step(Some(std::slice::from_ref(&table)), NOW);
+        let step = core.copy_planner().copy_step(Some(std::slice::from_ref(&table)), NOW);
         assert_eq!(step, is_given_up.then(|| CopyStep::GiveUp(table.clone())));
-        let next = core.without_copy(&table, &main);
+        let next = core.copy_planner().without_copy(&table, &main);
         let place = next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
         assert_eq!(place, is_given_up.then_some((TableState::Ready, 3, 4)));
     }
@@ -157,7 +159,7 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
 
 #[test]
 fn no_table_is_copied_into_a_schema_that_is_away() {
-    let step = |rows| coordinator(rows).copy_step(None, NOW);
+    let step = |rows| coordinator(rows).copy_planner().copy_step(None, NOW);
     let (new, other) = (row("new", TO_COPY, &[""]), TableName::new("other", "t"));
     assert_eq!(step(vec![row("", TableState::Ready, &[]), new.clone()]), None);
     let beside = TableStream { table: other.clone(), ..row("t", TO_COPY, &[]) };
@@ -182,12 +184,12 @@ fn tables_wait_for_their_schema_and_it_waits_only_for_those_that_it_drops() {
 fn a_copy_is_given_up_for_a_table_that_the_task_leaves_out() {
     let table = TableName::new("mysql", "t");
     let core = coordinator(vec![TableStream { table: table.clone(), ..row("t", TO_COPY, &[]) }]);
-    assert_eq!(core.copy_step(None, NOW), Some(CopyStep::GiveUp(table)));
+    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::GiveUp(table)));
 }
 
 /// Who waits for whom, as `table<partner`.
 fn held_back(rows: Vec<TableStream>) -> String {
-    let held = coordinator(rows).held_back(NOW);
+    let held = coordinator(rows).catch_up_planner().held_back(NOW);
     Vec::from_iter(held.iter().map(|(table, partner)| format!("{}<{}", table.table, partner.table))).join(" ")
 }
 
@@ -259,7 +261,7 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     let suspended = ["child", "m1", "m2", "other", "parent"].map(|table| row(table, TableState::Ready, &[])).into();
     core.committed(Metadata { structures: Vec::new(), suspended });
     let next = |core: &Coordinator| {
-        let rows = core.catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
+        let rows = core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
         Vec::from_iter(rows.iter().map(|row| row.table.table.as_str())).join(" ")
     };
     assert_eq!((next(&core).as_str(), core.awaited_ddl(&name("child"))), ("other", Some("ALTER")));
@@ -273,12 +275,12 @@ fn in_mysql_a_schema_gets_no_stream_while_a_ddl_may_run_in_it() {
     for (dialect, waits) in [(Dialect::MySql, true), (Dialect::MariaDb, false)] {
         let mut core = coordinator(vec![row("", TableState::Ready, &[]), row("a", TableState::Applied(first), &[])]);
         Arc::make_mut(&mut core.config).dialect = dialect;
-        assert_eq!(core.catch_up(second, NOW).is_none(), waits);
+        assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
         let wait = core.leaving(first, &long_ddl("a", false), false).remove(0);
         assert_eq!(wait.tables.contains(&name("")), waits);
         core.wait_for_ddl(DdlWait { tables: vec![name("a")], ..wait });
         core.committed(Metadata { structures: Vec::new(), suspended: vec![row("a", TableState::Ready, &[])] });
-        assert_eq!(core.catch_up(second, NOW).is_none(), waits);
+        assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
     }
 }
 

@@ -30,7 +30,7 @@ impl Xid {
     }
 
     /// The transaction that `XA PREPARE`, `XA COMMIT` or `XA ROLLBACK` of a binlog names; `None` where the text has another form.
-    pub fn of_statement(sql: &str) -> Option<Self> {
+    pub(crate) fn of_statement(sql: &str) -> Option<Self> {
         let named = sql.trim().trim_end_matches(';');
         let at = named.find(['\'', '0'])?;
         let mut parts = named.get(at.saturating_sub(1)..)?.split(',');

@@ -108,11 +108,11 @@ impl Catalog {
         }
     }
 
-    pub fn schema_resource(&mut self, schema: &str) -> Resource {
+    pub(crate) fn schema_resource(&mut self, schema: &str) -> Resource {
         self.resource((schema.to_owned(), None))
     }
 
-    pub fn table_resource(&mut self, table: &TableName) -> Resource {
+    pub(crate) fn table_resource(&mut self, table: &TableName) -> Resource {
         self.resource((table.schema.clone(), Some(table.table.clone())))
     }
 
@@ -171,7 +171,7 @@ impl Catalog {
     }
 
     /// As [`target_changed`](Self::target_changed), for all tables of a schema.
-    pub fn target_schema_changed(&mut self, schema: &str) {
+    pub(crate) fn target_schema_changed(&mut self, schema: &str) {
         self.targets.retain(|table, _| table.schema != schema);
         for (table, changed) in self.asked.iter_mut().filter(|(table, _)| table.schema == schema) {
             changed.insert(table.clone());
@@ -180,7 +180,7 @@ impl Catalog {
     }
 
     /// The source table has another structure from here on.
-    pub fn source_changed(&mut self, table: &TableName) {
+    pub(crate) fn source_changed(&mut self, table: &TableName) {
         self.mappings.remove(table);
         self.structures.remove(table);
     }
@@ -203,7 +203,7 @@ impl Catalog {
     }
 
     /// The known source tables that go to a target table.
-    pub fn shards_of<'a>(&'a self, target: &'a TableName) -> impl Iterator<Item = &'a Routed> {
+    pub(crate) fn shards_of<'a>(&'a self, target: &'a TableName) -> impl Iterator<Item = &'a Routed> {
         self.replicated().filter(move |routed| routed.target == *target)
     }
 
@@ -213,7 +213,12 @@ impl Catalog {
     }
 
     /// Keeps a structure while rows of its table are postponed.
-    pub fn keep_structure(&mut self, source: &TableName, structure: Arc<Table>, map: Arc<dm_binlog::MappedTable>) {
+    pub(crate) fn keep_structure(
+        &mut self,
+        source: &TableName,
+        structure: Arc<Table>,
+        map: Arc<dm_binlog::MappedTable>,
+    ) {
         self.structures.insert(source.clone(), (structure, map));
     }
 
@@ -240,7 +245,7 @@ impl Catalog {
     }
 
     /// The target holds rows of several shards, even if all but one are dropped. The lock may have changed it.
-    pub fn merged_target_changed(&mut self, table: TableName) {
+    pub(crate) fn merged_target_changed(&mut self, table: TableName) {
         self.target_changed(&table);
         self.merged.insert(table);
     }

@@ -27,7 +27,7 @@ pub struct Sharing {
 
 impl Sharing {
     /// Whether other sources have something that goes there. Not known yet: they may.
-    pub fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
+    pub(crate) fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
         match way(others, object) {
             Reachability::None => false,
             Reachability::SameName | Reachability::Route => self.answers.get(object).copied().unwrap_or(true),
@@ -42,7 +42,7 @@ impl Sharing {
     }
 
     /// Whether a DDL needs an answer, and none has come.
-    pub fn is_unknown_to_ddl(&self, merges: &Merges, object: &TargetObject) -> bool {
+    pub(crate) fn is_unknown_to_ddl(&self, merges: &Merges, object: &TargetObject) -> bool {
         let needs_answer = match way(&merges.others, object) {
             Reachability::None => false,
             Reachability::SameName => true,

@@ -88,7 +88,7 @@ impl PostponedTransactions {
 
     /// Removes and returns the transactions whose tables are all ready. One that is not ready keeps later ones on its
     /// tables waiting.
-    pub fn take_ready(
+    pub(crate) fn take_ready(
         &mut self,
         mut is_ready: impl FnMut(SequenceNumber, &Arc<Routed>) -> bool,
     ) -> Vec<(SequenceNumber, PostponedTransaction)> {

@@ -36,7 +36,7 @@ pub enum Error {
 
 impl PostponedRow {
     /// True when both are converted in the same way.
-    pub fn has_structure_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_structure_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.structure, &other.structure) && Arc::ptr_eq(&self.routed, &other.routed)
     }
 

@@ -401,7 +401,7 @@ impl World {
             }
         } else if self.running.contains_key(&stream) {
             self.close(stream)?;
-        } else if let Some(catch_up) = self.core.catch_up(stream, self.now) {
+        } else if let Some(catch_up) = self.core.catch_up_planner().catch_up(stream, self.now) {
             self.target.reset(stream, &catch_up.start, self.config.slicing);
             self.commit("catch up", catch_up.rows);
         }
@@ -410,7 +410,7 @@ impl World {
             let oldest = self.core.rows().map(|row| row.progress.start.number).fold(watermark, Ord::min);
             self.target.archive.retain(|(number, _), _| *number > oldest);
         }
-        for row in self.core.left_behind(watermark) {
+        for row in self.core.catch_up_planner().left_behind(watermark) {
             self.commit("set aside", vec![row]);
         }
         let table = self.source.any_table(&mut self.dice);

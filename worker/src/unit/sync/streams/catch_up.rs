@@ -40,7 +40,9 @@ impl Streams {
             (true, false) => self.end(stream).await,
             (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
             (false, false) => {
-                let Some(catch_up) = self.core.catch_up(stream, clock::wall()) else { return Ok(()) };
+                let Some(catch_up) = self.core.catch_up_planner().catch_up(stream, clock::wall()) else {
+                    return Ok(());
+                };
                 info!(%stream, n_tables = catch_up.rows.len(), location = %catch_up.start.location, "tables catch up");
                 let reset = self.reset(stream, &catch_up.start).await?;
                 self.commit(catch_up.rows, reset).await?;
@@ -133,6 +135,6 @@ impl Streams {
             statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));
         }
-        self.commit(self.core.left_behind(watermark), statements).await
+        self.commit(self.core.catch_up_planner().left_behind(watermark), statements).await
     }
 }

@@ -74,9 +74,10 @@ impl Streams {
     pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         // The copy reports why a structure cannot be read.
         let structure = structures::StructureReader::new(self.ownership.source.connector.clone()).read(&table).await;
-        let mut family = structure.ok().flatten().map(|it| self.core.parents_of(&table, &it)).unwrap_or_default();
+        let mut family =
+            structure.ok().flatten().map(|it| self.core.copy_planner().parents_of(&table, &it)).unwrap_or_default();
         family.push(table.clone());
-        let rows = self.core.rows_of_added(&table);
+        let rows = self.core.copy_planner().rows_of_added(&table);
         let change = |row: &mut TableStream| {
             if row.table == table {
                 (row.reason.state, row.reason.rows) =
@@ -91,8 +92,11 @@ impl Streams {
     pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         let mut rows = Vec::new();
         if self.copy.as_ref().is_none_or(|copy| !copy.family.contains(table)) {
-            rows =
-                self.core.without_refused_copy(table).unwrap_or_else(|| self.core.resumed(table).into_iter().collect());
+            rows = self
+                .core
+                .copy_planner()
+                .without_refused_copy(table)
+                .unwrap_or_else(|| self.core.resumed(table).into_iter().collect());
             self.core.forget_attempts(table);
         }
         self.commit(rows, done).await
@@ -104,11 +108,11 @@ impl Streams {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
-        match self.core.copy_step(self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
+        match self.core.copy_planner().copy_step(self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
             Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
-            Some(CopyStep::Start(family)) => match self.core.copy_order(&family) {
+            Some(CopyStep::Start(family)) => match self.core.copy_planner().copy_order(&family) {
                 Ok(order) => self.start_copy(family, order).await?,
                 Err(error) => self.core.copy_failed(&family, &error, clock::wall()),
             },
@@ -173,7 +177,8 @@ impl Streams {
                 }
             }
             Ok(CopyEnd::Needless) => {
-                let rows = family.iter().filter_map(|table| self.core.without_repair(table, None)).collect();
+                let rows =
+                    family.iter().filter_map(|table| self.core.copy_planner().without_repair(table, None)).collect();
                 self.commit(rows, Vec::new()).await?;
             }
             Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&family, shards, clock::wall()),
@@ -190,7 +195,8 @@ impl Streams {
                 warn!(tables = ?family, %error, "the copy of tables has failed");
                 self.core.copy_failed(&family, &error, clock::wall());
                 let refused = family.iter().filter(|_| error.retry == Retry::Never);
-                let rows = refused.filter_map(|table| self.core.without_repair(table, Some(&error))).collect();
+                let rows =
+                    refused.filter_map(|table| self.core.copy_planner().without_repair(table, Some(&error))).collect();
                 self.commit(rows, Vec::new()).await?;
             }
         }
@@ -227,7 +233,7 @@ impl Streams {
     async fn give_up_copy(&mut self, table: &TableName) -> Result<(), EarlyEnd> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
         let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
-        let Some(row) = self.core.without_copy(table, &main.status.reached) else { return Ok(()) };
+        let Some(row) = self.core.copy_planner().without_copy(table, &main.status.reached) else { return Ok(()) };
         warn!(%table, "the table's pending changes or copy are given up: its schema is dropped, or it has left the task");
         self.commit(vec![row], Vec::new()).await
     }
@@ -236,7 +242,7 @@ impl Streams {
     pub(super) fn explain_copy(&self, table: &TableName, again: String) -> (AwayState, String, String) {
         let progress =
             self.copy.as_ref().filter(|copy| copy.family.contains(table)).map(|copy| copy.progress.borrow().clone());
-        match (progress.filter(|text| !text.is_empty()), self.core.copy_wait(table)) {
+        match (progress.filter(|text| !text.is_empty()), self.core.copy_planner().copy_wait(table)) {
             (Some(progress), _) => (AwayState::Copying, progress, String::new()),
             (None, None) => (AwayState::Copying, "it waits for its copy".to_owned(), String::new()),
             (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {

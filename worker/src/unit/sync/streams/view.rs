@@ -56,7 +56,7 @@ impl Streams {
     fn show(&mut self) {
         let Some(main) = self.running.get(&StreamId::MAIN) else { return };
         let source = self.source_end.borrow().clone();
-        let held = self.core.held_back(clock::wall());
+        let held = self.core.catch_up_planner().held_back(clock::wall());
         let away = self.core.rows().filter(|it| it.is_away());
         let mut away: Vec<AwayTable> = away.map(|it| self.describe(it, held.get(&it.table), &source)).collect();
         away.extend(self.describe_checks(&main.status));
@@ -103,7 +103,9 @@ impl Streams {
     }
 
     fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
-        let schema = || self.core.schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table);
+        let schema = || {
+            self.core.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table)
+        };
         let held_by = held_by.or_else(|| row.is_to_copy().then(schema)?);
         let (state, mut reason, command) = held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
         if is_schema(&row.table) {

@@ -1,0 +1,182 @@
+//! Decides which suspended tables start a catch-up stream together, and which have to wait.
+
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
+use dm_model::{GtidSet, TableName, UnixMillis};
+use dm_schema::is_schema;
+
+use super::Coordinator;
+use crate::{
+    table_stream::{TableState, TableStream},
+    tables::family::Families,
+};
+
+/// A catch-up stream that can begin.
+#[derive(Debug)]
+pub struct CatchUp {
+    pub start: ReadPoint,
+    pub rows: Vec<TableStream>,
+    /// See [`StreamRole::combines`](crate::engine::StreamRole::combines).
+    pub combines: bool,
+}
+
+/// A read-only view of the [`Coordinator`]. The rows that it returns take effect when they are committed.
+#[derive(Debug)]
+pub struct CatchUpPlanner<'a> {
+    coordinator: &'a Coordinator,
+}
+
+impl Coordinator {
+    /// Decides which suspended tables start a catch-up stream together, and which have to wait.
+    pub fn catch_up_planner(&self) -> CatchUpPlanner<'_> {
+        CatchUpPlanner { coordinator: self }
+    }
+}
+
+impl CatchUpPlanner<'_> {
+    /// Gives all tables that are ready, with their partners, to a stream that has no table.
+    pub fn catch_up(&self, stream: StreamId, now: UnixMillis) -> Option<CatchUp> {
+        let held = self.held_back(now);
+        let mut ready: Vec<&TableStream> =
+            self.coordinator.rows().filter(|row| self.is_ready(row, now) && !held.contains_key(&row.table)).collect();
+        let oldest = *ready.iter().min_by_key(|row| row.progress.start.number)?;
+        let start = oldest.progress.start.clone();
+        let has_several_orders = ready.iter().any(|row| row.progress.may_disagree_with(&start.source_uuid));
+        // In another order, the smallest number may be after a transaction that another table still needs.
+        let is_passed = |row: &&TableStream| {
+            has_several_orders && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
+        };
+        let postponed = self.bonds().of(ready.iter().copied().filter(is_passed).map(|row| &row.table));
+        if postponed.contains(&oldest.table) {
+            let why = "the source has failed over, and it has no common start with the tables that it needs".to_owned();
+            return Some(CatchUp {
+                start,
+                rows: vec![oldest.clone().with_state(TableState::SetAside(why))],
+                combines: false,
+            });
+        }
+        ready.retain(|row| !postponed.contains(&row.table));
+        let applied = |row: &&TableStream| {
+            let progress = TableProgress { has_several_orders, ..row.progress.clone() };
+            TableStream::new(row.table.clone(), progress, TableState::Applied(stream), row.reason.since)
+        };
+        Some(CatchUp {
+            start,
+            rows: ready.iter().map(applied).collect(),
+            combines: ready.iter().any(|row| matches!(row.reason.state, TableState::DuplicateKey(_))),
+        })
+    }
+
+    /// The tables that are ready and get no stream, each with the partner that it waits for. That may be a partner of a
+    /// partner. One that does not go on by itself comes first.
+    pub fn held_back(&self, now: UnixMillis) -> BTreeMap<TableName, TableName> {
+        let is_ready = |table: &TableName| self.coordinator.rows.get(table).is_some_and(|row| self.is_ready(row, now));
+        let bonds = self.bonds();
+        let mut unready: Vec<&TableName> = bonds.tables().filter(|table| !is_ready(table)).collect();
+        unready.sort_by_key(|table| self.coordinator.rows.get(table).is_none_or(TableStream::goes_on_by_itself));
+        let mut held = BTreeMap::new();
+        for partner in unready {
+            if !held.contains_key(partner) {
+                held.extend(bonds.of([partner]).into_iter().map(|table| (table, partner.clone())));
+            }
+        }
+        // A table waits for its schema, but the schema does not wait for it. Schemas may wait for each other.
+        let followers: Vec<_> =
+            self.coordinator.partners().filter(|(_, it)| is_schema(it) && self.coordinator.is_away(it)).collect();
+        let mut n_before = None;
+        while n_before.replace(held.len()) != Some(held.len()) {
+            for (row, schema) in &followers {
+                let cause = held.get(*schema).or((!is_ready(schema)).then_some(*schema)).cloned();
+                if let Some(cause) = cause.filter(|_| !held.contains_key(&row.table)) {
+                    held.extend(bonds.of([&row.table]).into_iter().map(|table| (table, cause.clone())));
+                }
+            }
+        }
+        held.retain(|table, _| is_ready(table));
+        held
+    }
+
+    /// The tables that have to begin in one stream.
+    fn bonds(&self) -> Families {
+        let by_keys = LazyCell::new(|| self.coordinator.families());
+        let waits_for_schema = |row: &&TableStream| {
+            self.coordinator.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).is_some()
+        };
+        let late_copies: BTreeSet<&TableName> = self
+            .coordinator
+            .rows()
+            .filter(|row| row.is_to_copy())
+            .filter(waits_for_schema)
+            .map(|row| &row.table)
+            .collect();
+        let binds = |(row, partner): &(&TableStream, &TableName)| match row.reason.state {
+            _ if is_schema(partner) => false,
+            TableState::AtJointDdl => true,
+            // Such a copy waits for its schema, which may wait for the other table.
+            _ if !is_schema(&row.table) && (late_copies.contains(&row.table) || late_copies.contains(partner)) => false,
+            // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
+            TableState::SetAside(_) if by_keys.neighbours(&row.table).is_empty() => false,
+            // The lock may wait for this very table.
+            TableState::Ready
+                if self.is_wait_for_target_over(row, partner) && by_keys.neighbours(&row.table).is_empty() =>
+            {
+                false
+            }
+            // A partner in the main stream is only missed by a DDL that names it.
+            _ => self.coordinator.stream_of(partner) != Some(StreamId::MAIN),
+        };
+        Families::new(
+            self.coordinator.partners().filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())),
+        )
+    }
+
+    /// A DDL waits for a table that is behind to learn whether they share a target. If that table has come to the lock,
+    /// the target is merged for good.
+    fn is_wait_for_target_over(&self, row: &TableStream, partner: &TableName) -> bool {
+        let is_at_lock =
+            self.coordinator.rows.get(partner).is_some_and(|it| matches!(it.reason.state, TableState::AtShardDdl(_)));
+        is_at_lock
+            && match is_schema(&row.table) {
+                true => row.table.schema != partner.schema,
+                false => self.coordinator.target_of(&row.table) == self.coordinator.target_of(partner),
+            }
+    }
+
+    fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
+        !row.reason.is_paused
+            && self.coordinator.awaited_ddl(&row.table).is_none()
+            && !self.coordinator.is_schema_busy(&row.table)
+            && match row.reason.state {
+                TableState::Ready | TableState::AtJointDdl => true,
+                TableState::DuplicateKey(_) => self.coordinator.retries.get(&row.table).is_none_or(|it| it.is_due(now)),
+                TableState::Applied(_)
+                | TableState::AtShardDdl(_)
+                | TableState::Refused(_)
+                | TableState::SetAside(_)
+                | TableState::Copy { .. } => false,
+            }
+    }
+
+    /// Tables that would wait for ever at a DDL: the main stream has passed it, and applies one of its tables. That one
+    /// was copied again in between.
+    pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
+        let is_passed =
+            |row: &&TableStream| row.reason.state == TableState::AtJointDdl && row.progress.since <= main_watermark;
+        let set_aside = |row: &TableStream| {
+            let partner =
+                row.reason.partners.iter().find(|it| self.coordinator.stream_of(it) == Some(StreamId::MAIN))?;
+            let why = format!("its next DDL needs {partner} as it was then, but that table was copied later");
+            Some(row.clone().with_state(TableState::SetAside(why)))
+        };
+        self.coordinator.rows().filter(is_passed).filter_map(set_aside).collect()
+    }
+}
+
+/// True without GTIDs: such a source cannot fail over.
+pub(super) fn includes(all: Option<&GtidSet>, part: Option<&GtidSet>) -> bool {
+    all.zip(part).is_none_or(|(all, part)| all.contains_set(part))
+}
