@@ -22,7 +22,7 @@ enum TransactionPhase {
 
 /// The transaction that is being read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OpenTransaction {
+pub(crate) struct OpenTransaction {
     /// Start of its first event.
     pub start: BinlogPosition,
     pub gtid: Option<Gtid>,
@@ -35,7 +35,7 @@ pub struct OpenTransaction {
 }
 
 #[derive(Debug)]
-pub struct Stream {
+pub(crate) struct Stream {
     server_uuid: String,
     read: Location,
     /// `read` is a position on another server than the one that is connected.
@@ -47,7 +47,7 @@ pub struct Stream {
 
 impl Stream {
     /// The stream continues at `location`, which belongs to the server `server_uuid` (empty: unknown).
-    pub fn new(location: Location, server_uuid: String) -> Self {
+    pub(crate) fn new(location: Location, server_uuid: String) -> Self {
         Self {
             server_uuid,
             event_start: location.position.clone(),
@@ -59,7 +59,7 @@ impl Stream {
     }
 
     /// There is a new connection: an open transaction is sent again.
-    pub fn restart(&mut self, server_uuid: String) {
+    pub(crate) fn restart(&mut self, server_uuid: String) {
         self.is_foreign |= !self.server_uuid.is_empty() && self.server_uuid != server_uuid;
         self.server_uuid = server_uuid;
         self.event_start = self.read.position.clone();
@@ -67,7 +67,7 @@ impl Stream {
         self.phase = TransactionPhase::Between;
     }
 
-    pub fn server_uuid(&self) -> &str {
+    pub(crate) fn server_uuid(&self) -> &str {
         &self.server_uuid
     }
 
@@ -77,12 +77,12 @@ impl Stream {
     }
 
     /// End of the last complete transaction: where to open the stream again.
-    pub fn read(&self) -> &Location {
+    pub(crate) fn read(&self) -> &Location {
         &self.read
     }
 
     /// Takes the position of an event. `moves` is false for events without a position of their own.
-    pub fn enter(&mut self, header: &Header, moves: bool) {
+    pub(crate) fn enter(&mut self, header: &Header, moves: bool) {
         self.event_start.clone_from(&self.event_end);
         if moves {
             self.event_end.offset = header.end_offset(self.event_end.offset);
@@ -90,13 +90,13 @@ impl Stream {
     }
 
     /// Undoes the last [`enter`](Self::enter): the event waits and will be entered again.
-    pub fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         self.event_end.clone_from(&self.event_start);
     }
 
     /// The current event ended between transactions, so nothing before it has to be read again. A stream that is opened
     /// by GTID begins with the first events of its file, which are before what was read.
-    pub fn pass(&mut self) -> BinlogPosition {
+    pub(crate) fn pass(&mut self) -> BinlogPosition {
         if self.is_foreign || self.event_end > self.read.position {
             self.is_foreign = false;
             self.read.position.clone_from(&self.event_end);
@@ -106,7 +106,7 @@ impl Stream {
 
     /// The stream continues in another file. An artificial rotation to the current file has no effect. Returns the new
     /// position when no transaction is open and the rotation is really in the binlog.
-    pub fn rotate(&mut self, file: &str, offset: u64, artificial: bool) -> Option<BinlogPosition> {
+    pub(crate) fn rotate(&mut self, file: &str, offset: u64, artificial: bool) -> Option<BinlogPosition> {
         if artificial && file == self.event_end.file {
             return None;
         }
@@ -119,7 +119,7 @@ impl Stream {
     }
 
     /// A GTID event: a transaction begins. If the one before it did not end, it had no effect.
-    pub fn announce(&mut self, gtid: Option<Gtid>) {
+    pub(crate) fn announce(&mut self, gtid: Option<Gtid>) {
         self.phase = TransactionPhase::Announced(OpenTransaction {
             start: self.event_start.clone(),
             gtid,
@@ -130,7 +130,7 @@ impl Stream {
     }
 
     /// A transaction with rows begins: BEGIN, XA START, or a GTID event of MariaDB.
-    pub fn open(&mut self) {
+    pub(crate) fn open(&mut self) {
         let start = self.event_start.clone();
         self.phase = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
             TransactionPhase::Between => {
@@ -165,7 +165,7 @@ impl Stream {
         }
     }
 
-    pub fn transaction(&self) -> Option<&OpenTransaction> {
+    pub(crate) fn transaction(&self) -> Option<&OpenTransaction> {
         match &self.phase {
             TransactionPhase::Between => None,
             TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => Some(transaction),
@@ -178,7 +178,7 @@ impl Stream {
     }
 
     /// The transaction (or the single statement) ends with the current event.
-    pub fn finish(&mut self) -> Boundary {
+    pub(crate) fn finish(&mut self) -> Boundary {
         let gtid = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
             TransactionPhase::Between => None,
             TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.gtid,
@@ -201,7 +201,7 @@ impl Stream {
     }
 
     /// The position of the current event, to find out whether the snapshot contains it.
-    pub fn place(&self) -> ChangePosition<'_> {
+    pub(crate) fn place(&self) -> ChangePosition<'_> {
         let gtid = self.transaction().and_then(|transaction| transaction.gtid.as_ref());
         ChangePosition { server: &self.server_uuid, read: &self.read, end: &self.event_end, gtid }
     }
@@ -218,7 +218,7 @@ impl Stream {
     }
 
     /// The current event's position for messages: the end includes the GTID of its transaction, the start does not.
-    pub fn span(&self) -> EventSpan {
+    pub(crate) fn span(&self) -> EventSpan {
         let mut end_gtid = self.read.gtid.clone();
         if let (Some(set), Some(gtid)) = (&mut end_gtid, self.transaction().and_then(|t| t.gtid.as_ref())) {
             let _is_same_flavor = set.follow(gtid);
@@ -231,7 +231,7 @@ impl Stream {
 }
 
 /// Source time of an event; `None` for artificial events.
-pub fn source_time(header: &Header) -> Option<UnixMillis> {
+pub(crate) fn source_time(header: &Header) -> Option<UnixMillis> {
     (header.timestamp != 0).then(|| UnixMillis(i64::from(header.timestamp) * 1000))
 }
 

@@ -4,8 +4,8 @@
 //! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
 //! fixed sizes, so that the same stream is always numbered in the same way.
 
-pub mod postponed;
-pub mod postponed_row;
+pub(crate) mod postponed;
+pub(crate) mod postponed_row;
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ use crate::{
 
 /// A transaction of row changes that is not committed yet.
 #[derive(Debug)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     pub changes: Vec<RowChange>,
     pub n_bytes: usize,
     pub safe: bool,
@@ -41,7 +41,7 @@ pub struct Transaction {
 
 impl Transaction {
     /// True when the target has nothing to do for it.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.xa.is_none()
     }
 
@@ -57,7 +57,7 @@ impl Transaction {
     }
 
     /// Every key of every change, sorted, without duplicates.
-    pub fn keys(&self) -> Vec<u64> {
+    pub(crate) fn keys(&self) -> Vec<u64> {
         let mut keys: Vec<u64> = self.changes.iter().flat_map(|change| change.keys().iter().copied()).collect();
         keys.extend(self.xa.as_ref().map(|stored| stored.xid().key()));
         keys.sort_unstable();
@@ -68,7 +68,7 @@ impl Transaction {
 
 /// The maximum size of a slice. It determines how a stream is numbered, so it never changes for a subtask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Slice {
+pub(crate) struct Slice {
     pub n_rows: u32,
     /// Bytes of row images as the source sends them, uncompressed.
     pub n_bytes: u64,
@@ -83,7 +83,7 @@ struct RawSize {
 
 /// Continues counting without changing the original: it computes where the following rows would be cut.
 #[derive(Debug, Clone, Copy)]
-pub struct SlicePreview {
+pub(crate) struct SlicePreview {
     slice: Slice,
     raw: RawSize,
     /// Cuts so far.
@@ -112,7 +112,7 @@ fn is_full(slice: Slice, raw: RawSize) -> bool {
 
 /// The transaction that is being read, and the counter that numbers transactions.
 #[derive(Debug)]
-pub struct Intake {
+pub(crate) struct Intake {
     slice: Slice,
     next: SequenceNumber,
     transaction_first: SequenceNumber,
@@ -132,7 +132,7 @@ pub struct Intake {
 
 /// A point in the transaction that is being read, to which it may be rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Savepoint {
+pub(crate) struct Savepoint {
     /// Its slice.
     slice: SequenceNumber,
     n_changes: usize,
@@ -143,7 +143,7 @@ pub struct Savepoint {
 
 /// The changes of a finished transaction or slice.
 #[derive(Debug, Default)]
-pub struct Collected {
+pub(crate) struct Collected {
     pub changes: Vec<RowChange>,
     /// Rows whose changes are not computed yet, in order.
     pub postponed: Vec<PostponedRow>,
@@ -155,7 +155,7 @@ pub struct Collected {
 
 impl Intake {
     /// The stream's next transaction is `low_watermark + 1`.
-    pub fn new(low_watermark: SequenceNumber, slice: Slice) -> Self {
+    pub(crate) fn new(low_watermark: SequenceNumber, slice: Slice) -> Self {
         Self {
             slice: Slice { n_rows: slice.n_rows.max(1), n_bytes: slice.n_bytes.max(1) },
             next: low_watermark.next(),
@@ -173,7 +173,7 @@ impl Intake {
     }
 
     /// The number of the slice that is being read.
-    pub fn current(&self) -> SequenceNumber {
+    pub(crate) fn current(&self) -> SequenceNumber {
         self.next
     }
 
@@ -183,7 +183,7 @@ impl Intake {
     }
 
     /// Returns to the start of the transaction that is being read, because it is sent again.
-    pub fn rewind(&mut self) {
+    pub(crate) fn rewind(&mut self) {
         self.next = self.transaction_first;
         self.postponed_tables.clear();
         self.clear();
@@ -191,7 +191,7 @@ impl Intake {
     }
 
     /// True when the next row belongs to another slice.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         is_full(self.slice, self.raw)
     }
 
@@ -212,7 +212,7 @@ impl Intake {
     }
 
     /// True when the transaction that is being read has rows, filtered ones included.
-    pub fn has_rows(&self) -> bool {
+    pub(crate) fn has_rows(&self) -> bool {
         self.raw.n_rows > 0
     }
 
@@ -221,16 +221,16 @@ impl Intake {
     }
 
     /// Memory held by the changes of the transaction that is being read.
-    pub fn n_bytes(&self) -> usize {
+    pub(crate) fn n_bytes(&self) -> usize {
         self.n_bytes + self.kept.len()
     }
 
     /// Where events of an XA transaction are kept, as they stand in a transaction payload.
-    pub fn kept(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn kept(&mut self) -> &mut Vec<u8> {
         &mut self.kept
     }
 
-    pub fn push(&mut self, change: RowChange, uses: [Resource; 2], safe: bool) {
+    pub(crate) fn push(&mut self, change: RowChange, uses: [Resource; 2], safe: bool) {
         self.safe |= safe;
         self.n_bytes += change.n_bytes();
         self.changes.push(change);
@@ -259,13 +259,13 @@ impl Intake {
         self.postponed_tables.contains(target)
     }
 
-    pub fn savepoint(&self) -> Savepoint {
+    pub(crate) fn savepoint(&self) -> Savepoint {
         let (n_changes, n_postponed) = (self.changes.len(), self.postponed.len());
         Savepoint { slice: self.next, n_changes, n_postponed, n_bytes: self.n_bytes, n_kept_bytes: self.kept.len() }
     }
 
     /// The beginning of the transaction that is being read.
-    pub fn beginning(&self) -> Savepoint {
+    pub(crate) fn beginning(&self) -> Savepoint {
         Savepoint { slice: self.transaction_first, n_changes: 0, n_postponed: 0, n_bytes: 0, n_kept_bytes: 0 }
     }
 
@@ -278,16 +278,11 @@ impl Intake {
     }
 
     /// Removes every change after the savepoint. Its rows stay counted: numbers do not depend on what happens to rows.
-    pub fn roll_back(&mut self, savepoint: Savepoint) {
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
         self.changes.truncate(savepoint.n_changes);
         self.postponed.truncate(savepoint.n_postponed);
         self.n_bytes = savepoint.n_bytes;
         self.kept.truncate(savepoint.n_kept_bytes);
-    }
-
-    /// True when this slice has anything to apply so far.
-    pub fn has_changes(&self) -> bool {
-        self.has_earlier_changes || self.is_begun()
     }
 
     fn is_begun(&self) -> bool {
@@ -295,7 +290,7 @@ impl Intake {
     }
 
     /// Ends the slice, but not its transaction; the next slice begins.
-    pub fn cut(&mut self) -> (SequenceNumber, Collected) {
+    pub(crate) fn cut(&mut self) -> (SequenceNumber, Collected) {
         self.has_earlier_changes |= self.is_begun();
         let transaction = self.next;
         self.next = transaction.next();
@@ -304,7 +299,7 @@ impl Intake {
     }
 
     /// Ends the transaction with its last slice.
-    pub fn end(&mut self) -> (SequenceNumber, Collected) {
+    pub(crate) fn end(&mut self) -> (SequenceNumber, Collected) {
         let ended = self.cut();
         self.transaction_first = self.next;
         self.has_earlier_changes = false;

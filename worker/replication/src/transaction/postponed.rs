@@ -27,14 +27,14 @@ use crate::{
 
 /// A transaction with missing changes.
 #[derive(Debug)]
-pub struct PostponedTransaction {
+pub(crate) struct PostponedTransaction {
     pub transaction: Transaction,
     pub rows: Vec<PostponedRow>,
 }
 
 /// All transactions with missing changes.
 #[derive(Debug, Default)]
-pub struct PostponedTransactions {
+pub(crate) struct PostponedTransactions {
     transactions: BTreeMap<SequenceNumber, PostponedTransaction>,
     /// How many of them lack changes of a target table.
     tables: BTreeMap<TableName, usize>,
@@ -42,12 +42,12 @@ pub struct PostponedTransactions {
 
 impl PostponedTransaction {
     /// The target tables of the rows that are not computed yet, each once.
-    pub fn targets(&self) -> BTreeSet<&TableName> {
+    pub(crate) fn targets(&self) -> BTreeSet<&TableName> {
         self.rows.iter().map(|row| &row.routed.target).collect()
     }
 
     /// Computes the missing changes. `mapping` returns how a row is converted.
-    pub fn complete(
+    pub(crate) fn complete(
         self,
         mut mapping: impl FnMut(&PostponedRow) -> Result<Arc<Mapping>, mapping::Error>,
     ) -> Result<Transaction, Box<(Arc<Routed>, Error)>> {
@@ -70,16 +70,16 @@ impl PostponedTransaction {
 }
 
 impl PostponedTransactions {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.transactions.is_empty()
     }
 
     /// True while rows of this target table wait: later ones have to wait, too.
-    pub fn holds(&self, target: &TableName) -> bool {
+    pub(crate) fn holds(&self, target: &TableName) -> bool {
         self.tables.contains_key(target)
     }
 
-    pub fn push(&mut self, number: SequenceNumber, transaction: PostponedTransaction) {
+    pub(crate) fn push(&mut self, number: SequenceNumber, transaction: PostponedTransaction) {
         for target in transaction.targets() {
             *self.tables.entry(target.clone()).or_default() += 1;
         }

@@ -13,7 +13,7 @@ use crate::tables::catalog::Routed;
 
 /// A row whose change is not computed yet.
 #[derive(Debug, Clone)]
-pub struct PostponedRow {
+pub(crate) struct PostponedRow {
     /// The number of other changes of its transaction before it.
     pub at: usize,
     pub row: KeptRow,
@@ -29,7 +29,7 @@ pub struct PostponedRow {
 
 /// Why a change cannot be computed.
 #[derive(Debug)]
-pub enum Error {
+pub(crate) enum Error {
     Map(mapping::Error),
     Decode(dm_binlog::Error),
 }
