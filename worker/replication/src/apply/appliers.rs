@@ -1,0 +1,274 @@
+//! The appliers: which are open, what each is doing, and what each applier's progress row will contain next.
+//!
+//! Whoever owns the connection holds the row itself (epoch, row_version, committed-above set); this module computes
+//! what a transaction adds to it. All writes to an applier's progress row go through that applier, one after the other.
+//! Which transactions it gets is decided elsewhere.
+
+use std::collections::BTreeSet;
+
+use dm_fence::{Progress, ProgressRow, SequenceNumber};
+use dm_model::{BinlogPosition, GtidSet, UnixMillis, gtid::Gtid};
+use dm_row::literal::Dialect;
+
+use crate::apply::{
+    batch::BatchId,
+    watermark::{Reached, Watermark},
+};
+
+/// What an applier is doing.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum ApplierWork {
+    Opening,
+    Free,
+    Batch(SentBatch),
+    Idle { batch: BatchId },
+    Ddl { transaction: SequenceNumber, piece: u32 },
+}
+
+/// A batch on its way.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct SentBatch {
+    pub batch: BatchId,
+    pub transactions: Vec<SequenceNumber>,
+    pub n_rows: usize,
+    pub n_bytes: usize,
+    /// Start of its first transaction and end of its last one.
+    pub start: BinlogPosition,
+    pub end: BinlogPosition,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct ApplierState {
+    work: ApplierWork,
+    /// What its row will contain when the current transaction is acknowledged.
+    promised: Option<Reached>,
+    /// GTIDs of the transactions that it is committing, those that have one.
+    gtids: Vec<Gtid>,
+}
+
+/// The committed-above sets in progress rows from before this engine.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Inherited {
+    last: SequenceNumber,
+    gtids: GtidSet,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Appliers {
+    appliers: Vec<ApplierState>,
+    n_max: u16,
+    inherited: Option<Inherited>,
+    /// Rows name this server until the watermark has reached the last number that was counted in its log.
+    former_server: Option<(String, SequenceNumber)>,
+    server_uuid: String,
+    /// The newest watermark of an acknowledged progress row.
+    reached: Reached,
+    /// The newest watermark that was given to any applier; `None` when no row has a location yet.
+    sent: Option<Reached>,
+    next_batch: u64,
+}
+
+/// How many appliers are used at most where a task allows `n_max`.
+///
+/// A batch contains up to [`MAX_GROWTH`](crate::apply::batch::MAX_GROWTH) times the configured rows, so a quarter of the
+/// appliers writes twice the rows that all of them would write with normal batches, and with fewer commits. With more
+/// appliers, the target's threads only wait for each other: in measurements, a row then cost twice as much.
+///
+/// TiDB gets all of them: it has many servers, and each statement spends most of its time waiting for the network.
+pub(crate) fn n_used(n_max: u16, dialect: Dialect) -> u16 {
+    match dialect {
+        Dialect::MySql | Dialect::MariaDb => n_max.clamp(1, (n_max / 4).max(4)),
+        Dialect::TiDb => n_max.max(1),
+    }
+}
+
+impl Appliers {
+    /// No applier is open. `rows` are the progress rows that takeover found, `reached` is the resume point that they
+    /// give.
+    pub fn new(n_max: u16, rows: &[ProgressRow], reached: Reached, server_uuid: String) -> Self {
+        let mut inherited: Option<Inherited> = None;
+        for row in rows {
+            let (Some(last), Some(gtids)) = (row.committed_above.last(), &row.committed_above_gtid) else { continue };
+            match &mut inherited {
+                Some(all) => {
+                    all.last = all.last.max(last);
+                    all.gtids.union(gtids);
+                }
+                None => inherited = Some(Inherited { last, gtids: gtids.clone() }),
+            }
+        }
+        let is_stored = rows
+            .iter()
+            .any(|row| row.low_watermark == reached.low_watermark && row.low_watermark_location == reached.location);
+        let sent = is_stored.then(|| reached.clone());
+        Self { appliers: Vec::new(), n_max, inherited, former_server: None, server_uuid, reached, sent, next_batch: 0 }
+    }
+
+    /// The transactions after `last_read` come from this server.
+    pub(crate) fn set_server(&mut self, uuid: &str, last_read: SequenceNumber) {
+        if !self.server_uuid.is_empty() && self.server_uuid != uuid {
+            let last = self.inherited.as_ref().map_or(last_read, |inherited| inherited.last.max(last_read));
+            self.former_server = Some((self.server_uuid.clone(), last));
+        }
+        uuid.clone_into(&mut self.server_uuid);
+    }
+
+    pub fn reached(&self) -> &Reached {
+        &self.reached
+    }
+
+    pub fn n_open(&self) -> usize {
+        self.appliers.iter().filter(|applier| applier.work != ApplierWork::Opening).count()
+    }
+
+    pub(crate) fn n_busy(&self) -> usize {
+        self.appliers.iter().filter(|applier| !matches!(applier.work, ApplierWork::Opening | ApplierWork::Free)).count()
+    }
+
+    /// Appliers busy with batches.
+    pub(crate) fn n_with_batches(&self) -> usize {
+        self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Batch(_))).count()
+    }
+
+    pub(crate) fn n_with_ddls(&self) -> usize {
+        self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count()
+    }
+
+    /// DDLs may occupy half of the appliers, so that waiting DDLs leave some for rows.
+    pub(crate) fn has_room_for_ddl(&self) -> bool {
+        self.n_with_ddls() < usize::from(self.n_max / 2).max(1)
+    }
+
+    /// This only happens where a single applier is allowed.
+    pub(crate) fn are_all_with_ddls(&self) -> bool {
+        self.n_with_ddls() >= usize::from(self.n_max)
+    }
+
+    pub(crate) fn is_opening(&self) -> bool {
+        self.appliers.iter().any(|applier| applier.work == ApplierWork::Opening)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.n_busy() == 0
+    }
+
+    /// The free applier with the lowest number.
+    pub fn free(&self) -> Option<u16> {
+        self.appliers.iter().position(|applier| applier.work == ApplierWork::Free).map(|idx| idx as u16)
+    }
+
+    /// Asks for one more applier, unless there are enough.
+    pub fn open(&mut self) -> Option<u16> {
+        let applier = u16::try_from(self.appliers.len()).ok().filter(|applier| *applier < self.n_max)?;
+        self.appliers.push(ApplierState { work: ApplierWork::Opening, promised: None, gtids: Vec::new() });
+        Some(applier)
+    }
+
+    pub fn opened(&mut self, applier: u16) {
+        if let Some(applier) =
+            self.appliers.get_mut(usize::from(applier)).filter(|applier| applier.work == ApplierWork::Opening)
+        {
+            applier.work = ApplierWork::Free;
+        }
+    }
+
+    pub fn batch(&mut self) -> BatchId {
+        self.next_batch += 1;
+        BatchId(self.next_batch)
+    }
+
+    pub fn work(&self, applier: u16) -> Option<&ApplierWork> {
+        self.appliers.get(usize::from(applier)).map(|applier| &applier.work)
+    }
+
+    /// Gives an applier work, and returns what its row will contain: the current watermark, everything that is known to
+    /// be committed above it, and `transactions` with their GTIDs.
+    pub fn start(
+        &mut self,
+        applier: u16,
+        work: ApplierWork,
+        transactions: Vec<(SequenceNumber, Option<Gtid>)>,
+        src_ts: Option<UnixMillis>,
+        watermark: &Watermark,
+    ) -> Progress {
+        let low_watermark = watermark.low_watermark();
+        let location = watermark.location().clone();
+        let numbers = transactions.iter().map(|(transaction, _)| *transaction).collect();
+        let inherited = self.inherited.as_ref().filter(|inherited| inherited.last > low_watermark);
+        let committed_above_gtid = watermark.gtids_above().map(|mut above| {
+            inherited.iter().for_each(|inherited| above.union(&inherited.gtids));
+            for gtid in transactions.iter().filter_map(|(_, gtid)| gtid.as_ref()) {
+                let _is_same_flavor = above.insert(gtid);
+            }
+            above
+        });
+        let gtids: Vec<Gtid> = transactions.into_iter().filter_map(|(_, gtid)| gtid).collect();
+        if let Some(state) = self.appliers.get_mut(usize::from(applier)) {
+            let reached = Reached { low_watermark, location: location.clone(), src_ts: watermark.src_ts() };
+            *state = ApplierState { work, promised: Some(reached.clone()), gtids };
+            self.sent = Some(reached);
+        }
+        let former = self.former_server.as_ref().filter(|(_, last)| *last > low_watermark);
+        Progress {
+            transactions: numbers,
+            low_watermark,
+            low_watermark_location: location,
+            committed_above: watermark.committed_above(),
+            committed_above_gtid,
+            source_uuid: former.map_or(&self.server_uuid, |(uuid, _)| uuid).clone(),
+            src_ts: src_ts.or(watermark.src_ts()),
+        }
+    }
+
+    /// The applier's transaction is committed: its row contains what was planned, and the applier is free.
+    pub fn finish(&mut self, applier: u16) {
+        let Some(state) = self.appliers.get_mut(usize::from(applier)) else { return };
+        state.work = ApplierWork::Free;
+        if let Some(reached) =
+            state.promised.take().filter(|reached| reached.low_watermark >= self.reached.low_watermark)
+        {
+            self.reached = reached;
+        }
+    }
+
+    /// True when the watermark in memory is ahead of everything that was given to appliers.
+    pub fn is_behind(&self, watermark: &Watermark) -> bool {
+        self.sent.as_ref().is_none_or(|sent| {
+            sent.low_watermark != watermark.low_watermark() || sent.location != *watermark.location()
+        })
+    }
+
+    /// False while no progress row has a location and none is being written.
+    pub fn has_row(&self) -> bool {
+        self.sent.is_some()
+    }
+
+    /// The applier whose DDL is `transaction`.
+    pub(crate) fn applier_of_ddl(&self, transaction: SequenceNumber) -> Option<u16> {
+        let is_it = |applier: &ApplierState| matches!(applier.work, ApplierWork::Ddl { transaction: its, .. } if its == transaction);
+        self.appliers.iter().position(is_it).map(|idx| idx as u16)
+    }
+
+    /// Checks that no transaction is in two appliers.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let mut seen = BTreeSet::new();
+        for applier in &self.appliers {
+            let transactions = match &applier.work {
+                ApplierWork::Batch(batch) => batch.transactions.as_slice(),
+                ApplierWork::Ddl { transaction, .. } => std::slice::from_ref(transaction),
+                ApplierWork::Opening | ApplierWork::Free | ApplierWork::Idle { .. } => &[],
+            };
+            for transaction in transactions {
+                if !seen.insert(*transaction) {
+                    return Err(format!("transaction {transaction} is in two appliers"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// GTIDs of the transactions that the applier is committing, those that have one.
+    pub fn gtids(&self, applier: u16) -> impl Iterator<Item = &Gtid> {
+        self.appliers.get(usize::from(applier)).into_iter().flat_map(|state| &state.gtids)
+    }
+}

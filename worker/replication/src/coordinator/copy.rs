@@ -1,0 +1,233 @@
+//! Which tables are copied next, and how shards join their groups before that.
+//!
+//! Tries and memberships are not stored. A new owner reports such a table as set aside, and begins its copy again.
+
+mod planner;
+
+use std::time::Duration;
+
+use dm_ddl::table::Table;
+use dm_model::{
+    Pauses, TableName, UnixMillis,
+    error::{Report, Retry},
+};
+use dm_shard::{Announcement, Member, MemberState, Verdict};
+
+pub use self::planner::CopyPlanner;
+use super::Coordinator;
+use crate::{
+    table_copy::{Error, give_up_binlog},
+    table_stream::{TableState, TableStream, TargetRows},
+};
+
+/// After so many failures other shards no longer wait for the table. After so many refusals of rows it needs an operator.
+const MAX_TRIES: u32 = 4;
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
+
+/// What the shell has to do next for copies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CopyStep {
+    /// End the table's copy if it has one, and write [`Coordinator::without_copy`].
+    GiveUp(TableName),
+    /// Suspend these tables and mark them for a copy. They belong to the family that is due.
+    Mark(Vec<TableName>),
+    /// Copy this family.
+    Start(Vec<TableName>),
+    /// Write this row: the table goes on without its repair, and is compared again.
+    Postpone(Box<TableStream>),
+}
+
+/// Why a table is not being copied.
+#[derive(Debug, Clone, Copy)]
+pub enum CopyWait<'a> {
+    Failed(&'a Report),
+    /// What the lock has said.
+    Lock(&'a str),
+    /// Why the lock does not take its structure.
+    Structure(&'a str),
+}
+
+#[derive(Debug)]
+pub(super) struct Attempts {
+    membership: JoinState,
+    error: Option<Report>,
+    n_failures: u32,
+    n_refusals: u32,
+    pauses: Pauses,
+    /// From when to when the table waits. A clock that was set back ends the wait.
+    wait: (UnixMillis, UnixMillis),
+}
+
+#[derive(Debug)]
+enum JoinState {
+    Out,
+    Joining { structure: Table, number: u64, reason: String },
+    Joined(Table),
+    Rejected { structure: Table, reason: String },
+}
+
+impl Default for Attempts {
+    fn default() -> Self {
+        Self {
+            membership: JoinState::Out,
+            error: None,
+            n_failures: 0,
+            n_refusals: 0,
+            pauses: PAUSES,
+            wait: Default::default(),
+        }
+    }
+}
+
+impl Attempts {
+    fn pause(&mut self, now: UnixMillis) {
+        let pause_ms = i64::try_from(self.pauses.after_failure().as_millis()).unwrap_or_default();
+        self.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
+    }
+
+    fn needs_operator(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.retry == Retry::Never)
+    }
+}
+
+impl TableStream {
+    pub fn mark_for_copy(&mut self) {
+        let can_resume = match self.reason.state {
+            TableState::Copy { can_resume, .. } => can_resume,
+            TableState::AtShardDdl(_) | TableState::SetAside(_) => false,
+            TableState::Applied(_)
+            | TableState::Ready
+            | TableState::AtJointDdl
+            | TableState::DuplicateKey(_)
+            | TableState::Refused(_) => true,
+        };
+        give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
+    }
+
+    /// Rows without their values must not stay in a merged table unnoticed. A table that is repaired is not merged.
+    fn can_give_up_copy(&self) -> bool {
+        self.is_to_repair()
+            || (self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))
+    }
+}
+
+impl Coordinator {
+    /// An operator wants a new try at once. No copy of the table may be running.
+    pub fn forget_attempts(&mut self, table: &TableName) {
+        self.revision += u64::from(self.copies.remove(table).is_some());
+    }
+
+    pub fn copy_failed(&mut self, family: &[TableName], error: &Report, now: UnixMillis) {
+        self.revision += 1;
+        for table in family.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
+            let (attempts, is_refusal) = (self.copies.entry(table.clone()).or_default(), error.code == Error::ROWS);
+            attempts.n_failures = attempts.n_failures.saturating_add(1);
+            attempts.n_refusals += u32::from(is_refusal);
+            let retry = if is_refusal && attempts.n_refusals >= MAX_TRIES { Retry::Never } else { error.retry };
+            attempts.error = Some(Report { retry, ..error.clone() });
+            attempts.pause(now);
+            if attempts.needs_operator() || attempts.n_failures >= MAX_TRIES {
+                attempts.membership = JoinState::Out;
+            }
+        }
+    }
+
+    /// These shards of the family ask to join with these structures. The source is asked again until they have.
+    pub fn join(&mut self, family: &[TableName], shards: Vec<(TableName, Table)>, now: UnixMillis) {
+        self.revision += 1;
+        for table in family {
+            let attempts = self.copies.entry(table.clone()).or_default();
+            attempts.error = None;
+            attempts.pause(now);
+        }
+        for (table, structure) in shards {
+            let membership = &mut self.copies.entry(table).or_default().membership;
+            if !matches!(membership, JoinState::Joining { structure: asked, .. } | JoinState::Rejected { structure: asked, .. } if *asked == structure)
+            {
+                // The lock remembers the numbers that have passed, so each try has a new one.
+                let (number, reason) =
+                    (now.0.unsigned_abs(), "it waits for the answer of the shard-DDL lock".to_owned());
+                *membership = JoinState::Joining { structure, number, reason };
+            }
+        }
+    }
+
+    pub(super) fn is_a_copy_joining(&self) -> bool {
+        self.copies.values().any(|it| matches!(it.membership, JoinState::Joining { .. }))
+    }
+
+    pub(super) fn report_copies(&self, report: &mut dm_shard::ShardReport) {
+        for (table, attempts) in &self.copies {
+            let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else { continue };
+            let (own, number) = match &attempts.membership {
+                JoinState::Out | JoinState::Rejected { .. } => continue,
+                JoinState::Joining { structure, number, .. } => (structure, Some(*number)),
+                JoinState::Joined(structure) => (structure, None),
+            };
+            let (after, since) = (own.hash(), row.reason.since);
+            report.structures.insert(after.clone(), own.clone());
+            let (structure, state) = match number {
+                Some(number) => (
+                    None,
+                    MemberState::Waiting(Announcement {
+                        number,
+                        statements: Vec::new(),
+                        sql_mode: 0,
+                        after,
+                        since,
+                        positions: Vec::new(),
+                    }),
+                ),
+                None => (Some(after), MemberState::Active),
+            };
+            let member = Member { table: table.clone(), target, structure, state };
+            match report.members.binary_search_by(|it| it.table.cmp(table)) {
+                Ok(at) => report.members[at] = member,
+                Err(at) => report.members.insert(at, member),
+            }
+        }
+    }
+
+    /// False: the verdict is treated as for any table. `rows` have to be written.
+    pub(super) fn take_verdict_for_copy(
+        &mut self,
+        table: &TableName,
+        verdict: &Verdict,
+        rows: &mut Vec<TableStream>,
+    ) -> bool {
+        let Some(row) = self.rows.get(table) else { return false };
+        // A new shard with an old structure is copied when its structure fits. Other tables are never copied unasked.
+        if let (TableState::AtShardDdl(ddl), Verdict::SetAside { reason }) = (&row.reason.state, verdict)
+            && ddl.before.is_none()
+            && self.copy_planner().copy_family(table).len() == 1
+        {
+            let membership = JoinState::Rejected { structure: ddl.after.clone(), reason: reason.clone() };
+            self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
+            let mut row = row.clone();
+            give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true, is_repair: false });
+            rows.push(row);
+            return true;
+        }
+        if !matches!(row.reason.state, TableState::Copy { can_resume: false, .. }) {
+            return false;
+        }
+        let attempts = self.copies.entry(table.clone()).or_default();
+        attempts.membership = match (&mut attempts.membership, verdict) {
+            (JoinState::Joined(_), Verdict::SetAside { .. }) => return false,
+            (JoinState::Joining { structure, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
+                attempts.wait.1 = attempts.wait.0;
+                JoinState::Joined(structure.clone())
+            }
+            (JoinState::Joining { structure, .. }, Verdict::SetAside { reason }) => {
+                JoinState::Rejected { structure: structure.clone(), reason: reason.clone() }
+            }
+            (JoinState::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
+                known.clone_from(reason);
+                return true;
+            }
+            _ => return true,
+        };
+        self.revision += 1;
+        true
+    }
+}

@@ -1,0 +1,214 @@
+//! The worker's side of the shard-DDL lock: what it reports, and what an answer changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::Table;
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+use dm_row::keys::ddl_key;
+use dm_rules::route::Reachability;
+use dm_shard::{
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, StructureId, Verdict,
+};
+
+use super::Coordinator;
+use crate::{
+    source::ddl_session::DdlSession,
+    table_stream::{ShardDdl, TableState, TableStream},
+    tables::table_list,
+};
+
+/// What has to be done because of an answer.
+#[derive(Debug, Default)]
+pub struct LockChanges {
+    /// Rows of tables that have passed their DDL.
+    pub passed: Vec<TableStream>,
+    pub set_aside: BTreeMap<TableName, String>,
+    /// To be stored before anything is executed.
+    pub merged: Vec<MergedTable>,
+    /// They may be running already.
+    pub to_execute: Vec<Execution>,
+    /// Targets that have refused the execution which the leader still wants.
+    pub refused: Vec<TableName>,
+    /// Targets whose structure the streams have to read again.
+    pub changed: Vec<TableName>,
+}
+
+/// No [`execution_number`] is smaller.
+pub const FIRST_EXECUTION_NUMBER: SequenceNumber = SequenceNumber(1 << 62);
+
+/// The number under which the intents of executions on a target are stored. No transaction ever has it.
+pub fn execution_number(target: &TableName) -> SequenceNumber {
+    SequenceNumber((ddl_key(target) >> 2) | FIRST_EXECUTION_NUMBER.0)
+}
+
+impl Coordinator {
+    /// The caller sets the version.
+    pub fn report(&self) -> ShardReport {
+        let mut report =
+            ShardReport { merged_tables: self.merged.values().cloned().collect(), ..ShardReport::default() };
+        // Shards have few structures, and it is cheaper to compare than to hash them.
+        let mut recent: Vec<(&Table, StructureId)> = Vec::new();
+        for (table, stored) in self.structures.iter().filter(|(_, it)| !it.existence.is_over()) {
+            let Some(target) = self.target_of(table) else { continue };
+            let structure = stored.structure.as_deref();
+            let mut id = |structure| identify(structure, &mut recent, &mut report.structures);
+            let (structure, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
+                Some((TableState::AtShardDdl(ddl), since)) => {
+                    let announcement = Announcement {
+                        number: ddl.number.0,
+                        statements: ddl.statements.clone(),
+                        sql_mode: ddl.session.sql_mode.unwrap_or_default(),
+                        after: id(&ddl.after),
+                        since,
+                        positions: vec![ddl.start.position.clone(), ddl.transaction_start.clone()],
+                    };
+                    (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
+                }
+                Some((TableState::SetAside(_) | TableState::Copy { can_resume: false, .. }, _)) => {
+                    let Some(structure) = structure else { continue };
+                    (Some(id(structure)), MemberState::SetAside)
+                }
+                Some(_) | None => (structure.map(id), MemberState::Active),
+            };
+            report.members.push(Member { table: table.clone(), target, structure, state });
+        }
+        self.report_copies(&mut report);
+        report
+    }
+
+    /// Whether the next answer is needed soon.
+    pub fn waits_for_lock(&self) -> bool {
+        self.rows().any(|row| matches!(row.reason.state, TableState::AtShardDdl(_)))
+            || self.is_a_copy_joining()
+            || self.merged.values().any(|merged| merged.executing.is_some())
+    }
+
+    /// What the lock has said that a table waits for.
+    pub fn waits_for(&self, table: &TableName) -> Option<&str> {
+        self.waits.get(table).map(String::as_str)
+    }
+
+    /// An answer may come twice, or after the table has moved on. Then it changes nothing.
+    pub fn on_answer(&mut self, answer: LockAnswer) -> LockChanges {
+        let mut changes = LockChanges::default();
+        for (target, version) in answer.versions {
+            if self.versions.insert(target.clone(), version) != Some(version) {
+                self.retries.clear();
+                changes.changed.push(target);
+            }
+        }
+        for (table, verdict) in answer.verdicts {
+            if self.take_verdict_for_copy(&table, &verdict, &mut changes.passed) {
+                continue;
+            }
+            let row = self.rows.get(&table);
+            match (verdict, row.map(|row| &row.reason.state)) {
+                (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
+                    changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
+                }
+                (Verdict::Skip { .. }, _) | (Verdict::SetAside { .. }, Some(TableState::SetAside(_))) => {}
+                (Verdict::SetAside { reason }, _) => drop(changes.set_aside.insert(table, reason)),
+                (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
+            }
+        }
+        let is_unwanted = |merged: &&MergedTable| {
+            let is_over =
+                |it: &Execution| merged.refusal.is_some() || self.versions.get(&it.target) >= Some(&it.record.version);
+            merged.executing.as_ref().is_some_and(is_over)
+                && answer.executions.iter().all(|it| it.target != merged.target)
+        };
+        let unwanted = self.merged.values().filter(is_unwanted);
+        changes.merged.extend(unwanted.map(|it| MergedTable { executing: None, refusal: None, ..it.clone() }));
+        answer.executions.into_iter().for_each(|execution| self.accept(execution, &mut changes));
+        changes
+    }
+
+    fn accept(&self, execution: Execution, changes: &mut LockChanges) {
+        let known = self.merged.get(&execution.target);
+        let record = known.and_then(|known| known.record.clone());
+        let is_same = known.is_some_and(|known| known.executing.as_ref() == Some(&execution));
+        let is_done = record.as_ref().is_some_and(|record| record.version >= execution.record.version);
+        if is_done {
+            return;
+        }
+        if is_same && self.refused_targets.contains(&execution.target) {
+            changes.refused.push(execution.target);
+            return;
+        }
+        if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
+            let target = execution.target.clone();
+            changes.merged.push(MergedTable { target, record, executing: Some(execution.clone()), refusal: None });
+        }
+        changes.to_execute.push(execution);
+    }
+
+    /// What has to be stored when an execution is over. `refusal` is the target's error.
+    pub fn executed(&self, execution: Execution, refusal: Option<String>) -> MergedTable {
+        let target = execution.target.clone();
+        if refusal.is_none() {
+            return MergedTable { target, record: Some(execution.record), executing: None, refusal };
+        }
+        let record = self.merged.get(&target).and_then(|known| known.record.clone());
+        MergedTable { target, record, executing: Some(execution), refusal }
+    }
+
+    pub fn merged_committed(&mut self, merged: MergedTable) {
+        self.revision += 1;
+        if merged.refusal.is_some() {
+            self.refused_targets.insert(merged.target.clone());
+        } else {
+            self.refused_targets.remove(&merged.target);
+        }
+        self.merged.insert(merged.target.clone(), merged);
+    }
+
+    /// The shard's DDL for which the statements run. `None` if the lock runs them on its own.
+    pub(super) fn ddl_of(&self, execution: &Execution) -> Option<&ShardDdl> {
+        let row = self.rows.get(execution.member.as_ref()?)?;
+        if let TableState::AtShardDdl(ddl) = &row.reason.state { Some(ddl) } else { None }
+    }
+
+    /// The session in which the statements run.
+    pub fn session_of(&self, execution: &Execution) -> DdlSession {
+        let session = self.ddl_of(execution).map(|ddl| ddl.session.clone()).unwrap_or_default();
+        DdlSession { sql_mode: Some(execution.sql_mode), ..session }
+    }
+
+    /// For a catch-up stream without a lock. Its cascades must not reach the rows of a table that the main stream has
+    /// created meanwhile.
+    pub fn targets_of_several(&self) -> BTreeSet<TableName> {
+        let mut targets = table_list::merged_targets(&self.config, self.existing().map(|(table, _)| table));
+        targets.extend(self.config.merges.targets.iter().cloned());
+        targets
+    }
+
+    /// Targets that have, or had, several source tables.
+    pub fn merged_targets(&self) -> BTreeSet<TableName> {
+        let (merges, mut seen) = (&self.config.merges, BTreeSet::new());
+        let targets = self.existing().filter_map(|(table, _)| self.target_of(table));
+        let shared = targets
+            .filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Reachability::Route);
+        shared.chain(self.versions.keys().chain(&merges.targets).cloned()).collect()
+    }
+}
+
+/// The id of a structure, which is added to `all`.
+fn identify<'a>(
+    structure: &'a Table,
+    recent: &mut Vec<(&'a Table, StructureId)>,
+    all: &mut BTreeMap<StructureId, Table>,
+) -> StructureId {
+    const N_RECENT: usize = 4;
+    if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == structure) {
+        return id.clone();
+    }
+    // Shards do not differ by what is known about them.
+    let mut plain = structure.clone();
+    plain.columns.iter_mut().for_each(|column| column.charset_guessed = false);
+    plain.forget_implicit_keys();
+    let id = plain.hash();
+    all.entry(id.clone()).or_insert(plain);
+    recent.push((structure, id.clone()));
+    id
+}

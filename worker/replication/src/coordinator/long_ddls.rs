@@ -1,0 +1,102 @@
+//! Tables that wait alone for a long DDL in the target.
+//!
+//! They are suspended as `Ready`, and get no stream while this owner sees the DDL run. Nothing else is stored: a
+//! successor gives them a catch-up stream, which adopts the DDL, and then they leave that stream again. So a mistake
+//! here can delay a table, but never lets its rows pass the DDL.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::TableName;
+use dm_schema::is_schema;
+
+use super::Coordinator;
+use crate::{
+    engine::LongDdl,
+    tables::{catalog::is_reached_by_schema, family::Families},
+};
+
+/// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
+pub const LONG_DDL: Duration = Duration::from_secs(5);
+
+/// The DDLs of merged tables that a subtask executes at one time. Each needs a connection to the target.
+pub const MAX_MERGED_DDLS: usize = 64;
+
+/// Whether the DDL of another merged table may begin beside those that have run for these times. Only a few begin
+/// together, to spare the target. Long ones do not count for that, because they may wait for hours.
+pub fn has_room_for_merged_ddl(running: &[Duration]) -> bool {
+    const MAX_NEW: usize = 3;
+    running.len() < MAX_MERGED_DDLS && running.iter().filter(|age| **age < LONG_DDL).count() < MAX_NEW
+}
+
+/// A running DDL, and the tables that wait for its end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DdlWait {
+    pub number: SequenceNumber,
+    pub statement: String,
+    pub tables: Vec<TableName>,
+}
+
+impl Coordinator {
+    /// The tables that have to leave a stream because of its long DDLs. `is_awaited`: another stream waits for this one's
+    /// watermark. A table that is away already keeps no catch-up stream, because there are few of them.
+    pub fn leaving(&self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
+        let must_leave = |ddl: &&LongDdl| {
+            (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
+                && ddl.tables.iter().any(|table| self.stream_of(table) == Some(stream))
+        };
+        let wait = |ddl: &LongDdl| DdlWait {
+            number: ddl.number,
+            statement: ddl.statement.clone(),
+            tables: self.tied(&ddl.tables),
+        };
+        ddls.iter().filter(must_leave).map(wait).collect()
+    }
+
+    /// The shards that wait for a DDL on their merged target, which any source of the task may have begun.
+    pub fn shards_behind(&self, number: SequenceNumber, statement: String, target: &TableName) -> DdlWait {
+        let shards = self.existing().map(|(table, _)| table).filter(|it| self.target_of(it).as_ref() == Some(target));
+        let tables = self.family(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
+        DdlWait { number, statement, tables }
+    }
+
+    /// The tables get no stream before [`ddl_ended`](Self::ddl_ended). Twice: the tables of both calls wait.
+    pub fn wait_for_ddl(&mut self, wait: DdlWait) {
+        let (_, tables) = self.ddl_waits.entry(wait.number).or_insert_with(|| (wait.statement, BTreeSet::new()));
+        tables.extend(wait.tables);
+    }
+
+    /// Too early: a catch-up stream adopts the DDL, and its tables leave again.
+    pub fn ddl_ended(&mut self, number: SequenceNumber) {
+        self.ddl_waits.remove(&number);
+    }
+
+    /// The statement for whose end the table waits.
+    pub fn awaited_ddl(&self, table: &TableName) -> Option<&str> {
+        let is_for = |tables: &BTreeSet<TableName>| {
+            tables.contains(table) || (is_schema(table) && tables.iter().any(|it| self.would_lock(table, it)))
+        };
+        self.ddl_waits.values().find(|(_, tables)| is_for(tables)).map(|(statement, _)| statement.as_str())
+    }
+
+    /// A catch-up stream may be following a long DDL in this schema, which it has adopted.
+    pub(super) fn is_schema_busy(&self, schema: &TableName) -> bool {
+        let mut applied = StreamId::CATCH_UP.into_iter().flat_map(|stream| self.tables_of(stream));
+        is_schema(schema) && applied.any(|row| self.would_lock(schema, &row.table))
+    }
+
+    /// Whether a DDL of the schema would lock out its other tables while one of this table runs.
+    fn would_lock(&self, schema: &TableName, table: &TableName) -> bool {
+        self.config.dialect.alters_schema_under_lock()
+            && !is_schema(table)
+            && is_reached_by_schema(&self.config, &schema.schema, table)
+    }
+
+    /// Any foreign key counts here: the target may refuse a DDL of the parent that passes one of its child.
+    fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
+        let mut tied = Families::by_keys(&self.config, self.existing(), |_| true).of(tables);
+        let schemas = self.rows().filter(|row| row.is_schema_away()).map(|row| &row.table);
+        tied.extend(schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned());
+        tied.into_iter().collect()
+    }
+}

@@ -1,0 +1,31 @@
+//! What happens when a catch-up stream has reached the main stream, and both stand still.
+
+use dm_fence::{StreamId, TableProgress};
+
+use super::{Coordinator, catch_up::includes};
+use crate::{
+    engine::ReaderPause,
+    table_stream::{TableState, TableStream},
+};
+
+impl Coordinator {
+    /// The rows that give the stream's tables back to the main stream. `None` unless both streams stand at the same
+    /// place, and nothing after it is committed.
+    pub fn returned(&self, stream: StreamId, main: &ReaderPause, catch_up: &ReaderPause) -> Option<Vec<TableStream>> {
+        let (here, there) = (&main.point, &catch_up.point);
+        let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
+        let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
+        let has_nothing_later = main.resumed.last().max(catch_up.resumed.last()) <= Some(here.number);
+        let fits = |TableStream { progress, .. }: &TableStream| {
+            progress.last() <= here.number
+                && (!progress.may_disagree_with(&here.source_uuid)
+                    || includes(here.location.gtid.as_ref(), progress.gtids.as_ref()))
+        };
+        let back = |row: &TableStream| {
+            let state = TableState::Applied(StreamId::MAIN);
+            TableStream::new(row.table.clone(), TableProgress::at(here.clone()), state, row.reason.since)
+        };
+        (is_same_place && has_nothing_later && self.tables_of(stream).all(fits))
+            .then(|| self.tables_of(stream).map(back).collect())
+    }
+}

@@ -1,0 +1,264 @@
+//! DDL of a source table that shares its target with others.
+//!
+//! The first shard creates the target, and no shard drops or empties it. Every other change goes to the shard-DDL lock,
+//! or stops a task that has none.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::{
+    ParseContext, Piece, SqlMode, StatementKind, ZoneUse,
+    tracker::Tracker,
+    translate::{Subject, is_rebuild_table},
+};
+use dm_fence::DdlEffect;
+use dm_model::TableName;
+use dm_rules::shard_marks::{OtherWriters, ShardMarks};
+use dm_schema::changed_tables::changed_tables;
+use dm_shard::Execution;
+
+use super::{
+    Part,
+    decision::{Decision, Judge, ShardChange},
+    existing::Presence,
+    rules::{effect, ignorable},
+};
+use crate::{
+    engine::{Config, Error},
+    source::binlog_operator::{Instead, OperatorMatch},
+    table_copy::mark_condition,
+    tables::{
+        catalog::{TargetKnowledge, target_of},
+        sharing::TargetObject,
+    },
+};
+
+/// An operator's statements are numbered below this, so that `binlog inject` does not renumber steps that are done.
+const FIRST_LOCK_STEP: u32 = 1 << 20;
+
+/// One statement of an [`Execution`], in the target's dialect.
+#[derive(Debug, Clone)]
+pub struct MergedStep {
+    /// Identifies the step's intent. It grows from step to step.
+    pub number: u32,
+    pub sql: String,
+    /// The table that it changes.
+    pub table: Option<TableName>,
+    pub effect: DdlEffect,
+    pub zone_use: ZoneUse,
+    pub ignorable: &'static [u16],
+    /// As in [`Step`](dm_ddl::translate::Step).
+    pub n_fallbacks: u32,
+    pub converts_charset: bool,
+}
+
+impl MergedStep {
+    fn new(number: u32, piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Self {
+        Self {
+            number,
+            sql: piece.rename(route) + if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
+            table: piece.target().as_ref().map(route),
+            effect: effect(piece),
+            zone_use: piece.zone_use(),
+            // A table that an earlier rebuild has left would have old rows.
+            ignorable: if piece.target().is_some_and(|it| is_rebuild_table(&it)) { &[] } else { ignorable(piece) },
+            n_fallbacks: 0,
+            converts_charset: piece.converts_charset(),
+        }
+    }
+}
+
+/// Translates what the lock has decided. Also returns the warnings of the translation. An operator's statements are
+/// routed and not translated, as for any DDL.
+///
+/// # Errors
+/// A statement cannot be parsed, or the target has no equivalent for it.
+pub fn merged_steps(
+    config: &Config,
+    execution: &Execution,
+    operators: &OperatorMatch<'_>,
+) -> Result<(Vec<MergedStep>, Vec<String>), Error> {
+    let target = &execution.target;
+    let sql_mode = SqlMode(execution.sql_mode);
+    let context = ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
+    let mut tracker = Tracker::new(true);
+    tracker.put(target.clone(), execution.from.clone());
+    let (mut steps, mut warnings) = (Vec::new(), Vec::new());
+    let (replacement, own): (&[String], &[String]) = match operators.instead {
+        None => (&[], &execution.statements),
+        Some(Instead::Nothing) => (&[], &[]),
+        Some(Instead::Statements(given)) => (given, &[]),
+    };
+    let route = |table: &TableName| {
+        target_of(config, table)
+            .filter(|_| table != target && !is_rebuild_table(table))
+            .unwrap_or_else(|| table.clone())
+    };
+    for (number, sql) in (0..).zip(operators.before.iter().chain(replacement)) {
+        let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
+        steps.push(MergedStep::new(number, &piece, &route));
+    }
+    let mut numbers = FIRST_LOCK_STEP..;
+    for sql in own {
+        for piece in dm_ddl::split(&dm_ddl::parse(sql, &context)?, &target.schema)? {
+            let subject = Subject { before: tracker.table(target), schema: None, target: Some(target) };
+            let translation = config.translator.translate(&piece, subject)?;
+            warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
+            for (step, number) in translation.steps.iter().zip(&mut numbers) {
+                steps.push(MergedStep {
+                    n_fallbacks: step.n_fallbacks,
+                    ..MergedStep::new(number, &step.piece, &TableName::clone)
+                });
+            }
+            tracker.apply(&piece);
+        }
+    }
+    Ok((steps, warnings))
+}
+
+impl Judge<'_> {
+    /// What this stream executes for a piece that the rules have kept. `named`: the tables that its statement changes.
+    pub(super) fn parts_of(
+        &self,
+        piece: &Piece,
+        named: &[TableName],
+        decision: &mut Decision,
+    ) -> Result<Vec<Part>, Error> {
+        match (piece.kind(), piece.database()) {
+            (StatementKind::CreateDatabase, _) | (_, None) => {}
+            (StatementKind::DropDatabase, Some(schema)) => return self.drop_schema(piece, schema, decision),
+            (_, Some(schema)) if self.is_schema_shared(schema)? => {
+                decision.left_out.push(format!("ALTER DATABASE `{schema}`: other schemas have the same target"));
+                return Ok(Vec::new());
+            }
+            (_, Some(_)) => {}
+        }
+        for table in changed_tables(piece) {
+            let Some(target) = self.target_of(&table)? else { continue };
+            let is_sharded = self.config.merges.is_sharded;
+            // Without a lock, whoever comes first makes the table, and the others find it.
+            if (piece.kind() == StatementKind::CreateTable && !is_sharded) || !self.is_shared(&table, &target, named)? {
+                continue;
+            }
+            let has_target = matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
+            match piece.kind() {
+                StatementKind::CreateTable if !has_target => break,
+                StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, decision)),
+                StatementKind::DropTable => decision.left_out.push(stays("DROP", &table, &target)),
+                StatementKind::TruncateTable => decision.left_out.push(stays("TRUNCATE", &table, &target)),
+                _ if is_sharded => self.for_lock(piece, table, decision)?,
+                _ => return Err(Error::Merged { table, target }),
+            }
+            return Ok(Vec::new());
+        }
+        self.translated(piece, &mut decision.warnings)
+    }
+
+    fn for_lock(&self, piece: &Piece, table: TableName, decision: &mut Decision) -> Result<(), Error> {
+        let refusal = |why| Error::ShardDdl { table: table.clone(), why };
+        if self.structures.is_followed() {
+            return Ok(());
+        }
+        if changed_tables(piece).len() > 1 {
+            return Err(refusal("it moves rows or names between tables"));
+        }
+        let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.structures.table(&table));
+        if is_new {
+            self.refuse_guess(&table)?;
+        }
+        let mut tracker = Tracker::new(true);
+        for (_, name) in piece.tables() {
+            if let Some(structure) =
+                decision.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name))
+            {
+                tracker.put(name, structure.clone());
+            }
+        }
+        tracker.apply(piece);
+        let after =
+            tracker.table(&table).ok_or_else(|| refusal("the table's structure afterwards is not known"))?.clone();
+        if is_new && before == Some(&after) {
+            // CREATE TABLE IF NOT EXISTS has found the table.
+            return Ok(());
+        }
+        let first =
+            ShardChange { statements: Vec::new(), before: before.filter(|_| !is_new).cloned(), after: after.clone() };
+        let change = decision.shards.entry(table).or_insert(first);
+        change.after = after;
+        if !is_new {
+            change.statements.push(self.routed(piece)?.sql);
+        }
+        Ok(())
+    }
+
+    /// Only extracted columns tell which rows of the target are the shard's.
+    fn truncate_shard(&self, table: &TableName, target: TableName, decision: &mut Decision) -> Vec<Part> {
+        let Config { router, source, merges, .. } = self.config;
+        let mark = |table: &TableName| {
+            let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
+            Some(routed.extracted)
+        };
+        let mut marks = ShardMarks::default();
+        let known = self.existing.of_target(&target).map(|(shard, _)| shard);
+        for (shard, mark) in self.structures.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
+        {
+            marks.add(shard, &target, &mark);
+        }
+        let in_other_sources =
+            self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
+        let is_own = marks.tell_apart(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
+        let Some(own) = mark(table).filter(|_| is_own) else {
+            decision
+                .warnings
+                .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
+            return Vec::new();
+        };
+        vec![Part {
+            sql: format!("DELETE FROM {target} WHERE {}; COMMIT", mark_condition(&own)),
+            targets: vec![target],
+            target_schemas: Vec::new(),
+            effect: DdlEffect::Repeatable,
+            zone_use: ZoneUse::Nothing,
+            ignorable: &[],
+            if_unsupported: None,
+            n_fallbacks: 0,
+            converts_charset: false,
+        }]
+    }
+
+    pub(super) fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
+        let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
+        let merges = &self.config.merges;
+        Ok(self.sharing.with_others(&merges.others, &TargetObject::Schema(target.clone()))
+            || self.existing.is_schema_shared(schema, &target))
+    }
+
+    /// # Errors
+    /// It depends on a table that may exist. With `shard-mode` such a table counts as a shard.
+    pub(super) fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
+        let merges = &self.config.merges;
+        if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))
+            || self.existing.stays_merged(target)
+        {
+            return Ok(true);
+        }
+        let mut others: BTreeMap<&TableName, Presence> = self.existing.of_target(target).collect();
+        for other in named {
+            if self.target_of(other)?.as_ref() == Some(target) {
+                others.entry(other).or_insert(Presence::Exists);
+            }
+        }
+        others.remove(table);
+        match others.first_key_value() {
+            None => Ok(false),
+            Some(_) if merges.is_sharded || others.values().any(|it| *it != Presence::MayExist) => Ok(true),
+            Some((other, _)) => {
+                Err(Error::MaybeMerged { table: table.clone(), target: target.clone(), other: (*other).clone() })
+            }
+        }
+    }
+}
+
+/// The warning for a statement that is left out.
+pub(super) fn stays(verb: &str, table: &TableName, target: &TableName) -> String {
+    format!("{verb} of {table}: its rows stay in {target}, which other tables share")
+}

@@ -1,0 +1,153 @@
+//! Decides for a row that is deleted or updated whether foreign keys change other rows. See [`dm_row::cascade`].
+
+use std::sync::Arc;
+
+use dm_binlog::{Rows, RowsKind, Value};
+use dm_checkpoint::replay::Written;
+use dm_model::TableName;
+use dm_row::{
+    cascade::{CascadeAction, CascadeStep, CopyTime, Link, Literal, Undecidable, Walk},
+    literal::LiteralPlan,
+    mapping,
+};
+use dm_snapshot::timeline::Rank;
+
+use super::{Error, Need, Reader, RunError};
+use crate::tables::catalog::Routed;
+
+/// The table of a rows event to which foreign keys refer.
+pub(super) struct Parent {
+    table: TableName,
+    /// The event's position among the snapshot positions.
+    place: Rank,
+    referred: Vec<Referred>,
+}
+
+/// A column to which a foreign key refers.
+struct Referred {
+    name: String,
+    index: usize,
+    plan: LiteralPlan,
+}
+
+impl Parent {
+    pub(super) fn is_referred(&self, column: usize) -> bool {
+        self.referred.iter().any(|referred| referred.index == column)
+    }
+}
+
+impl Reader {
+    /// Whether these rows may change others.
+    pub(super) fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, place: Rank) -> Result<Need<bool>, RunError> {
+        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
+        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
+            return Ok(Need::Here(false));
+        }
+        if let Need::Wait(blocked) = self.refresh_cascades()? {
+            return Ok(Need::Wait(blocked));
+        }
+        let cascades = &self.foreign_keys.cascades;
+        let may_act = |link: &Arc<Link>| {
+            let copied = |link: &Link| self.copied(link, place);
+            let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
+            copied(link) != CopyTime::After || link.possible_actions().any(reaches_older)
+        };
+        Ok(Need::Here(cascades.links(&routed.source).iter().any(may_act)))
+    }
+
+    /// Call it when the structure of the rows is known.
+    pub(super) fn parent(&self, routed: &Routed, place: Rank) -> Result<Parent, RunError> {
+        let table = &routed.source;
+        if self.away.is_in_use() {
+            let mut family = self.foreign_keys.families.of([table]).into_iter();
+            if let Some(other) = family.find(|it| !self.has_table(it)) {
+                return Err(self.error(&Error::FamilySplit { table: table.clone(), other }));
+            }
+        }
+        let referred = |name: &str| {
+            let found = self.structures.table(table).and_then(|it| Some((it, it.column(name)?)));
+            let Some((structure, (index, column))) = found else {
+                let why = format!("a foreign key refers to `{name}`, which is none of its columns");
+                return Err(self.error(&Error::NoStructure { table: table.clone(), why }));
+            };
+            Ok(Referred {
+                name: name.to_owned(),
+                index,
+                plan: LiteralPlan::new(structure, column, column, self.config.dialect),
+            })
+        };
+        let referred =
+            self.foreign_keys.cascades.referred(table).into_iter().map(referred).collect::<Result<_, _>>()?;
+        Ok(Parent { table: table.clone(), place, referred })
+    }
+
+    /// What a row's change does to other rows. Nobody knows their keys, so the transaction is ordered against all others
+    /// on their tables.
+    pub(super) fn walk(
+        &mut self,
+        parent: &Parent,
+        old: &[Value<'_>],
+        new: Option<&[Value<'_>]>,
+    ) -> Result<Option<Walk>, RunError> {
+        let action = match new {
+            None => CascadeAction::Delete,
+            Some(new) => match self.literals(parent, new, |index| old.get(index) != new.get(index))? {
+                changed if changed.is_empty() => return Ok(None),
+                changed => CascadeAction::Set(changed),
+            },
+        };
+        let cascades = Arc::clone(&self.foreign_keys.cascades);
+        let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.place));
+        let reach = reach.map_err(|Undecidable(table)| self.error(&Error::FamilyApart { table }))?;
+        if reach.targets.is_empty() {
+            return Ok(None);
+        }
+        for target in &reach.targets {
+            self.intake.use_whole([self.catalog.schema_resource(&target.schema), self.catalog.table_resource(target)]);
+        }
+        let row = self.literals(parent, old, |_| true)?;
+        let walk = Walk::new(cascades, reach.copied_after, &parent.table, &action, row);
+        if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step)) {
+            return Err(self.error(&Error::CascadeReplay { table: step.link.target.clone() }));
+        }
+        Ok(Some(walk))
+    }
+
+    /// Whether the step may change rows that DM has written later, and that the replay does not write again.
+    fn may_hit_newer_rows(&self, step: &CascadeStep) -> bool {
+        match self.written_by_dm(&step.link.child) {
+            _ if self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted) => false,
+            Written::No => false,
+            Written::Maybe => !step.reads.is_empty() || !step.link.can_replay(&step.action),
+            Written::Yes => true,
+        }
+    }
+
+    fn copied(&self, link: &Link, place: Rank) -> CopyTime {
+        if self.overlap.holds_all(&link.child, &link.target, place) {
+            CopyTime::After
+        } else if self.overlap.holds_some(&link.child, place) {
+            CopyTime::Around
+        } else {
+            CopyTime::Before
+        }
+    }
+
+    fn literals(
+        &self,
+        parent: &Parent,
+        row: &[Value<'_>],
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> Result<Vec<(String, Literal)>, RunError> {
+        let literal = |Referred { name, index, plan }: &Referred| {
+            let Some(value) = row.get(*index).filter(|it| **it != Value::Null) else { return Ok((name.clone(), None)) };
+            let mut text = Vec::new();
+            plan.write(value, &mut text).map_err(|cause| {
+                let source = mapping::Error::Value { table: parent.table.clone(), column: name.clone(), cause };
+                self.error(&Error::Map { table: parent.table.clone(), source })
+            })?;
+            Ok((name.clone(), Some(text)))
+        };
+        parent.referred.iter().filter(|referred| is_wanted(referred.index)).map(literal).collect()
+    }
+}

@@ -1,0 +1,58 @@
+//! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
+
+use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
+use dm_schema::StoredStructure;
+
+use super::{Blocked, Ending, Engine, LongDdl};
+use crate::apply::batch::Metadata;
+
+/// An engine that stands between two transactions and reads no further.
+#[derive(Debug, Clone)]
+pub struct ReaderPause {
+    pub point: ReadPoint,
+    /// What earlier runs have committed above their watermark. Some of it may be after `point`.
+    pub resumed: CommittedAbove,
+    /// The tables of a catch-up stream, as of `point`.
+    pub structures: Vec<StoredStructure>,
+    /// Its next statement is a DDL that needs a newer [`Input::MainWatermark`](super::Input::MainWatermark).
+    pub waits_for_main: bool,
+}
+
+impl Engine {
+    /// The last source transaction that was read to its end.
+    pub fn last_read(&self) -> SequenceNumber {
+        self.reader.last_read()
+    }
+
+    /// `Some` when the limit of `ReadUntil` is reached, or another stream has to act before that. A catch-up stream has
+    /// also committed all that it has read.
+    pub fn held(&mut self) -> Option<ReaderPause> {
+        let waits_for_main = matches!(self.reader.blocked_on(), Some(Blocked::SchemaDdl(_)));
+        let is_held = (self.is_at_limit() || waits_for_main)
+            && self.ending == Ending::Running
+            && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
+        is_held.then(|| ReaderPause {
+            point: self.reader.read_point(),
+            resumed: self.reader.numbering.committed().committed_above,
+            structures: self.reader.own_structures(),
+            waits_for_main,
+        })
+    }
+
+    /// What stands behind the DDLs of these appliers. The caller has seen that the target executes them for a long time.
+    pub fn long_ddls(&self, appliers: &[u16]) -> Vec<LongDdl> {
+        self.committer.long_ddls(appliers, self.blocked_on().as_ref(), self.reader.counters().n_bytes)
+    }
+
+    /// What was committed since the last call.
+    pub fn take_committed(&mut self) -> Metadata {
+        let committed = self.committer.take_committed();
+        committed.suspended.iter().for_each(|row| self.reader.away.saved(&row.table));
+        committed
+    }
+
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.limit.is_some_and(|limit| self.last_read() >= limit || self.reader.has_reached_snapshot())
+            && self.reader.is_between_transactions()
+    }
+}

@@ -1,0 +1,77 @@
+//! One spelling for every table name of a source that ignores case.
+//!
+//! Such a server logs rows with names in lower case, whether it stores tables so or as they were created
+//! (`lower_case_table_names` 1 and 2). But statements are logged as they were typed, and lists show the names as they
+//! are stored. Rows, statements and copies must use the same name, or a TRUNCATE would not wait for the rows before it.
+//! So all of them use the name in rows events.
+
+use dm_ddl::{Statement, statement::Body};
+use dm_model::TableName;
+
+use crate::config::{Config, Start};
+
+/// How the source spells names in rows events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Spelling {
+    case_sensitive: bool,
+}
+
+impl Spelling {
+    pub fn new(config: &Config) -> Self {
+        Self::with_case(config.case_sensitive)
+    }
+
+    /// See [`Config::case_sensitive`].
+    pub fn with_case(case_sensitive: bool) -> Self {
+        Self { case_sensitive }
+    }
+
+    /// The name under which the source logs rows.
+    pub fn of(self, name: &str) -> String {
+        if self.case_sensitive {
+            return name.to_owned();
+        }
+        // Servers convert each letter separately: `ΟΔΟΣ` becomes `οδοσ`, although a word would end in `ς`.
+        name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
+    }
+
+    pub fn of_table(self, name: &TableName) -> TableName {
+        TableName::new(self.of(&name.schema), self.of(&name.table))
+    }
+
+    /// Corrects all names of databases and tables in a statement; its text changes when it is split.
+    pub fn correct(self, statement: &mut Statement) {
+        for name in statement.tables.iter_mut().chain(&mut statement.sequences) {
+            name.schema = name.schema.as_deref().map(|schema| self.of(schema));
+            name.table = self.of(&name.table);
+        }
+        if let Body::Database(database) = &mut statement.body {
+            database.name = database.name.as_deref().map(|name| self.of(name));
+        }
+    }
+
+    /// Corrects what was stored under the names of the source's catalogue.
+    pub(crate) fn correct_start(self, start: &mut Start) {
+        for entry in &mut start.structures {
+            entry.table = self.of_table(&entry.table);
+        }
+        for table in start.copied.filters.iter_mut().map(|(table, _)| table).chain(&mut start.children) {
+            *table = self.of_table(table);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_lowered_as_mariadb_lowers_them() {
+        let ignoring = Spelling { case_sensitive: false };
+        let names = [("Orders", "orders"), ("ΟΔΟΣ", "οδοσ"), ("İx", "ix"), ("naïve_Ä$1", "naïve_ä$1")];
+        for (given, logged) in names {
+            assert_eq!(ignoring.of(given), logged);
+            assert_eq!(Spelling { case_sensitive: true }.of(given), given);
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The tables whose structure a DDL changes, and the names that it frees.
+
+use dm_ddl::{Piece, StatementKind, statement::TableRole};
+use dm_model::TableName;
+
+/// Without those that it only names.
+pub fn changed_tables(piece: &Piece) -> Vec<TableName> {
+    let is_changed = |role: TableRole| match role {
+        TableRole::Target | TableRole::RenameFrom | TableRole::RenameTo | TableRole::ExchangePartner => true,
+        TableRole::LikeSource | TableRole::ForeignKeyParent => false,
+    };
+    piece.tables().filter(|(role, _)| is_changed(*role)).map(|(_, table)| table).collect()
+}
+
+/// The names that no table has after a DDL.
+#[derive(Debug)]
+pub enum FreedNames {
+    None,
+    Table(TableName),
+    AllOfSchema(String),
+}
+
+impl FreedNames {
+    pub fn by(piece: &Piece) -> Self {
+        if let (StatementKind::DropDatabase, Some(schema)) = (piece.kind(), piece.database()) {
+            return Self::AllOfSchema(schema.to_owned());
+        }
+        let is_freed = |table: &TableName| {
+            piece.kind() == StatementKind::DropTable || piece.renamed_to().is_some_and(|to| to != *table)
+        };
+        piece.target().filter(is_freed).map_or(Self::None, Self::Table)
+    }
+
+    pub fn contains(&self, table: &TableName) -> bool {
+        match self {
+            Self::None => false,
+            Self::Table(name) => name == table,
+            Self::AllOfSchema(schema) => *schema == table.schema,
+        }
+    }
+}

@@ -1,0 +1,483 @@
+//! Which foreign keys a table had at a position in the binlog, when only its newest structure can be read.
+//!
+//! Later DDL is undone: added keys are removed, and tables and columns get their former names. The definition of a
+//! dropped key is not in the binlog; only the target table can still show it.
+
+use std::iter::repeat;
+
+use dm_ddl::{
+    Piece, StatementKind,
+    alter::Change,
+    index::Constraint,
+    table::{ForeignKey, Table},
+};
+use dm_model::TableName;
+
+use super::{LaterStatement, drops, lineage::Lineage};
+use crate::changed_tables::changed_tables;
+
+/// The foreign keys of a table at an earlier position.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeysThen {
+    Known(Vec<ForeignKey>),
+    /// The table had a key that is gone now, and `n_kept` that are not.
+    Dropped {
+        n_kept: usize,
+    },
+    /// The table had these keys. It may also have had the `doubtful` ones: DROP CONSTRAINT does not say what it removes, and
+    /// a clause with IF EXISTS or IF NOT EXISTS may have done nothing. Only a key that such a clause adds has columns here.
+    MayBeDropped {
+        kept: Vec<ForeignKey>,
+        doubtful: Vec<ForeignKey>,
+    },
+    /// The source does not show the keys any more: the table was dropped later, it may have lost them, or nothing tells
+    /// whether they have followed a later rename.
+    Hidden,
+}
+
+/// A name that a statement drops, if it may be that of a foreign key.
+struct DroppedName<'a> {
+    name: &'a str,
+    /// False if it may also be a check, a unique key or nothing.
+    is_foreign_key: bool,
+    /// Empty if the statement does not say them.
+    columns: &'a [String],
+}
+
+impl KeysThen {
+    pub fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
+        let lineage = Lineage::of(table, now, later);
+        let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
+        let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
+        let mut then = renamed.or(now).map_or(Self::Hidden, |last| Self::Known(last.foreign_keys.clone()));
+        // The names of keys that were dropped after this point, and not added before that.
+        let mut dropped = Vec::new();
+        let with_guard =
+            |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded));
+        let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
+        for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
+            // A key keeps the name of a parent that is dropped. So it may not have followed this rename.
+            let was_dropped = |parent: &TableName| all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent));
+            if let (Self::Known(keys), Some(to)) = (&then, piece.renamed_to().filter(|to| *to != name))
+                && keys.iter().any(|key| key.parent(&name) == to)
+                && was_dropped(&to)
+            {
+                then = Self::Hidden;
+            }
+            then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
+                Some(former) => {
+                    if let Self::Known(keys) = &mut then {
+                        for key in keys {
+                            key.set_parent(&former, &key.parent(&name));
+                            key.follow_table(&name.table, &former.table);
+                        }
+                    }
+                    name = former;
+                    then.before_change(&name, piece, &mut dropped)
+                }
+                None => then.before(&name, piece, is_guarded, &mut dropped),
+            };
+        }
+        let is_certain = dropped.iter().any(|it| it.is_foreign_key);
+        match then {
+            _ if dropped.is_empty() => then,
+            Self::Known(kept) if is_certain => Self::Dropped { n_kept: kept.len() },
+            Self::Known(kept) => {
+                let key = |it: &DroppedName<'_>| ForeignKey {
+                    name: Some(it.name.to_owned()),
+                    columns: it.columns.to_vec(),
+                    ..ForeignKey::default()
+                };
+                Self::MayBeDropped { kept, doubtful: dropped.iter().map(key).collect() }
+            }
+            _ if is_certain => Self::Dropped { n_kept: 0 },
+            _ => then,
+        }
+    }
+
+    /// The keys, unless they have to be those of the target table.
+    pub fn known(&self, target: Option<&Table>) -> Option<&[ForeignKey]> {
+        match self {
+            Self::Known(keys) => Some(keys),
+            Self::MayBeDropped { kept, doubtful } => {
+                let rules_out = |target: &Table, key: &ForeignKey| {
+                    let has_no_key = !target.indexes.iter().any(|it| key.columns.is_empty() || key.is_served_by(it));
+                    // MariaDB gives no check the name of a foreign key, and MySQL could not drop it by that name.
+                    let is_check = |name: &str| {
+                        target.foreign_key(name).is_none()
+                            && target.check_names.iter().any(|it| it.eq_ignore_ascii_case(name))
+                    };
+                    has_no_key
+                        || key.name.as_deref().is_some_and(|it| target.key_of_constraint(it).is_some() || is_check(it))
+                };
+                target.is_none_or(|target| doubtful.iter().all(|key| rules_out(target, key))).then_some(kept)
+            }
+            Self::Dropped { .. } | Self::Hidden => None,
+        }
+    }
+
+    /// Whether the target table was created with its foreign keys, as far as their number shows.
+    pub fn may_be_those_of(&self, target: &Table) -> bool {
+        let n_kept = match self {
+            Self::Known(kept) | Self::MayBeDropped { kept, .. } => kept.len(),
+            Self::Dropped { n_kept } => *n_kept,
+            Self::Hidden => 0,
+        };
+        target.foreign_keys.len() >= n_kept.max(1)
+    }
+
+    pub fn needs_target(&self) -> bool {
+        !matches!(self, Self::Known(_))
+    }
+
+    /// `is_guarded`: see [`LaterStatement::is_guarded`].
+    fn before<'a>(
+        self,
+        table: &TableName,
+        piece: &'a Piece,
+        is_guarded: bool,
+        dropped: &mut Vec<DroppedName<'a>>,
+    ) -> Self {
+        let is_own = changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
+        let is_created = piece.kind() == StatementKind::CreateTable && (self.needs_target() || !dropped.is_empty());
+        let makes = is_own && (is_created || piece.renamed_to().as_ref() == Some(table));
+        if makes && is_guarded {
+            // The table may have been there before.
+            self
+        } else if makes {
+            dropped.clear();
+            Self::Known(Vec::new())
+        } else if is_own && (drops(piece) || piece.renamed_to().is_some()) {
+            // The later statements are about another table.
+            dropped.clear();
+            Self::Hidden.before_change(table, piece, dropped)
+        } else {
+            self.before_change(table, piece, dropped)
+        }
+    }
+
+    /// For a piece that neither makes nor removes the table.
+    fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
+        let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
+        // With IF NOT EXISTS the key may have been there.
+        let is_certain = is_own && !piece.is_guarded();
+        let mut gone = Vec::new();
+        if is_certain {
+            let is_new = |key: &ForeignKey, gone: &DroppedName<'_>| {
+                key.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(gone.name))
+            };
+            (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|it| is_new(key, it)));
+            dropped.retain(|it| !gone.iter().any(|key| is_new(key, it)));
+            dropped.retain(|it| it.is_foreign_key || !adds_check(piece, it.name));
+        }
+        let then = match self {
+            Self::Known(mut keys) => {
+                // The source may have ignored the DROP CONSTRAINT.
+                keys.retain(|key| gone.iter().all(|it| it.name != key.name));
+                for new in added.iter().filter(|_| is_own) {
+                    // A new key that the table does not have any more is one of the dropped ones.
+                    if !remove(&mut keys, new) && new.name.is_none() && is_certain {
+                        let numbers = dropped.iter().enumerate().filter_map(|(at, it)| Some((number(it.name)?, at)));
+                        if let Some((_, at)) = numbers.max() {
+                            dropped.remove(at);
+                        }
+                    }
+                }
+                let renamed = keys.clone();
+                keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
+                let may_not_be_renamed = keys != renamed && piece.is_guarded();
+                // A key that is dropped later has not been lost.
+                let may_be_lost = keys.is_empty()
+                    && dropped.iter().all(|it| !it.is_foreign_key)
+                    && piece.may_lose_foreign_keys()
+                    && is_own;
+                if may_be_lost || may_not_be_renamed { Self::Hidden } else { Self::Known(keys) }
+            }
+            Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::Hidden => self,
+        };
+        for key in added.into_iter().filter(|key| is_own && key.if_not_exists) {
+            dropped.extend(key.name.as_deref().map(|name| DroppedName {
+                name,
+                is_foreign_key: false,
+                columns: &key.columns,
+            }));
+        }
+        dropped.extend(dropped_names(piece).filter(|_| is_own));
+        then
+    }
+}
+
+impl Lineage {
+    /// Whether the table still has the foreign key after its first statement. `None` if nothing tells.
+    pub fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
+        let mut key = key.clone();
+        // Later keys without a name, which may have got the free number.
+        let mut rivals: Vec<&ForeignKey> = Vec::new();
+        for (at, piece) in self.pieces.iter().enumerate() {
+            let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
+            let is_it = |other: &str| other.eq_ignore_ascii_case(name);
+            let is_certain = at == 0 || !piece.is_guarded();
+            if at > 0 && dropped_names(piece).any(|it| is_it(it.name)) {
+                return (is_certain && rivals.is_empty()).then_some(true);
+            }
+            if added.iter().any(|new| new.name.as_deref().is_some_and(is_it)) {
+                return is_certain.then_some(false);
+            }
+            rivals.extend(added.into_iter().filter(|new| at > 0 && new.name.is_none() && number(name).is_some()));
+            let shows_none = self.last.as_ref().is_none_or(|it| it.foreign_keys.is_empty());
+            if at > 0 && piece.may_lose_foreign_keys() && shows_none {
+                return None;
+            }
+            if let Some((old, new)) = piece.target().zip(piece.renamed_to()) {
+                key.follow_table(&old.table, &new.table);
+            }
+        }
+        let Some(today) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else { return Some(false) };
+        if rivals.is_empty() {
+            return Some(true);
+        }
+        let renames = self.pieces.iter().any(|piece| piece.renamed_columns().next().is_some());
+        (!renames && !rivals.iter().any(|it| has_same_columns(it, &key))).then(|| has_same_columns(today, &key))
+    }
+}
+
+/// All pieces that can be read, in the order of the binlog.
+pub fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item = &Piece> {
+    later.iter().filter_map(|statement| statement.pieces.as_deref()).flatten()
+}
+
+fn drops_table(piece: &Piece, table: &TableName) -> bool {
+    drops(piece) && (piece.target().as_ref() == Some(table) || piece.database() == Some(&table.schema))
+}
+
+pub fn may_drop_key(piece: &Piece) -> bool {
+    dropped_names(piece).next().is_some()
+}
+
+fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
+    // The names that MySQL and MariaDB give to a check.
+    let is_check = |name: &str| {
+        let number = name.rsplit_once("_chk_").map(|it| it.1).or(name.strip_prefix("CONSTRAINT_"));
+        number.is_some_and(|it| it.parse::<u32>().is_ok())
+    };
+    let is_certain = !piece.is_guarded();
+    piece.alter_changes().filter_map(move |change| match change {
+        Change::DropForeignKey { name } => Some(DroppedName { name, is_foreign_key: is_certain, columns: &[] }),
+        Change::DropConstraint { name } if !is_check(name) && !name.eq_ignore_ascii_case("PRIMARY") => {
+            Some(DroppedName { name, is_foreign_key: is_certain && number(name).is_some(), columns: &[] })
+        }
+        _ => None,
+    })
+}
+
+/// Whether the piece adds a check with this name. A unique key proves nothing: a foreign key may have its name, too.
+fn adds_check(piece: &Piece, name: &str) -> bool {
+    piece.alter_changes().any(
+        |change| matches!(change, Change::AddConstraint(Constraint::Check { name: Some(it) }) if it.eq_ignore_ascii_case(name)),
+    )
+}
+
+/// Removes the one key that a statement has added. An older key may have the same columns. False if there is none.
+fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
+    let has_name =
+        |key: &ForeignKey| key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b));
+    let is_alike =
+        |key: &ForeignKey| added.parent_table.eq_ignore_ascii_case(&key.parent_table) && has_same_columns(added, key);
+    // The server has given it the highest number.
+    let number = |key: &ForeignKey| number(key.name.as_ref()?);
+    let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
+    let newest = alike
+        .max_by_key(|(_, key)| ((key.on_delete, key.on_update) == (added.on_delete, added.on_update), number(key)));
+    let at = keys.iter().position(has_name).or(newest.map(|(at, _)| at));
+    at.map(|at| keys.remove(at)).is_some()
+}
+
+fn has_same_columns(one: &ForeignKey, other: &ForeignKey) -> bool {
+    one.columns.join(",").eq_ignore_ascii_case(&other.columns.join(","))
+}
+
+/// The number in a name that a server has given to a foreign key.
+fn number(name: &str) -> Option<u32> {
+    name.rsplit_once("_ibfk_")?.1.parse().ok()
+}
+
+/// Gives the columns and the parent of a key the names that they had before the piece.
+fn undo_renames(child: &TableName, key: &mut ForeignKey, piece: &Piece) {
+    let Some(subject) = piece.target() else { return };
+    let former_names = |columns: &mut Vec<String>| {
+        for column in columns {
+            if let Some((old, _)) = piece.renamed_columns().find(|(_, new)| new.eq_ignore_ascii_case(column)) {
+                *column = old.to_owned();
+            }
+        }
+    };
+    if subject == *child {
+        former_names(&mut key.columns);
+    }
+    if piece.renamed_to().as_ref().unwrap_or(&subject) == &key.parent(child) {
+        key.set_parent(child, &subject);
+        former_names(&mut key.parent_columns);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::{SqlMode, table::parse_create};
+
+    use super::*;
+
+    fn child(key: &str) -> Table {
+        parse_create(&format!("CREATE TABLE c (a INT, CONSTRAINT f FOREIGN KEY {key})"), SqlMode::default()).unwrap().2
+    }
+
+    #[test]
+    fn the_source_shows_whether_a_table_without_an_engine_has_got_its_key() {
+        use dm_ddl::ForeignKeyFate::{Ignored, Kept};
+        let add = "ALTER TABLE c ENGINE=InnoDB; ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id)";
+        for (later, engine, n_keys_today, expected) in [
+            ("ALTER TABLE c ADD b INT", "Aria", 0, Some(Ignored)),
+            ("ALTER TABLE c DROP FOREIGN KEY f", "InnoDB", 0, Some(Kept)),
+            ("ALTER TABLE c ENGINE=InnoDB", "InnoDB", 0, Some(Ignored)),
+            ("ALTER TABLE c ENGINE=InnoDB", "InnoDB", 1, Some(Kept)),
+            (add, "InnoDB", 1, Some(Ignored)),
+            (add, "InnoDB", 2, Some(Kept)),
+            ("ALTER TABLE c DROP FOREIGN KEY f; ALTER TABLE c ENGINE=MyISAM", "MyISAM", 0, None),
+            ("DROP TABLE c; CREATE TABLE c (a INT)", "MyISAM", 0, None),
+        ] {
+            let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
+            let foreign_keys = vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_keys_today];
+            let now = Table { engine: Some(engine.to_owned()), foreign_keys, ..Table::default() };
+            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&now), &statements);
+            assert_eq!(lineage.foreign_keys(1), expected, "{later}");
+        }
+    }
+
+    #[test]
+    fn later_statements_are_undone() {
+        const DROPPED: KeysThen = KeysThen::Dropped { n_kept: 1 };
+        let unclear = KeysThen::MayBeDropped {
+            kept: child("(a) REFERENCES p (id)").foreign_keys,
+            doubtful: vec![ForeignKey { name: Some("g".to_owned()), ..ForeignKey::default() }],
+        };
+        let known = |key| KeysThen::Known(child(key).foreign_keys);
+        for (later, expected) in [
+            ("ALTER TABLE c ADD b INT", known("(a) REFERENCES p (id)")),
+            ("ALTER TABLE c ADD FOREIGN KEY (A) REFERENCES p (id)", KeysThen::Known(Vec::new())),
+            ("ALTER TABLE c CHANGE x a INT", known("(x) REFERENCES p (id)")),
+            ("ALTER TABLE o.q RENAME COLUMN n TO id; RENAME TABLE o.q TO p", known("(a) REFERENCES o.q (n)")),
+            ("ALTER TABLE c DROP FOREIGN KEY g", DROPPED),
+            ("ALTER TABLE c DROP CONSTRAINT g", unclear),
+            ("ALTER TABLE c DROP CONSTRAINT c_ibfk_1", DROPPED),
+            ("ALTER TABLE c DROP CONSTRAINT c_chk_1, DROP CONSTRAINT CONSTRAINT_1", known("(a) REFERENCES p (id)")),
+            (
+                "ALTER TABLE c ADD CONSTRAINT g CHECK (a > 0); ALTER TABLE c DROP CONSTRAINT g",
+                known("(a) REFERENCES p (id)"),
+            ),
+            (
+                "ALTER TABLE c ADD CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY G",
+                known("(a) REFERENCES p (id)"),
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
+                known("(a) REFERENCES p (id)"),
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id); \
+                 ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, DROP FOREIGN KEY c_ibfk_2",
+                DROPPED,
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY c_ibfk_1",
+                KeysThen::Dropped { n_kept: 0 },
+            ),
+            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1, ADD FOREIGN KEY (b) REFERENCES p (id)", DROPPED),
+            (
+                "ALTER TABLE c DROP FOREIGN KEY f, ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id)",
+                KeysThen::Dropped { n_kept: 0 },
+            ),
+            (
+                "ALTER TABLE c ADD FOREIGN KEY IF NOT EXISTS g (a) REFERENCES p (id); ALTER TABLE c DROP FOREIGN KEY g",
+                KeysThen::Dropped { n_kept: 0 },
+            ),
+            ("RENAME TABLE c TO old, new TO c", KeysThen::Hidden),
+            ("CREATE TABLE c (a INT); ALTER TABLE c DROP FOREIGN KEY g", KeysThen::Known(Vec::new())),
+        ] {
+            let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
+            let now = child("(a) REFERENCES p (id)");
+            assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &statements), expected, "{later}");
+        }
+    }
+
+    #[test]
+    fn later_statements_show_whether_the_source_has_ignored_a_drop_constraint() {
+        const KEY: &str = "FOREIGN KEY (a) REFERENCES p (id)";
+        let table = |name: &str| {
+            let key = if name.is_empty() { String::new() } else { format!(", CONSTRAINT {name} {KEY}") };
+            parse_create(&format!("CREATE TABLE c (a INT{key})"), SqlMode::default()).unwrap().2
+        };
+        for (later, today, expected) in [
+            (String::new(), "c_ibfk_1", Some(true)),
+            (String::new(), "", Some(false)),
+            ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1".to_owned(), "", Some(true)),
+            ("ALTER TABLE c DROP FOREIGN KEY IF EXISTS c_ibfk_1".to_owned(), "", None),
+            (format!("ALTER TABLE c ADD CONSTRAINT c_ibfk_1 {KEY}"), "c_ibfk_1", Some(false)),
+            (format!("ALTER TABLE c ADD {KEY}"), "c_ibfk_1", None),
+            ("ALTER TABLE c ADD FOREIGN KEY (b) REFERENCES p (id)".to_owned(), "c_ibfk_1", Some(true)),
+            ("RENAME TABLE c TO d; ALTER TABLE d DROP CONSTRAINT d_ibfk_1".to_owned(), "", Some(true)),
+            ("RENAME TABLE c TO d; DROP TABLE d".to_owned(), "", None),
+        ] {
+            let all = ["ALTER TABLE c DROP CONSTRAINT c_ibfk_1, FORCE"].into_iter().chain(later.split_terminator("; "));
+            let statements: Vec<_> = all.map(LaterStatement::of_sql).collect();
+            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&table(today)), &statements);
+            assert_eq!(lineage.outlives_first_piece(&table("c_ibfk_1").foreign_keys[0]), expected, "{later}");
+        }
+    }
+
+    #[test]
+    fn the_target_shows_what_a_drop_constraint_removes() {
+        let table = |keys| parse_create(&format!("CREATE TABLE c (a INT {keys})"), SqlMode::default()).unwrap().2;
+        let later = [LaterStatement::of_sql("ALTER TABLE c DROP CONSTRAINT g")];
+        let then = KeysThen::of(&TableName::new("d", "c"), Some(&table("")), &later);
+        for (keys, is_known, is_shown) in [
+            ("", true, false),
+            (", KEY (a), CONSTRAINT g CHECK (a > 0)", true, false),
+            (", KEY (a), CONSTRAINT h CHECK (a > 0)", false, false),
+            (", KEY g (a)", false, false),
+            (", UNIQUE g (a)", true, false),
+            (", UNIQUE g (a), CONSTRAINT g FOREIGN KEY (a) REFERENCES p (id)", false, true),
+        ] {
+            let check_names = dm_ddl::table::check_names(&format!("CREATE TABLE c (a INT {keys})"));
+            let target = Table { check_names, ..table(keys) };
+            assert_eq!(
+                (then.known(Some(&target)).is_some(), then.may_be_those_of(&target)),
+                (is_known, is_shown),
+                "{keys}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_target_with_fewer_keys_than_the_source_has_kept_shows_nothing() {
+        let target = child("(a) REFERENCES p (id)");
+        assert_eq!([1, 2].map(|n_kept| KeysThen::Dropped { n_kept }.may_be_those_of(&target)), [true, false]);
+    }
+
+    #[test]
+    fn a_later_key_does_not_hide_an_equal_older_one() {
+        let keys = |sql| parse_create(&format!("CREATE TABLE c (a INT, {sql})"), SqlMode::default()).unwrap().2;
+        let key = "FOREIGN KEY (a) REFERENCES p (id)";
+        let (then, now) = (keys(key.to_owned()), keys(format!("{key}, {key}")));
+        let later = [LaterStatement::of_sql(&format!("ALTER TABLE c ADD {key}"))];
+        assert_eq!(KeysThen::of(&TableName::new("d", "c"), Some(&now), &later), KeysThen::Known(then.foreign_keys));
+    }
+
+    #[test]
+    fn a_renamed_table_shows_its_keys_under_its_last_name() {
+        let later = ["RENAME TABLE c TO o.n", "ALTER TABLE o.n ADD CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)"];
+        let last = child("(a) REFERENCES d.p (id), CONSTRAINT g FOREIGN KEY (b) REFERENCES q (id)");
+        let statements =
+            later.map(|sql| LaterStatement { renamed_table: Some(last.clone().into()), ..LaterStatement::of_sql(sql) });
+        let then = KeysThen::of(&TableName::new("d", "c"), None, &statements);
+        assert_eq!(then, KeysThen::Known(child("(a) REFERENCES p (id)").foreign_keys));
+    }
+}
