@@ -1,0 +1,91 @@
+//! What a driver tells the engine. Each variant describes what happens when it is repeated, late or missing.
+
+use std::sync::Arc;
+
+use dm_ddl::{
+    effects::{Consequences, Effect},
+    table::Table,
+};
+use dm_fence::SequenceNumber;
+use dm_model::{BinlogPosition, Location, TableName, error::Report};
+use dm_schema::{StoredStructure, history::LaterStatement};
+
+use super::Reached;
+use crate::{
+    apply::batch::BatchId,
+    source::{
+        binlog_operator::Operator,
+        savepoints::Rollback,
+        xa::{PreparedTransactions, UnknownCommit},
+    },
+    table_stream::TableStream,
+    tables::{sharing::TargetObject, table_list::History},
+};
+
+#[derive(Debug, Clone)]
+pub enum Input {
+    /// The source's stream was (re)opened at [`Engine::stream_location`](super::Engine::stream_location); the next raw
+    /// event comes from it. What was read of an unfinished transaction is dropped and read again. Must come before the
+    /// first event, and again after every reconnect.
+    StreamStarted { location: Location, server_uuid: String },
+    /// One event of the stream, header included, checksum as the source sent it. Kept in order; never lost.
+    RawEvent(Vec<u8>),
+    /// The applier that `OpenApplier` asked for is registered and ready. Twice: ignored.
+    ApplierOpened { applier: u16 },
+    /// The transaction of `Run` or `IdleProgress` is certainly committed (acknowledged, or found by a probe). Late and
+    /// repeated ones are ignored, by batch id.
+    Ack { applier: u16, batch: BatchId },
+    /// The applier cannot continue, even after retries. The result is always a [`RunError`](super::RunError).
+    ApplierFailed { applier: u16, batch: Option<BatchId>, report: Report },
+    /// Answer to `ReadSource`: the structure in the source now, `None` when there is no such table, and what a
+    /// [`LookAhead`](super::LookAhead) found between the asked place and the log's end after the structure was read.
+    SourceTable { table: TableName, structure: Option<Table>, later: Vec<LaterStatement> },
+    /// Answer to `ReadConsequences`; `later` is as in `SourceTable`. Late and repeated ones are ignored.
+    Consequences { effect: Effect, current: Consequences, later: Vec<LaterStatement> },
+    /// Answer to `ReadTarget`: the structure in the target now, `None` when there is no such table.
+    TargetTable { table: TableName, structure: Option<Table> },
+    /// Answer to `ReadSharing`. Late and repeated ones are ignored.
+    Sharing { object: TargetObject, is_shared: bool },
+    /// Answer to `ReadRollbacks`. Late ones are ignored.
+    Rollbacks { start: BinlogPosition, server_uuid: String, found: Vec<Rollback> },
+    /// Answer to `Ddl` and `SkipDdl`. Late and repeated ones are ignored, by transaction and piece.
+    DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome },
+    /// The rules of `binlog skip|replace|inject` from now on; they replace all earlier ones. Events that were already
+    /// read are not evaluated again.
+    Operators(Vec<Operator>),
+    /// Answer to `ReadArchived`; `None` when the main stream has passed the transaction without its events.
+    Archived { number: SequenceNumber, events: Option<Vec<u8>> },
+    /// Answer to `FindPrepare`.
+    Prepared { commit: UnknownCommit, found: PreparedTransactions },
+    /// Begin no source transaction after this one. `None` removes the limit.
+    ReadUntil(Option<SequenceNumber>),
+    /// These tables are back in the main stream, with these structures. Only valid while reading is held.
+    Returned(Vec<StoredStructure>),
+    /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` and the history of all
+    /// tables as of then or later. Without it, it stops at the DDL of its tables' schemas, and of tables that may share a target.
+    MainWatermark { reached: Reached, tables: Vec<TableStream>, history: Arc<History> },
+    /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the tables that
+    /// are away, and where each goes on.
+    Behind(Vec<(TableName, SequenceNumber)>),
+    /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
+    MergedTarget(TableName),
+    /// All of `dm_table_check`, after every change.
+    ToCheck(crate::table_check::TablesToCheck),
+    /// Time has passed. Needed at least once a second for idle progress and reports.
+    Tick,
+    /// Read no more, commit the transactions that were read completely, update a progress row, then return `Drained`.
+    Drain,
+}
+
+/// The outcome of one piece of a DDL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DdlOutcome {
+    /// The piece is completed in the target (executed now, found to be executed, or refused with an error that counts
+    /// as success, see [`DdlCommand::ignores`](crate::apply::batch::DdlCommand::ignores)).
+    Committed,
+    /// The target has refused a piece that [has a fallback](crate::apply::batch::DdlCommand::has_fallback), and its intent says
+    /// so to every later owner. The progress is committed as for `Committed`.
+    FallBack,
+    /// The target refuses it permanently. Locations and the statement are added to the report's message.
+    Refused(Report),
+}

@@ -1,0 +1,78 @@
+//! Finds out whether an ALTER with RENAME TO has cost the source foreign keys ([`Piece::may_lose_foreign_keys`]). If it
+//! has, the task must not apply their cascades any more.
+//!
+//! The source's tables of today tell, unless later statements have removed the traces. Then the run stops.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::{Piece, table::ForeignKey};
+use dm_model::TableName;
+use dm_schema::{ddl_findings::Doubt, history::foreign_keys::KeysThen};
+
+use super::{Blocked, Need, Reader, Spelling};
+
+impl Reader {
+    pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };
+        let at_risk = self.tables_at_risk(table, &new_name);
+        let is_unknown =
+            |child: &&TableName| self.config.cascades && *child != table && self.structures.table(child).is_none();
+        let unknown: Vec<TableName> = self.foreign_keys.children().filter(is_unknown).cloned().collect();
+        if at_risk.is_empty() && unknown.is_empty() {
+            return Ok(());
+        }
+        // Then the keys of its children have the old name today in both cases.
+        let is_renamed_back = self.answer_from(&new_name, self.after_event())?.lineage.gets_name(table);
+        let (mut found, mut is_open) = (BTreeMap::new(), false);
+        // Otherwise the source tells about them when their cascades are needed.
+        let unknown = if is_renamed_back { unknown } else { Vec::new() };
+        for child in &unknown {
+            is_open |= self.may_have_cascade(child, [table, &new_name])?;
+        }
+        for (name, has_cascades) in &at_risk {
+            match &self.answer_from(name, self.after_event())?.foreign_keys {
+                KeysThen::Known(keys) if *name == new_name || !is_renamed_back => {
+                    found.insert(name.clone(), keys.clone());
+                }
+                // A key that is dropped later has not been lost.
+                KeysThen::Dropped { .. } if *name == new_name => {}
+                KeysThen::Known(_) | KeysThen::Dropped { .. } | KeysThen::MayBeDropped { .. } | KeysThen::Hidden => {
+                    is_open |= has_cascades
+                }
+            }
+        }
+        if is_open && self.config.cascades {
+            let why = "the source has lost the foreign keys from and to this table if it has copied it, and later statements hide \
+                       that. If it has kept them, `binlog replace` the ALTER with itself. If not, remove them with `binlog-schema update`";
+            self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+        }
+        self.structures.found.foreign_keys_after = found;
+        at_risk.keys().chain(&unknown).chain([&new_name]).for_each(|asked| self.structures.forget_answer(asked));
+        Ok(())
+    }
+
+    /// For a table whose structure is not known. `parent`: the names before and after the ALTER.
+    fn may_have_cascade(&mut self, child: &TableName, parent: [&TableName; 2]) -> Result<bool, Blocked> {
+        let target_of = |table| self.catalog.target_of(&self.config, table).ok().flatten();
+        let (Some(target), in_target) = (target_of(child), target_of(parent[0])) else { return Ok(false) };
+        if let KeysThen::Known(keys) = &self.answer_from(child, self.after_event())?.foreign_keys {
+            return Ok(keys.iter().any(|key| key.changes_rows() && parent.contains(&&key.parent(child))));
+        }
+        let refers = |key: &ForeignKey| key.changes_rows() && Some(key.parent(&target)) == in_target;
+        match self.target_structure(&target) {
+            Need::Here(structure) => Ok(structure.is_some_and(|it| it.foreign_keys.iter().any(refers))),
+            Need::Wait(blocked) => Err(blocked),
+        }
+    }
+
+    /// The names after the ALTER of the tables that may lose keys, each with whether one of these changes rows.
+    fn tables_at_risk(&self, table: &TableName, new_name: &TableName) -> BTreeMap<TableName, bool> {
+        let (spelling, mut at_risk) = (Spelling::new(&self.config), BTreeMap::new());
+        for (name, structure) in self.structures.tables() {
+            let may_go = |key: &&ForeignKey| name == table || spelling.of_table(&key.parent(name)) == *table;
+            let has_cascades = structure.foreign_keys.iter().filter(may_go).map(ForeignKey::changes_rows).max();
+            at_risk.extend(has_cascades.map(|it| (if name == table { new_name } else { name }.clone(), it)));
+        }
+        at_risk
+    }
+}

@@ -1,0 +1,172 @@
+//! The visible state of an engine. No decision depends on it.
+
+use dm_fence::SequenceNumber;
+use dm_model::{Location, TableName, UnixMillis, error::Report};
+
+use super::{Ending, Engine, Reached};
+use crate::tables::sharing::TargetObject;
+
+/// A snapshot of the engine for `query-status`, metrics and logs.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Status {
+    pub counters: Counters,
+    /// End of the last complete transaction that was read.
+    pub read: Location,
+    /// The newest transaction that was read.
+    pub read_transaction: SequenceNumber,
+    /// The contents of an acknowledged progress row.
+    pub reached: Reached,
+    pub lag: Lag,
+    /// Transactions read and not committed.
+    pub n_transactions_in_flight: usize,
+    pub n_bytes_in_flight: usize,
+    pub n_appliers_open: usize,
+    pub n_appliers_busy: usize,
+    pub safe_mode: bool,
+    /// The source had foreign keys when the stream began, or a DDL has added one since.
+    pub has_foreign_keys: bool,
+    /// Names of XA transactions that are prepared and not decided, the first [`Status::MAX_PREPARED`] of them.
+    pub prepared: Vec<String>,
+    /// Why no event is being read, if so.
+    pub blocked_on: Option<Blocked>,
+    /// The error that ends this run once everything before it is committed.
+    pub stopping: Option<Report>,
+}
+
+impl Status {
+    pub const MAX_PREPARED: usize = 20;
+
+    /// Whether everything before this place is committed.
+    pub fn has_passed(&self, place: &Location) -> bool {
+        self.reached.location.has_reached(place) || (self.n_transactions_in_flight == 0 && self.read.has_reached(place))
+    }
+}
+
+/// Counts since this engine was made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counters {
+    pub n_events: u64,
+    pub n_bytes: u64,
+    /// Source transactions and DDLs, filtered ones included.
+    pub n_transactions: u64,
+    /// Row changes handed to appliers or waiting for them, by kind.
+    pub n_inserts: u64,
+    pub n_updates: u64,
+    pub n_deletes: u64,
+    /// Source rows that rules left out.
+    pub n_rows_filtered: u64,
+    pub n_rows_committed: u64,
+    /// Batches, DDL pieces and idle progress committed.
+    pub n_target_transactions: u64,
+    pub n_ddls_executed: u64,
+    pub n_ddls_skipped: u64,
+    /// Transactions that a former owner had committed above its watermark.
+    pub n_transactions_resumed: u64,
+}
+
+impl Counters {
+    /// Adds the counts of both halves. No number is counted by both except that of skipped DDLs.
+    fn plus(&self, other: &Self) -> Self {
+        Self {
+            n_events: self.n_events + other.n_events,
+            n_bytes: self.n_bytes + other.n_bytes,
+            n_transactions: self.n_transactions + other.n_transactions,
+            n_inserts: self.n_inserts + other.n_inserts,
+            n_updates: self.n_updates + other.n_updates,
+            n_deletes: self.n_deletes + other.n_deletes,
+            n_rows_filtered: self.n_rows_filtered + other.n_rows_filtered,
+            n_rows_committed: self.n_rows_committed + other.n_rows_committed,
+            n_target_transactions: self.n_target_transactions + other.n_target_transactions,
+            n_ddls_executed: self.n_ddls_executed + other.n_ddls_executed,
+            n_ddls_skipped: self.n_ddls_skipped + other.n_ddls_skipped,
+            n_transactions_resumed: self.n_transactions_resumed + other.n_transactions_resumed,
+        }
+    }
+}
+
+impl Engine {
+    /// As in [`Engine::status`], but cheap.
+    pub fn counters(&self) -> Counters {
+        self.reader.counters().plus(self.committer.counters())
+    }
+
+    pub(super) fn blocked_on(&self) -> Option<Blocked> {
+        match self.ending {
+            Ending::Running => self.reader.blocked_on().cloned().or_else(|| self.limit_reached()),
+            Ending::Draining | Ending::Stopping(_) | Ending::Ended => Some(Blocked::Ending),
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        let stopping = match &self.ending {
+            Ending::Stopping(stop) => Some(stop.report.clone()),
+            Ending::Running | Ending::Draining | Ending::Ended => None,
+        };
+        let (watermark, appliers) = (self.committer.watermark(), self.committer.appliers());
+        Status {
+            counters: self.counters(),
+            read: self.stream_location().clone(),
+            read_transaction: watermark.last(),
+            reached: appliers.reached().clone(),
+            lag: Lag {
+                oldest_uncommitted: watermark.oldest_pending(),
+                last_committed: watermark.src_ts(),
+                last_read: self.reader.last_ts(),
+            },
+            n_transactions_in_flight: self.committer.n_transactions(),
+            n_bytes_in_flight: self.committer.n_bytes(),
+            n_appliers_open: appliers.n_open(),
+            n_appliers_busy: appliers.n_busy(),
+            safe_mode: self.reader.is_in_safe_mode(),
+            has_foreign_keys: self.reader.away.has_foreign_keys,
+            prepared: self.reader.prepared().names().take(Status::MAX_PREPARED).map(ToString::to_string).collect(),
+            blocked_on: self.blocked_on(),
+            stopping,
+        }
+    }
+}
+
+/// The basis for computing lag: `now - clock offset - base`. The base is the time of the oldest uncommitted
+/// transaction, or, if there is none, of the last one that was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Lag {
+    /// Source time of the oldest transaction that is read and not committed. It stays the same while replication is
+    /// blocked, so the lag grows.
+    pub oldest_uncommitted: Option<UnixMillis>,
+    /// Source time of the last transaction before which everything is committed.
+    pub last_committed: Option<UnixMillis>,
+    /// Source time of the newest event that contains data.
+    pub last_read: Option<UnixMillis>,
+}
+
+/// What reading waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Blocked {
+    /// The answer to `ReadSource`.
+    SourceStructure(TableName),
+    /// The answer to `ReadConsequences` about this table, view or routine.
+    Consequences(TableName),
+    /// The answer to `ReadTarget`.
+    TargetStructure(TableName),
+    /// The answer to `ReadSharing`.
+    OtherSources(TargetObject),
+    /// A DDL in flight changes the target table of the next row event.
+    Ddl(TableName),
+    /// The answer to `ReadArchived`.
+    Archived,
+    /// The answer to `ReadRollbacks`.
+    Rollbacks,
+    /// The answer to `FindPrepare`.
+    Prepare,
+    /// The next DDL is about this table or its schema, and the main stream has to pass it first.
+    SchemaDdl(TableName),
+    /// The limit of `ReadUntil` is reached.
+    OtherStream,
+    /// Too many bytes are in flight.
+    Memory,
+    /// So many transactions wait that a progress row could not contain the set of those that are committed; or the log
+    /// now comes from another server, and everything before is committed first.
+    TooFarAhead,
+    /// `Drain` was asked for, or an error ends the run.
+    Ending,
+}

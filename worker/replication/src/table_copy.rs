@@ -1,0 +1,266 @@
+//! Decides how one table is copied while its task runs (internals/table-copy.md).
+//!
+//! No method may change a row of another shard. Where that cannot be promised, the copy is refused.
+
+mod empty;
+mod error;
+mod fit;
+pub(crate) mod keys;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_ddl::{table::Table, translate::Feature};
+use dm_model::{TableName, name::quote_identifier};
+use dm_row::{
+    literal::text::push_quoted,
+    mapping::{Mapping, Spec},
+};
+use dm_rules::{
+    EventName,
+    event_filter::FilterDecision,
+    route::{Reachability, RouteTarget},
+    shard_marks::{OtherWriters, ShardMarks},
+};
+
+pub use self::{empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
+use crate::{
+    config::Config,
+    name_case::Spelling,
+    table_stream::{TableState, TableStream, TargetRows},
+    tables::{catalog::is_replicated, family::connects},
+};
+
+/// Tables that are copied from one snapshot: one table and its family.
+#[derive(Debug)]
+pub struct CopyOrder {
+    pub tables: Vec<DueTable>,
+    /// The tables that the source is known to have, and the former ones whose rows may still be in the target.
+    pub known: BTreeSet<TableName>,
+    pub n_failures: u32,
+    /// How often the target has refused rows.
+    pub n_refusals: u32,
+}
+
+#[derive(Debug, Clone)]
+pub struct DueTable {
+    pub row: TableStream,
+    pub target: RouteTarget,
+    /// Its newest stored structure.
+    pub stored: Option<Arc<Table>>,
+    /// The structure with which the shard-DDL lock counts it.
+    pub joined: Option<Table>,
+    /// The target is known to have rows of other tables, which may be dropped by now.
+    pub is_merged: bool,
+}
+
+/// Whose rows a target table has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TargetKind {
+    Own,
+    /// It is merged, and extracted columns tell the shard's rows.
+    Marked,
+    Unmarked,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    /// Deletes the table's rows and inserts the snapshot's.
+    Refill,
+    /// Only inserts, and stores the keys. The next try deletes these rows first.
+    Insert,
+    /// The binlog brings the keys, and the snapshot the values.
+    Overwrite,
+    /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
+    Leave,
+    /// As `Overwrite`, for a table with a target of its own. A row also replaces those that have one of its other unique keys.
+    Repair,
+    /// The source has dropped or renamed a table that was to be repaired. It goes on without a copy.
+    Resume,
+}
+
+impl Method {
+    /// Whether the binlog has to bring the table's keys up to the snapshot.
+    pub fn replays(self) -> bool {
+        matches!(self, Self::Overwrite | Self::Repair)
+    }
+}
+
+/// What the servers say about a table before its copy.
+#[derive(Debug, Clone, Copy)]
+pub struct TableSurvey<'a> {
+    pub kind: TargetKind,
+    pub source: Option<&'a Table>,
+    pub target: Option<&'a Table>,
+    pub is_target_empty: bool,
+    pub has_family: bool,
+}
+
+impl DueTable {
+    /// `known`: the tables of this source. `others_have`: another source has a table with the target's name.
+    pub fn target_kind(&self, config: &Config, known: &BTreeSet<TableName>, others_have: bool) -> TargetKind {
+        let (table, target) = (&self.row.table, &self.target.table);
+        let in_other_sources = match config.merges.others.way_to(target) {
+            Reachability::None => false,
+            // A table is added to all sources at once, and the others may not have stored it yet.
+            Reachability::SameName => {
+                others_have || matches!(self.row.reason.rows, TargetRows::None | TargetRows::Inserted)
+            }
+            Reachability::Route => true,
+        };
+        let (mut marks, mut in_this_source) = (ShardMarks::default(), self.is_merged);
+        for shard in known.iter().chain([table]) {
+            let routed = config.router.route_table(shard, config.source.as_str());
+            let Some(routed) = routed.ok().filter(|routed| routed.table == *target) else { continue };
+            marks.add(shard, target, &routed.extracted);
+            in_this_source |= shard != table;
+        }
+        let others =
+            OtherWriters { in_this_source, in_other_sources: in_other_sources.then_some(&config.merges.others) };
+        if !in_this_source && !in_other_sources {
+            TargetKind::Own
+        } else if marks.tell_apart(&config.router, table, target, others) {
+            TargetKind::Marked
+        } else {
+            TargetKind::Unmarked
+        }
+    }
+
+    pub fn method(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
+        use TargetRows as Rows;
+        if self.row.is_to_repair() {
+            return self.method_of_repair(config, found);
+        }
+        let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
+        match (found.kind, self.row.reason.rows, found.source) {
+            (TargetKind::Own, Rows::None | Rows::Unknown, _) if is_added && !found.is_target_empty => {
+                Err(Error::NotEmpty { table: self.row.table.clone(), target: self.target.table.clone() })
+            }
+            (TargetKind::Marked | TargetKind::Unmarked, Rows::Replicated | Rows::Unknown, None) => Ok(Method::Leave),
+            (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => Ok(Method::Leave),
+            (TargetKind::Own | TargetKind::Marked, ..) => Ok(Method::Refill),
+            (TargetKind::Unmarked, Rows::None | Rows::Inserted, _) => Ok(Method::Insert),
+            (TargetKind::Unmarked, Rows::Partial | Rows::Unknown, _) => {
+                Err(self.refusal("some of its changes were never applied"))
+            }
+            (TargetKind::Unmarked, Rows::Keys | Rows::Replaying, None) => {
+                Err(self.refusal("it was dropped during its copy"))
+            }
+            (TargetKind::Unmarked, Rows::Replicated | Rows::Keys | Rows::Replaying, Some(now)) => {
+                self.obstacle(config, now, found).map_or(Ok(Method::Overwrite), |why| Err(self.refusal(why)))
+            }
+        }
+    }
+
+    /// Nobody has allowed it to delete other rows, or values that only the target has.
+    fn method_of_repair(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
+        let Some(now) = found.source else {
+            let can_resume = self.row.reason.rows == TargetRows::Replicated;
+            return if can_resume {
+                Ok(Method::Resume)
+            } else {
+                Err(self.refusal("the source has dropped or renamed it"))
+            };
+        };
+        let written = self.to_store(now);
+        let is_written = |name: &str| {
+            written.column(name).is_some_and(|(_, it)| !it.left_out)
+                || self.target.extracted.iter().any(|(it, _)| it.eq_ignore_ascii_case(name))
+        };
+        let key = now.identity().unwrap_or_default();
+        let obstacle = if found.kind != TargetKind::Own {
+            Some("other tables share its target")
+        } else if found
+            .target
+            .iter()
+            .flat_map(|it| &it.columns)
+            .any(|it| it.generated.is_none() && !is_written(&it.name))
+        {
+            Some("the target's table has columns of its own")
+        } else if key.len() > 1 && key.iter().any(|at| now.columns[*at].auto_increment) {
+            Some("its key has more columns than the number")
+        } else {
+            self.obstacle(config, now, found)
+        };
+        obstacle.map_or(Ok(Method::Repair), |why| Err(self.refusal(why)))
+    }
+
+    /// Why the binlog would not lead to exactly the snapshot's keys.
+    fn obstacle(&self, config: &Config, now: &Table, found: TableSurvey<'_>) -> Option<&'static str> {
+        let has_cascades = now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
+        if found.target.is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err()) {
+            Some("the two tables share no unique key without NULL")
+        } else if self.stored.as_ref().is_some_and(|before| !keys::are_kept(before, now)) {
+            Some("a column of its key was changed")
+        } else if config.filters_rows_of(&self.row.table) {
+            Some("a filter leaves out some of its rows")
+        } else if has_cascades || (config.parent_keys && found.has_family) {
+            Some("foreign keys act on its rows")
+        } else {
+            None
+        }
+    }
+
+    pub fn refusal(&self, why: impl Into<String>) -> Error {
+        let (table, why) = (self.row.table.clone(), why.into());
+        if self.row.is_to_repair() {
+            Error::NoRepair { table, why }
+        } else {
+            Error::RowsUnknown { table, target: self.target.table.clone(), why }
+        }
+    }
+
+    fn keeps(&self, config: &Config, event: EventName) -> bool {
+        let table = &self.row.table;
+        config.event_filter.judge(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
+    }
+
+    /// The source's structure as it is stored. Columns that an operator has kept from the target stay out of it.
+    pub fn to_store(&self, now: &Table) -> Table {
+        let mut structure = now.clone();
+        for column in &mut structure.columns {
+            column.left_out =
+                self.stored.as_ref().and_then(|it| it.column(&column.name)).is_some_and(|(_, it)| it.left_out);
+        }
+        structure
+    }
+
+    pub fn spec<'a>(&'a self, config: &Config, source_structure: &'a Table, target_structure: &'a Table) -> Spec<'a> {
+        Spec {
+            source: &self.row.table,
+            source_structure,
+            target: &self.target.table,
+            target_structure,
+            extracted: &self.target.extracted,
+            dialect: config.dialect,
+            parent_keys: false,
+            logs_generated: true,
+            rewrites_json_doubles: false,
+            ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
+        }
+    }
+}
+
+/// The condition that finds the rows with these extracted columns.
+pub fn mark_condition(mark: &[(String, String)]) -> String {
+    let condition = |(column, value): &(String, String)| {
+        let mut literal = Vec::new();
+        push_quoted(&mut literal, value);
+        format!("{} = {}", quote_identifier(column), String::from_utf8_lossy(&literal))
+    };
+    mark.iter().map(condition).collect::<Vec<_>>().join(" AND ")
+}
+
+/// The tables that have to be copied together with a child.
+pub fn parents(config: &Config, child: &TableName, structure: &Table, kind: TargetKind) -> Vec<TableName> {
+    // Cascades are only applied to shards whose rows have extracted columns.
+    let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
+    let keys = structure.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
+    keys.map(|key| Spelling::new(config).of_table(&key.parent(child))).filter(|it| is_replicated(config, it)).collect()
+}
+
+/// The state of a table that may have wrong numbers, until an operator decides.
+pub fn unrepaired(table: &TableName, why: impl Into<String>) -> TableState {
+    TableState::Refused(Box::new(Error::NoRepair { table: table.clone(), why: why.into() }.into()))
+}

@@ -1,0 +1,356 @@
+//! Source tables and their targets: routes, target structures, compiled mappings, and the resources that transactions
+//! share.
+//!
+//! Everything is computed once per table and kept until a DDL changes it. If something is missing, the caller is told
+//! and requests it.
+
+#![allow(clippy::result_large_err, reason = "an error comes once in a run")]
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::{table::Table, translate::Feature};
+use dm_model::{Flavor, TableName};
+use dm_row::mapping::{Mapping, Spec};
+use dm_rules::online_ddl::TableKind;
+use dm_schema::{changed_tables::FreedNames, is_schema};
+
+use crate::{
+    apply::{ddl_scope::DdlSubject, graph::Resource},
+    config::Config,
+    stop::Error,
+};
+
+/// The result of the rules for a source table.
+#[derive(Debug, Clone)]
+pub enum Route {
+    /// Not in the block-allow list, or a table of an online schema change tool.
+    Ignored,
+    To(Arc<Routed>),
+}
+
+/// A replicated source table.
+#[derive(Debug)]
+pub struct Routed {
+    pub source: TableName,
+    pub target: TableName,
+    pub extracted: Vec<(String, String)>,
+    /// The target's schema and the target table.
+    pub uses: [Resource; 2],
+}
+
+/// The state of a target table's structure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TargetKnowledge {
+    Known(Option<Arc<Table>>),
+    Asked,
+    Unknown,
+}
+
+#[derive(Debug, Default)]
+pub struct Catalog {
+    /// See [`Mapping::of_keys`].
+    needs_only_keys: bool,
+    routes: BTreeMap<TableName, Route>,
+    targets: BTreeMap<TableName, Option<Arc<Table>>>,
+    /// Each table whose structure is requested, with the tables that DDLs have changed since then.
+    asked: BTreeMap<TableName, BTreeSet<TableName>>,
+    mappings: BTreeMap<TableName, Compiled>,
+    /// Structures of source tables whose rows are postponed, until they change.
+    structures: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::MappedTable>)>,
+    /// Targets that the shard-DDL lock knows as merged.
+    merged: BTreeSet<TableName>,
+    resources: BTreeMap<(String, Option<String>), Resource>,
+    ddl_resources: BTreeMap<DdlSubject, Resource>,
+}
+
+/// A mapping with the table map for which its structure was checked.
+#[derive(Debug, Clone)]
+pub struct Compiled {
+    pub mapping: Arc<Mapping>,
+    pub map: Arc<dm_binlog::MappedTable>,
+}
+
+impl Catalog {
+    /// For the stream that runs before a table's copy.
+    pub(crate) fn for_keys() -> Self {
+        Self { needs_only_keys: true, ..Self::default() }
+    }
+
+    pub fn route(&mut self, config: &Config, source: &TableName) -> Result<Route, Error> {
+        if let Some(route) = self.routes.get(source) {
+            return Ok(route.clone());
+        }
+        let route = if is_replicated(config, source) {
+            let target = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
+            let uses = [self.schema_resource(&target.table.schema), self.table_resource(&target.table)];
+            let routed = Routed { source: source.clone(), target: target.table, extracted: target.extracted, uses };
+            Route::To(Arc::new(routed))
+        } else {
+            Route::Ignored
+        };
+        self.routes.insert(source.clone(), route.clone());
+        Ok(route)
+    }
+
+    /// The target of a source table, without storing it; `None` when it is not replicated.
+    pub fn target_of(&self, config: &Config, source: &TableName) -> Result<Option<TableName>, Error> {
+        match self.routes.get(source) {
+            Some(Route::Ignored) => Ok(None),
+            Some(Route::To(routed)) => Ok(Some(routed.target.clone())),
+            None if !is_replicated(config, source) => Ok(None),
+            None => {
+                let routed = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
+                Ok(Some(routed.table))
+            }
+        }
+    }
+
+    pub(crate) fn schema_resource(&mut self, schema: &str) -> Resource {
+        self.resource((schema.to_owned(), None))
+    }
+
+    pub(crate) fn table_resource(&mut self, table: &TableName) -> Resource {
+        self.resource((table.schema.clone(), Some(table.table.clone())))
+    }
+
+    pub(crate) fn ddl_resource(&mut self, subject: &DdlSubject) -> Resource {
+        let next = self.next_resource();
+        *self.ddl_resources.entry(subject.clone()).or_insert(next)
+    }
+
+    /// The resources of a target table for which a route is known: its schema and the table itself.
+    pub fn uses(&self, table: &TableName) -> Vec<Resource> {
+        let schema = self.resources.get(&(table.schema.clone(), None));
+        let own = self.resources.get(&(table.schema.clone(), Some(table.table.clone())));
+        schema.into_iter().chain(own).copied().collect()
+    }
+
+    pub fn target(&self, table: &TableName) -> TargetKnowledge {
+        if let Some(structure) = self.targets.get(table) {
+            TargetKnowledge::Known(structure.clone())
+        } else if self.is_asked(table) {
+            TargetKnowledge::Asked
+        } else {
+            TargetKnowledge::Unknown
+        }
+    }
+
+    /// True while an answer from the target is expected.
+    pub fn is_asked(&self, table: &TableName) -> bool {
+        self.asked.contains_key(table)
+    }
+
+    /// Notes that the structure is requested from the target. False when it already was.
+    pub fn ask(&mut self, table: &TableName) -> bool {
+        !self.is_asked(table) && self.asked.insert(table.clone(), BTreeSet::new()).is_none()
+    }
+
+    /// The target's answer. Ignored when nothing was requested, or when a DDL has changed the table or a parent of it
+    /// in the meantime.
+    pub fn answer(&mut self, table: TableName, structure: Option<Table>) {
+        let Some(changed) = self.asked.remove(&table) else { return };
+        let is_old =
+            |other: &TableName| *other == table || structure.as_ref().is_some_and(|it| refers_to(&table, it, other));
+        if !changed.iter().any(is_old) {
+            self.targets.insert(table, structure.map(Arc::new));
+        }
+    }
+
+    /// A DDL changed the target table: its structure has to be read again before its next row.
+    pub fn target_changed(&mut self, table: &TableName) {
+        self.targets.remove(table);
+        // The foreign keys of its children follow its new names.
+        self.targets.retain(|child, structure| !structure.as_ref().is_some_and(|it| refers_to(child, it, table)));
+        for changed in self.asked.values_mut() {
+            changed.insert(table.clone());
+        }
+        self.mappings.retain(|_, compiled| compiled.mapping.target() != table);
+    }
+
+    /// As [`target_changed`](Self::target_changed), for all tables of a schema.
+    pub(crate) fn target_schema_changed(&mut self, schema: &str) {
+        self.targets.retain(|table, _| table.schema != schema);
+        for (table, changed) in self.asked.iter_mut().filter(|(table, _)| table.schema == schema) {
+            changed.insert(table.clone());
+        }
+        self.mappings.retain(|_, compiled| compiled.mapping.target().schema != schema);
+    }
+
+    /// The source table has another structure from here on.
+    pub(crate) fn source_changed(&mut self, table: &TableName) {
+        self.mappings.remove(table);
+        self.structures.remove(table);
+    }
+
+    /// There is no such source table any more: it shares no target.
+    pub fn source_gone(&mut self, table: &TableName) {
+        self.routes.remove(table);
+    }
+
+    /// As [`source_gone`](Self::source_gone), for the names that a DDL frees. Returns those that were replicated.
+    pub(crate) fn take_sources(&mut self, freed: &FreedNames) -> Vec<TableName> {
+        let gone = self.replicated().map(|it| &it.source).filter(|table| freed.contains(table)).cloned().collect();
+        self.routes.retain(|table, _| !freed.contains(table));
+        gone
+    }
+
+    /// The replicated tables of a source schema, as far as they are known.
+    pub fn tables_of<'a>(&'a self, schema: &'a str) -> impl Iterator<Item = &'a Routed> {
+        self.replicated().filter(move |routed| routed.source.schema == schema)
+    }
+
+    /// The known source tables that go to a target table.
+    pub(crate) fn shards_of<'a>(&'a self, target: &'a TableName) -> impl Iterator<Item = &'a Routed> {
+        self.replicated().filter(move |routed| routed.target == *target)
+    }
+
+    /// The structure that was kept for rows with this table map.
+    pub fn structure(&self, source: &TableName, map: &Arc<dm_binlog::MappedTable>) -> Option<&Arc<Table>> {
+        self.structures.get(source).filter(|(_, kept)| Arc::ptr_eq(kept, map)).map(|(structure, _)| structure)
+    }
+
+    /// Keeps a structure while rows of its table are postponed.
+    pub(crate) fn keep_structure(
+        &mut self,
+        source: &TableName,
+        structure: Arc<Table>,
+        map: Arc<dm_binlog::MappedTable>,
+    ) {
+        self.structures.insert(source.clone(), (structure, map));
+    }
+
+    pub fn mapping(&self, source: &TableName) -> Option<&Compiled> {
+        self.mappings.get(source)
+    }
+
+    pub fn compile(
+        &mut self,
+        config: &Config,
+        routed: &Routed,
+        source: &Table,
+        target: &Table,
+        map: Arc<dm_binlog::MappedTable>,
+    ) -> Result<Arc<Mapping>, Error> {
+        let mapping = match self.needs_only_keys {
+            true => Mapping::of_keys(&spec(config, routed, source, target)),
+            false => build(config, routed, source, target),
+        };
+        let mapping = mapping.map_err(|source| Error::Map { table: routed.source.clone(), source })?;
+        let compiled = Compiled { mapping: Arc::clone(&mapping), map };
+        self.mappings.insert(routed.source.clone(), compiled);
+        Ok(mapping)
+    }
+
+    /// The target holds rows of several shards, even if all but one are dropped. The lock may have changed it.
+    pub(crate) fn merged_target_changed(&mut self, table: TableName) {
+        self.target_changed(&table);
+        self.merged.insert(table);
+    }
+
+    /// Whether the shard-DDL lock knows the target as merged.
+    pub fn is_merged(&self, target: &TableName) -> bool {
+        self.merged.contains(target)
+    }
+
+    /// See [`is_merged`](Self::is_merged).
+    pub(crate) fn merged(&self) -> impl Iterator<Item = &TableName> {
+        self.merged.iter()
+    }
+
+    /// The replicated tables that this stream has met, and has not seen go.
+    pub(crate) fn replicated(&self) -> impl Iterator<Item = &Routed> {
+        self.routes.values().filter_map(|route| match route {
+            Route::Ignored => None,
+            Route::To(routed) => Some(&**routed),
+        })
+    }
+
+    fn resource(&mut self, name: (String, Option<String>)) -> Resource {
+        let next = self.next_resource();
+        *self.resources.entry(name).or_insert(next)
+    }
+
+    fn next_resource(&self) -> Resource {
+        Resource((self.resources.len() + self.ddl_resources.len()) as u32)
+    }
+}
+
+fn refers_to(child: &TableName, structure: &Table, parent: &TableName) -> bool {
+    structure.foreign_keys.iter().any(|key| key.parent(child) == *parent)
+}
+
+/// Whether the rows of a source table go to the target.
+pub fn is_replicated(config: &Config, source: &TableName) -> bool {
+    !is_schema(source)
+        && config.block_allow.allows_table(source)
+        && config.online_ddl.as_ref().is_none_or(|patterns| patterns.kind(&source.table) == TableKind::Real)
+}
+
+/// `None` for a table that is not replicated, or has no route. That stops the run at its first change.
+pub(crate) fn target_of(config: &Config, source: &TableName) -> Option<TableName> {
+    let routed = config.router.route_table(source, config.source.as_str()).ok()?;
+    is_replicated(config, source).then_some(routed.table)
+}
+
+/// Whether a DDL of the schema may change the target of `name`, which is a table or another schema.
+pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> bool {
+    let target = match is_schema(name) {
+        true => config.router.route_schema(&name.schema).ok(),
+        false => config.router.route_table(name, config.source.as_str()).ok().map(|routed| routed.table.schema),
+    };
+    let both = target.zip(config.router.route_schema(schema).ok());
+    name.schema == schema || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
+}
+
+/// How rows with one structure are written to a table with another one.
+pub fn build(
+    config: &Config,
+    routed: &Routed,
+    source: &Table,
+    target: &Table,
+) -> Result<Arc<Mapping>, dm_row::mapping::Error> {
+    let is_filtered = config.expression_filters_of(&routed.source).next().is_some();
+    let build = if config.merges.is_sharded { Mapping::of_shard } else { Mapping::build };
+    build(&spec(config, routed, source, target))
+        .map(|mapping| if is_filtered { mapping.without_upserts() } else { mapping })
+}
+
+fn spec<'a>(config: &Config, routed: &'a Routed, source: &'a Table, target: &'a Table) -> Spec<'a> {
+    Spec {
+        source: &routed.source,
+        source_structure: source,
+        target: &routed.target,
+        target_structure: target,
+        extracted: &routed.extracted,
+        dialect: config.dialect,
+        parent_keys: config.parent_keys,
+        logs_generated: config.flavor != Flavor::MariaDb,
+        rewrites_json_doubles: config.flavor == Flavor::MySql && config.source_version.is_some_and(|it| it < 80_000),
+        ends_in_2038: config.translator.servers.target_lacks(Feature::LateTimestamp),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testbed::structure;
+
+    #[test]
+    fn two_children_of_a_changed_table_do_not_keep_each_other_unknown() {
+        let (mut catalog, children) = (Catalog::default(), ["a", "b"].map(|name| TableName::new("s", name)));
+        let child = structure("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES parent (id))");
+        assert!(children.iter().all(|table| catalog.ask(table)));
+        catalog.target_changed(&TableName::new("s", "parent"));
+        for table in &children {
+            catalog.answer(table.clone(), Some(child.clone()));
+            assert!(catalog.ask(table) && matches!(catalog.target(table), TargetKnowledge::Asked));
+        }
+        for table in &children {
+            catalog.answer(table.clone(), Some(child.clone()));
+            assert!(matches!(catalog.target(table), TargetKnowledge::Known(Some(_))));
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Whether other sources of the task have tables that go to the same place in the target.
+//!
+//! Rules tell where their tables can go, but not whether there are any: the target's meta tables do. They are read for each DDL
+//! anew, since other sources get and lose tables at any time. Only with `shard-mode` a route is enough, because shards may come later.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_fence::Existence;
+use dm_model::{SourceId, TableName};
+use dm_rules::{OtherSources, other_sources::SourceRules, route::Reachability};
+
+use crate::config::Merges;
+
+/// What a DDL changes in the target.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TargetObject {
+    Schema(String),
+    Table(TableName),
+}
+
+/// What is known for the DDL that is being read.
+#[derive(Debug, Default)]
+pub struct Sharing {
+    answers: BTreeMap<TargetObject, bool>,
+    asked: BTreeSet<TargetObject>,
+}
+
+impl Sharing {
+    /// Whether other sources have something that goes there. Not known yet: they may.
+    pub(crate) fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
+        match way(others, object) {
+            Reachability::None => false,
+            Reachability::SameName | Reachability::Route => self.answers.get(object).copied().unwrap_or(true),
+        }
+    }
+
+    /// Whether a cascade needs an answer, and none has come. As in the precheck, a route that names the table is enough
+    /// for it. One that only leads to its schema is not: the table would lose its cascades though nobody shares it.
+    pub fn is_unknown(&self, others: &OtherSources, object: &TargetObject) -> bool {
+        let is_named = matches!(object, TargetObject::Table(table) if others.name_table(table));
+        way(others, object) != Reachability::None && !is_named && !self.answers.contains_key(object)
+    }
+
+    /// Whether a DDL needs an answer, and none has come.
+    pub(crate) fn is_unknown_to_ddl(&self, merges: &Merges, object: &TargetObject) -> bool {
+        let needs_answer = match way(&merges.others, object) {
+            Reachability::None => false,
+            Reachability::SameName => true,
+            Reachability::Route => !merges.is_sharded,
+        };
+        needs_answer && !self.answers.contains_key(object)
+    }
+
+    /// Notes that somebody is asked. False when that was so already.
+    pub fn ask(&mut self, object: &TargetObject) -> bool {
+        self.asked.insert(object.clone())
+    }
+
+    pub fn is_asked(&self, object: &TargetObject) -> bool {
+        self.asked.contains(object)
+    }
+
+    /// Ignored when nobody asked (late, twice).
+    pub fn answer(&mut self, object: TargetObject, is_shared: bool) {
+        if self.asked.remove(&object) {
+            self.answers.insert(object, is_shared);
+        }
+    }
+
+    /// The DDL is read: for the next one it may be otherwise.
+    pub fn forget(&mut self) {
+        self.answers.clear();
+    }
+}
+
+/// What a source has stored about its tables in the target's meta tables.
+#[derive(Debug, Clone, Default)]
+pub struct SourceTables {
+    pub stored: BTreeMap<TableName, Existence>,
+    /// [`Merges::unseen`]. If the subtask is behind, it has still to create some of them, and may do so at any moment.
+    pub unseen: Vec<TableName>,
+}
+
+/// Where the tables of the other sources go.
+#[derive(Debug)]
+pub struct OtherTargets<'a> {
+    /// In lower case: the target may ignore case.
+    used: BTreeSet<TargetObject>,
+    not_started: Vec<&'a SourceRules>,
+    is_copied: bool,
+}
+
+impl<'a> OtherTargets<'a> {
+    /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a full copy.
+    pub fn new(others: &'a OtherSources, tables: &BTreeMap<String, SourceTables>, is_copied: bool) -> Self {
+        let (mut used, mut not_started) = (BTreeSet::new(), Vec::new());
+        for rules in others.rules() {
+            let Some(tables) = tables.get(rules.source.as_str()) else {
+                not_started.push(rules);
+                continue;
+            };
+            let mut all: BTreeMap<&TableName, Existence> =
+                tables.unseen.iter().map(|table| (table, Existence::Exists)).collect();
+            for (table, existence) in &tables.stored {
+                // After a DROP that was left out, the source may create the table again.
+                if *existence != Existence::RowsLeft || !all.contains_key(table) {
+                    all.insert(table, *existence);
+                }
+            }
+            for (table, existence) in all {
+                let Ok(routed) = rules.router.route_table(table, rules.source.as_str()) else { continue };
+                let is_used = match existence {
+                    Existence::Exists | Existence::MayExist => true,
+                    // The merged table keeps the rows of a dropped shard.
+                    Existence::RowsLeft => routed.table != *table,
+                    Existence::Gone => false,
+                };
+                if is_used {
+                    used.insert(lower(&TargetObject::Schema(routed.table.schema.clone())));
+                    used.insert(lower(&TargetObject::Table(routed.table)));
+                }
+            }
+        }
+        Self { used, not_started, is_copied }
+    }
+
+    /// Whether another source has a table that goes there.
+    ///
+    /// # Errors
+    /// This source has to begin before anybody can tell.
+    pub fn share(&self, object: &TargetObject) -> Result<bool, &'a SourceId> {
+        if self.used.contains(&lower(object)) {
+            return Ok(true);
+        }
+        let may_share = |SourceRules { allowed, router, .. }: &SourceRules| {
+            let way = match object {
+                TargetObject::Schema(schema) => router.way_to_schema(schema, allowed),
+                TargetObject::Table(table) => router.way_to(table, allowed),
+            };
+            match way {
+                Reachability::None => false,
+                // Before its copy a source has no rows in the target.
+                Reachability::SameName => !self.is_copied,
+                Reachability::Route => true,
+            }
+        };
+        self.not_started.iter().find(|rules| may_share(rules)).map_or(Ok(false), |rules| Err(&rules.source))
+    }
+}
+
+fn lower(object: &TargetObject) -> TargetObject {
+    match object {
+        TargetObject::Schema(schema) => TargetObject::Schema(schema.to_lowercase()),
+        TargetObject::Table(name) => {
+            TargetObject::Table(TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()))
+        }
+    }
+}
+
+fn way(others: &OtherSources, object: &TargetObject) -> Reachability {
+    match object {
+        TargetObject::Schema(schema) => others.way_to_schema(schema),
+        TargetObject::Table(table) => others.way_to(table),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_rules::{block_allow, route};
+
+    use super::*;
+
+    #[test]
+    fn only_tables_share_a_target_and_a_source_that_has_not_begun_may_have_any() {
+        let (two, allowed) = (SourceId::parse("two").unwrap(), block_allow::Rule::default());
+        let routes =
+            [route::Rule { schema_pattern: "b".into(), target_schema: "app".into(), ..route::Rule::default() }];
+        let others = OtherSources::compile([(&two, &allowed, &routes[..])], None).unwrap();
+        let table = |schema, table| TargetObject::Table(TableName::new(schema, table));
+        let stored = [
+            ("b", "Has", Existence::Exists),
+            ("b", "had", Existence::RowsLeft),
+            ("b", "gone", Existence::Gone),
+            ("b", "maybe", Existence::MayExist),
+            ("c", "has", Existence::Exists),
+            ("c", "again", Existence::RowsLeft),
+            ("c", "gone", Existence::Gone),
+            ("d", "had", Existence::RowsLeft),
+        ];
+        let stored = stored.map(|(schema, table, existence)| (TableName::new(schema, table), existence)).into();
+        let unseen = ["again", "gone", "unseen"].map(|table| TableName::new("c", table)).into();
+        let begun = OtherTargets::new(&others, &[("two".to_owned(), SourceTables { stored, unseen })].into(), false);
+        for (object, is_shared) in [
+            (table("app", "has"), true),
+            (table("app", "had"), true),
+            (table("app", "gone"), false),
+            (table("app", "maybe"), true),
+            (table("c", "again"), true),
+            (table("c", "gone"), false),
+            (table("c", "unseen"), true),
+            (table("app", "other"), false),
+            (table("b", "has"), false),
+            (table("c", "has"), true),
+            (table("d", "had"), false),
+            (TargetObject::Schema("app".into()), true),
+            (TargetObject::Schema("d".into()), false),
+        ] {
+            assert_eq!(begun.share(&object), Ok(is_shared), "{object:?}");
+        }
+        for is_copied in [false, true] {
+            let not_started = OtherTargets::new(&others, &BTreeMap::new(), is_copied);
+            assert_eq!(not_started.share(&table("app", "t")), Err(&two));
+            assert_eq!(not_started.share(&table("b", "t")), Ok(false));
+            assert_eq!(not_started.share(&table("c", "t")), if is_copied { Ok(false) } else { Err(&two) });
+        }
+    }
+}

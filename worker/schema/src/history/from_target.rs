@@ -1,0 +1,237 @@
+//! Turns a target table into the source table that it was made from.
+//!
+//! The target shows which columns there were, and in which order. Its types, charsets and keys may be substitutes, so they
+//! are taken from the source wherever no later statement has touched them.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{
+    alter::Change,
+    create_table::Element,
+    index::Constraint,
+    statement::Body,
+    table::{Column, DataType, Index, IndexKind, IndexOn, Table},
+    translate::{Servers, standard_name},
+};
+
+use super::lineage::{ColumnFate, Lineage};
+
+impl Lineage {
+    /// Columns that were redefined later keep the target's type. The error says that nothing tells the default charset.
+    pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers, drops_rows: bool) -> Result<Table, String> {
+        let with_default = self.with_default_then(target);
+        let mut table = with_default.clone().unwrap_or_else(|| target.clone());
+        for (idx, column) in target.columns.iter().enumerate() {
+            let inherits = is_same(target.column_charset(idx), target.default_charset())
+                && target.column_collation(idx) == target.collation.as_deref();
+            if let Some(kept) = self.kept(column) {
+                table.columns[idx] = Column { default: column.default.clone(), nullable: column.nullable, ..kept };
+            } else if inherits {
+                (table.columns[idx].charset, table.columns[idx].collation) = (None, None);
+            }
+        }
+        if let Some(charset) =
+            target.default_charset().filter(|_| with_default.is_none() && self.uses_default() && !drops_rows)
+        {
+            let possible = self.possible_charsets(target, charset, target.collation.as_deref(), servers);
+            if only_charset(&possible).is_none() {
+                return Err(unknown("the table", &possible));
+            }
+        }
+        Ok(table)
+    }
+
+    /// `table` with the default charset of the place, if the source still shows it.
+    pub(super) fn with_default_then(&self, table: &Table) -> Option<Table> {
+        let same = self.with_same_default().map(|last| (last.charset.clone(), last.collation.clone()));
+        let (charset, collation) = same.or_else(|| self.heir_of_default().map(|it| (it.charset, it.collation)))?;
+        Some(Table { charset, collation, ..table.clone() })
+    }
+
+    /// The charsets that the source may have had where `target` has this charset and collation.
+    pub(super) fn possible_charsets(
+        &self,
+        target: &Table,
+        charset: &str,
+        collation: Option<&str>,
+        servers: &Servers,
+    ) -> BTreeSet<String> {
+        let mut possible = servers.charsets_behind(charset, collation);
+        // Somebody may have converted the whole table.
+        if charset == "utf8mb4" && self.has_other_charsets(target) {
+            possible.extend(servers.source.charsets.keys().filter(|name| *name != "binary").cloned());
+        }
+        possible
+    }
+
+    /// Whether a charset that the source still shows is another one in the target.
+    fn has_other_charsets(&self, target: &Table) -> bool {
+        let differs = |(idx, column): (usize, &Column)| {
+            let own = self.kept(column).and_then(|kept| kept.charset);
+            own.as_deref().zip(target.column_charset(idx)).is_some_and(|(own, there)| !is_same(Some(own), Some(there)))
+        };
+        target.columns.iter().enumerate().any(differs)
+            || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), target.default_charset()))
+    }
+
+    /// True when the source's table of today cannot have come from `then`.
+    pub fn contradicts(&self, then: &Table) -> bool {
+        let differs = |(idx, column): (usize, &Column)| {
+            // MariaDB shows JSON as LONGTEXT.
+            self.kept(column).filter(|_| column.data_type != DataType::Json).is_some_and(|kept| {
+                (&kept.data_type, kept.unsigned) != (&column.data_type, column.unsigned)
+                    || !is_same(kept.charset.as_deref(), then.column_charset(idx))
+            })
+        };
+        self.leads_elsewhere(then)
+            || then.columns.iter().enumerate().any(differs)
+            || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), then.default_charset()))
+    }
+
+    /// Whether today's table does not show all columns of `then` as they were.
+    pub fn redefines_columns_of(&self, then: &Table) -> bool {
+        self.last.is_none() || then.columns.iter().any(|column| !matches!(self.fate(column), ColumnFate::Kept(_)))
+    }
+
+    /// The table without the columns that only the target has.
+    pub(super) fn without_extra_columns(&self, target: &Table) -> Table {
+        let mut table = target.clone();
+        table.columns.retain(|column| match (self.fate(column), &self.last) {
+            (ColumnFate::Kept(name), Some(last)) => last.column(&name).is_some(),
+            (ColumnFate::Kept(_), None) | (ColumnFate::Redefined | ColumnFate::Dropped, _) => true,
+        });
+        table
+    }
+
+    /// The keys at the place: today's without the added ones. Only the target can show those that are gone.
+    pub fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
+        if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
+            return keys;
+        }
+        let mut keys = self.last.as_deref().unwrap_or(then).indexes.clone();
+        let of_target = |name: &str| target?.index(name).cloned();
+        for piece in self.without_idle_clauses(then, target).iter().rev().filter(|_| self.last.is_some()) {
+            let mut dropped = Vec::new();
+            match &piece.statement().body {
+                Body::CreateIndex { def, or_replace } => {
+                    remove(&mut keys, &def.index);
+                    dropped.extend(of_target(&def.index.name).filter(|_| *or_replace));
+                }
+                Body::DropIndex { name, .. } => dropped.extend(of_target(name)),
+                _ => {}
+            }
+            for change in piece.alter_changes() {
+                match change {
+                    Change::DropIndex { name, .. } => dropped.extend(of_target(name)),
+                    Change::DropConstraint { name } => {
+                        dropped.extend(target.and_then(|it| it.key_of_constraint(name)).cloned())
+                    }
+                    Change::DropPrimaryKey => dropped.extend(of_target("PRIMARY")),
+                    other => undo_key(&mut keys, other),
+                }
+            }
+            for part in keys.iter_mut().flat_map(|key| &mut key.parts) {
+                if let IndexOn::Column(name) = &mut part.on
+                    && let Some((old, _)) = piece.renamed_columns().find(|(_, new)| new.eq_ignore_ascii_case(name))
+                {
+                    *name = old.to_owned();
+                }
+            }
+            // A guard may have found no key of that name, and the target may show a later one.
+            dropped.retain(|old| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(&old.name)));
+            keys.extend(dropped);
+        }
+        let is_dropped = |name| then.column(name).is_some_and(|(_, column)| self.fate(column) == ColumnFate::Dropped);
+        for key in target.iter().flat_map(|it| &it.indexes).filter(|key| columns(key).any(is_dropped)) {
+            keys.retain(|other| !other.name.eq_ignore_ascii_case(&key.name));
+            keys.push(key.clone());
+        }
+        // A foreign key always has a key. If none is left, a later key has replaced it.
+        for foreign_key in target.iter().flat_map(|it| &it.foreign_keys) {
+            if !keys.iter().any(|key| foreign_key.is_served_by(key)) {
+                let is_free = |name: &str| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(name));
+                let fits =
+                    |key: &&Index| key.kind == IndexKind::Key && foreign_key.is_served_by(key) && is_free(&key.name);
+                keys.extend(target.iter().flat_map(|it| &it.indexes).find(fits).cloned());
+            }
+        }
+        keys.retain(|key| columns(key).all(|name| then.column(name).is_some()));
+        keys
+    }
+
+    /// The source's definition of a column that has kept it, with its charset written out.
+    pub(super) fn kept(&self, column: &Column) -> Option<Column> {
+        let (ColumnFate::Kept(name), Some(last)) = (self.fate(column), &self.last) else { return None };
+        let (idx, today) = last.column(&name)?;
+        let [charset, collation] =
+            [last.column_charset(idx), last.column_collation(idx)].map(|it| it.map(str::to_owned));
+        Some(Column { name: column.name.clone(), charset, collation, ..today.clone() })
+    }
+}
+
+fn undo_key(keys: &mut Vec<Index>, change: &Change) {
+    match change {
+        Change::AddConstraint(Constraint::Index(def)) => remove(keys, &def.index),
+        Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+            def.keys().for_each(|key| remove(keys, &key))
+        }
+        Change::AddList { elements, .. } => {
+            for listed in elements {
+                if let Element::Constraint(Constraint::Index(def)) = &listed.element {
+                    remove(keys, &def.index);
+                }
+            }
+        }
+        Change::RenameIndex { from, to } => {
+            keys.iter_mut().filter(|key| key.name.eq_ignore_ascii_case(to)).for_each(|key| key.name.clone_from(from));
+        }
+        _ => {}
+    }
+}
+
+/// A key without a name is the last one on its columns that the server has named after the first of them.
+fn remove(keys: &mut Vec<Index>, added: &Index) {
+    let names = |key: &Index| columns(key).map(str::to_lowercase).collect::<Vec<_>>();
+    let is_it = |key: &Index| match added.kind {
+        IndexKind::Primary => key.kind == IndexKind::Primary,
+        _ if added.name.is_empty() => {
+            let is_named_by_server =
+                names(added).first().is_none_or(|first| key.name.to_lowercase().starts_with(first));
+            key.kind == added.kind && names(key) == names(added) && is_named_by_server
+        }
+        _ => key.name.eq_ignore_ascii_case(&added.name),
+    };
+    if let Some(at) = keys.iter().rposition(is_it) {
+        keys.remove(at);
+    }
+}
+
+pub(super) fn columns(key: &Index) -> impl Iterator<Item = &str> {
+    key.parts.iter().filter_map(|part| if let IndexOn::Column(name) = &part.on { Some(name.as_str()) } else { None })
+}
+
+pub(super) fn is_same(a: Option<&str>, b: Option<&str>) -> bool {
+    a.map(standard_name) == b.map(standard_name)
+}
+
+/// The charset that decodes the texts of all of these correctly.
+pub(super) fn only_charset(possible: &BTreeSet<String>) -> Option<&str> {
+    // Each has the texts of the later ones, with the same bytes.
+    const NESTED: [&str; 3] = ["utf8mb4", "utf8mb3", "ascii"];
+    if possible.iter().all(|charset| NESTED.contains(&charset.as_str())) {
+        return NESTED.into_iter().find(|charset| possible.contains(*charset));
+    }
+    possible.first().filter(|_| possible.len() == 1).map(String::as_str)
+}
+
+pub(super) fn unknown(what: &str, possible: &BTreeSet<String>) -> String {
+    const N_NAMES: usize = 5;
+    let mut names: Vec<&str> = possible.iter().map(String::as_str).collect();
+    names.sort_by_key(|name| !["utf8mb4", "latin1"].contains(name));
+    let others = match names.len() {
+        0 => "it is not the target's".to_owned(),
+        1..=N_NAMES => format!("it may have been {}", names.join(" or ")),
+        _ => format!("it may have been {} or another one", names[..N_NAMES].join(", ")),
+    };
+    format!("the source does not show any more which charset {what} had; {others}")
+}

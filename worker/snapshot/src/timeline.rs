@@ -1,0 +1,196 @@
+//! The snapshot positions at which a copy was read, in order, and which changes of a stream came before each.
+//!
+//! Positions are only comparable within the log of one server. For other servers GTIDs are used; without them, no
+//! comparison is possible. MariaDB's sequence numbers can go back, so a stream has reached such a GTID when its own
+//! GTIDs show that it has read that very transaction.
+
+use std::cmp::Ordering;
+
+use dm_model::{
+    BinlogPosition, GtidSet, Location,
+    gtid::{Gtid, mariadb},
+};
+
+/// The order cannot be determined: there are two servers and no GTIDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("positions of different servers have no order, and their GTIDs do not tell it")]
+pub struct Unordered;
+
+/// Everything that a snapshot of a source contains.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SnapshotPosition {
+    /// Identity of the server that the position belongs to; empty when unknown.
+    pub server: String,
+    pub location: Location,
+}
+
+/// The number of a snapshot position, where the oldest is 0; or, for a change, how many of the snapshot positions it is
+/// later than. So a change is later than a snapshot position if and only if its rank is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Rank(pub usize);
+
+/// The position of a change in its stream.
+#[derive(Debug, Clone, Copy)]
+pub struct ChangePosition<'a> {
+    /// Identity of the server that sends the stream.
+    pub server: &'a str,
+    /// Everything that was read before the change's transaction.
+    pub read: &'a Location,
+    /// The end of the event.
+    pub end: &'a BinlogPosition,
+    pub gtid: Option<&'a Gtid>,
+}
+
+/// All snapshot positions of a copy, ascending, each once.
+#[derive(Debug, Clone, Default)]
+pub struct Timeline {
+    snapshot_positions: Vec<SnapshotPosition>,
+}
+
+fn is_same(server: &str, other: &str) -> bool {
+    server == other || server.is_empty() || other.is_empty()
+}
+
+impl SnapshotPosition {
+    fn compare(&self, other: &Self) -> Result<Ordering, Unordered> {
+        if is_same(&self.server, &other.server) {
+            return Ok(self.location.position.cmp(&other.location.position));
+        }
+        let (Some(ours), Some(theirs)) = (&self.location.gtid, &other.location.gtid) else { return Err(Unordered) };
+        match (ours.contains_set(theirs), theirs.contains_set(ours)) {
+            (true, true) => Ok(Ordering::Equal),
+            (true, false) => Ok(Ordering::Greater),
+            (false, true) => Ok(Ordering::Less),
+            (false, false) => Err(Unordered),
+        }
+    }
+
+    /// Whether a copy that has come to `earlier` may go on with this snapshot. If so, the GTIDs keep that order.
+    /// `server_with_earlier` had the GTIDs of `earlier` before this snapshot was taken.
+    #[must_use]
+    pub fn go_on_from(&mut self, earlier: &Self, server_with_earlier: Option<&str>) -> bool {
+        if is_same(&self.server, &earlier.server) || server_with_earlier == Some(&self.server) {
+            self.location.add_earlier(&earlier.location);
+        }
+        earlier.is_seen_from(self)
+    }
+
+    /// True when a later snapshot certainly contains everything that this one does. This is not so on a replica that is
+    /// behind, on a server with another history, and after a reset of the binlogs.
+    fn is_seen_from(&self, later: &Self) -> bool {
+        let is_same = is_same(&self.server, &later.server);
+        let has_all = match (&self.location.gtid, &later.location.gtid) {
+            // On one server, MariaDB's sequence numbers may decrease if replicas write, too.
+            (Some(GtidSet::MariaDb(_)), _) if is_same => true,
+            (Some(seen), Some(there)) => there.contains_set(seen),
+            (Some(_), None) | (None, Some(_) | None) => is_same,
+        };
+        has_all && (!is_same || later.location.position >= self.location.position)
+    }
+}
+
+impl Timeline {
+    /// # Errors
+    /// [`Unordered`]: the copy was begun on one server and finished on another, and their positions cannot be compared.
+    pub fn new(snapshot_positions: impl IntoIterator<Item = SnapshotPosition>) -> Result<Self, Unordered> {
+        let mut ordered: Vec<SnapshotPosition> = Vec::new();
+        for snapshot_position in snapshot_positions {
+            let (mut at, mut is_known) = (0, false);
+            for (idx, there) in ordered.iter().enumerate() {
+                match there.compare(&snapshot_position)? {
+                    Ordering::Less => at = idx + 1,
+                    Ordering::Equal => is_known = true,
+                    Ordering::Greater => {}
+                }
+            }
+            if !is_known {
+                ordered.insert(at, snapshot_position);
+            }
+        }
+        Ok(Self { snapshot_positions: ordered })
+    }
+
+    pub fn oldest(&self) -> Option<&SnapshotPosition> {
+        self.snapshot_positions.first()
+    }
+
+    pub fn newest(&self) -> Option<&SnapshotPosition> {
+        self.snapshot_positions.last()
+    }
+
+    /// The number of one of the snapshot positions.
+    pub fn rank_of(&self, snapshot_position: &SnapshotPosition) -> Option<Rank> {
+        self.snapshot_positions
+            .iter()
+            .position(|there| there.compare(snapshot_position) == Ok(Ordering::Equal))
+            .map(Rank)
+    }
+
+    /// How many of the snapshot positions a change is later than.
+    pub fn rank(&self, change: &ChangePosition<'_>) -> Result<Rank, Unordered> {
+        for (idx, snapshot_position) in self.snapshot_positions.iter().enumerate() {
+            if !self.is_before(snapshot_position, change)? {
+                return Ok(Rank(idx));
+            }
+        }
+        Ok(Rank(self.snapshot_positions.len()))
+    }
+
+    /// True when this change and all that follow in its stream are later than the copy. Another server may have
+    /// independent transactions in another order, so there a single one is not sufficient.
+    pub fn is_passed(&self, change: &ChangePosition<'_>) -> bool {
+        self.newest().is_none_or(|newest| {
+            if is_same(&newest.server, change.server) {
+                return *change.end > newest.location.position;
+            }
+            match (&newest.location.gtid, &change.read.gtid) {
+                (Some(GtidSet::MariaDb(seen)), Some(_)) => {
+                    seen.iter().all(|gtid| self.has_read(gtid, change.read) == Ok(true))
+                }
+                (Some(seen), Some(read)) => read.contains_set(seen),
+                (Some(_), None) | (None, Some(_) | None) => false,
+            }
+        })
+    }
+
+    /// Replication begins at `start`: the oldest snapshot position, or a location that knows all transactions before it.
+    /// Its GTIDs note which snapshot positions are still ahead, so that every later run knows it.
+    pub fn prepare_start(&self, start: &mut Location) {
+        if let Some(GtidSet::MariaDb(set)) = &mut start.gtid {
+            let sets = self.snapshot_positions.iter().filter_map(|it| it.location.mariadb_gtids());
+            sets.flat_map(mariadb::Set::iter).for_each(|gtid| set.add_later(gtid));
+        }
+    }
+
+    /// False when the snapshot contains the change.
+    fn is_before(&self, snapshot: &SnapshotPosition, change: &ChangePosition<'_>) -> Result<bool, Unordered> {
+        if is_same(&snapshot.server, change.server) {
+            return Ok(*change.end > snapshot.location.position);
+        }
+        match (&snapshot.location.gtid, change.gtid) {
+            (Some(GtidSet::MariaDb(seen)), Some(Gtid::MariaDb(gtid))) => match seen.last_in(gtid.domain) {
+                None => Ok(true),
+                Some(last) if last.server == gtid.server => Ok(gtid.sequence > last.sequence),
+                Some(last) => self.has_read(last, change.read),
+            },
+            (Some(seen), Some(gtid)) => Ok(!seen.contains(gtid)),
+            (Some(_), None) | (None, Some(_) | None) => Err(Unordered),
+        }
+    }
+
+    /// `read` may not know the server id if an older version has stored it. Then only this is certain: replication began
+    /// at the oldest snapshot position.
+    fn has_read(&self, gtid: &mariadb::Gtid, read: &Location) -> Result<bool, Unordered> {
+        let read = read.mariadb_gtids().ok_or(Unordered)?;
+        let oldest = self.oldest().and_then(|oldest| oldest.location.mariadb_gtids());
+        match read.has(gtid) {
+            Some(is_read) => Ok(is_read),
+            None if read.last_in(gtid.domain).is_none() => Ok(false),
+            None if oldest.is_some_and(|oldest| oldest.contains(gtid)) => Ok(true),
+            None => Err(Unordered),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
