@@ -2,9 +2,9 @@
 //! that DM gives, even where another one would be more precise: a new column is `alter table`. The kind of a changed
 //! column depends on its structure before the change.
 
-use crate::alter::{AlterClause, Change, PartitionChange};
-use crate::create_table::TableOption;
-use crate::statement::{Body, Statement, StatementKind};
+use crate::syntax::alter::{AlterClause, Change, PartitionChange};
+use crate::syntax::create_table::TableOption;
+use crate::syntax::statement::{Body, Statement, StatementKind};
 use crate::table::Table;
 
 mod column_change;

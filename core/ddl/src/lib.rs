@@ -1,46 +1,53 @@
-//! All parsing of DDL text is in this crate: it parses statements of MySQL, MariaDB and TiDB, splits them into one
-//! statement per change, and follows the structure of the source's tables. It does no I/O. A text that it does not
-//! understand is an error with a position; nothing is guessed.
+//! Parses the DDL of MySQL, MariaDB and TiDB, and tracks the table definitions that result from it. The crate does no
+//! I/O and never guesses: text that it does not understand is an [`Error`] with a position.
+//!
+//! 1. [`parse`] turns text into a [`Statement`].
+//! 2. [`split`] cuts that into one [`Piece`] per table, with qualified names. [`pieces`] does both steps.
+//! 3. Methods such as [`Piece::with_charsets`] write out what the statement leaves to the source's defaults.
+//! 4. A [`tracker::Tracker`] applies pieces to [`table::Table`] definitions.
+//!
+//! `dm-translate` rewrites a piece for another server.
+//!
+//! ```
+//! use dm_ddl::{ParseContext, pieces, tracker::Tracker};
+//! use dm_model::TableName;
+//!
+//! let is_case_sensitive = true;
+//! let mut tracker = Tracker::new(is_case_sensitive);
+//! for sql in ["CREATE TABLE orders (id INT PRIMARY KEY)", "ALTER TABLE orders ADD total INT FIRST"] {
+//!     for piece in pieces(sql, &ParseContext::default(), "shop")? {
+//!         tracker.apply(&piece);
+//!     }
+//! }
+//!
+//! let orders = tracker.table(&TableName::new("shop", "orders"));
+//! assert!(orders.is_some_and(|table| table.columns[0].name == "total"));
+//! # Ok::<(), dm_ddl::Error>(())
+//! ```
 
-pub mod alter;
-mod charset_defaults;
-pub mod column;
-pub mod create_table;
-pub mod effects;
-mod engine_option;
-pub mod error;
-pub mod event_kind;
+mod error;
+mod event_kind;
 pub mod fold;
-mod foreign_key;
-mod guards;
 #[cfg(test)]
 mod hostile_tests;
-mod implicit_keys;
-pub mod index;
-pub mod lexer;
-mod original_text;
-mod parser;
-pub mod piece;
-mod reserved;
-pub mod script;
-pub mod split;
-pub mod sql_mode;
-pub mod statement;
+mod normalize;
+mod piece;
+mod syntax;
 pub mod table;
-pub mod time_zone_use;
-pub mod timestamp;
 pub mod tracker;
-pub mod translate;
 
-pub use charset_defaults::CharsetDefaults;
 pub use error::Error;
 pub use event_kind::EventKind;
-pub use foreign_key::ForeignKeyFate;
-pub use lexer::ParseContext;
+pub use normalize::charset_defaults::CharsetDefaults;
+pub use normalize::create_index::alter_for_index;
+pub use normalize::foreign_key::ForeignKeyFate;
+pub use normalize::timestamp::Timestamps;
 pub use piece::Piece;
-pub use script::statements;
-pub use split::{as_given, pieces, renames_together, split};
-pub use sql_mode::SqlMode;
-pub use statement::{Statement, StatementKind, Treatment, parse, parse_from_source};
-pub use time_zone_use::ZoneUse;
-pub use timestamp::Timestamps;
+pub use piece::editor::Editor;
+pub use piece::split::{as_given, pieces, renames_together, split};
+pub use piece::time_zone_use::ZoneUse;
+pub use syntax::lexer::ParseContext;
+pub use syntax::script::statements;
+pub use syntax::sql_mode::SqlMode;
+pub use syntax::statement::{Statement, StatementKind, Treatment, parse, parse_from_source};
+pub use syntax::{alter, column, create_table, effects, index, lexer, statement};

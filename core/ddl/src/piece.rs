@@ -1,19 +1,27 @@
 //! One change to one table or database. This is the unit that is filtered, routed, tracked and executed. All names in
-//! it are qualified, so it means the same in every session. Created by [`split`](crate::split::split).
+//! it are qualified, so it means the same in every session. Created by [`split`](crate::piece::split::split).
+
+pub(crate) mod editor;
+pub(crate) mod engine_option;
+mod implicit_keys;
+mod original_text;
+mod reserved;
+pub(crate) mod split;
+pub(crate) mod time_zone_use;
 
 use std::{collections::BTreeSet, ops::Range};
 
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use crate::alter::{AlterClause, Change, PartitionChange};
-use crate::create_table::Element;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds};
-use crate::index::Constraint;
-use crate::lexer::Span;
-use crate::statement::{Body, Statement, StatementKind, TableRole, parse};
-use crate::table::{ForeignKey, Table};
+use crate::syntax::alter::{AlterClause, Change, PartitionChange};
+use crate::syntax::create_table::Element;
+use crate::syntax::index::Constraint;
+use crate::syntax::lexer::Span;
+use crate::syntax::statement::{Body, Statement, StatementKind, TableRole, parse};
+use crate::table::{ForeignKey, KeyChanges, SchemaDefaults, Setting, Table};
 
 /// A normalised statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +101,8 @@ impl Piece {
         self.added_definitions().into_iter().map(|column| column.name.as_str()).collect()
     }
 
-    pub(crate) fn added_definitions(&self) -> Vec<&crate::table::Column> {
+    /// The definitions of the columns that an ALTER adds.
+    pub fn added_definitions(&self) -> Vec<&crate::table::Column> {
         let Body::AlterTable(alter) = &self.statement.body else { return Vec::new() };
         let mut columns = Vec::new();
         for clause in &alter.clauses {
@@ -133,6 +142,36 @@ impl Piece {
             Change::ChangeColumn { old, def, .. } => Some((old.as_str(), def.column.name.as_str())),
             _ => None,
         })
+    }
+
+    /// The name of a column after this statement; `None` if it drops the column.
+    pub fn column_name_after<'a>(&'a self, column: &'a str) -> Option<&'a str> {
+        for clause in self.clauses() {
+            match &clause.change {
+                Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(column) => return None,
+                Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(column) => return Some(to),
+                Change::ChangeColumn { old, def, .. } if old.eq_ignore_ascii_case(column) => {
+                    return Some(&def.column.name);
+                }
+                _ => {}
+            }
+        }
+        Some(column)
+    }
+
+    /// The table definition after a CREATE TABLE or an ALTER TABLE, and the server's implicit changes to its indexes.
+    /// `None` if they cannot be computed from the definition `before` the statement and the defaults of its `schema`.
+    pub fn structure_after(
+        &self,
+        before: Option<&Table>,
+        schema: Option<&SchemaDefaults>,
+    ) -> Option<(Table, KeyChanges)> {
+        let name = &self.target().unwrap_or_else(|| TableName::new("", ""));
+        if let Body::CreateTable(create) = &self.statement.body {
+            return Table::of_create_with_keys(create, name).ok();
+        }
+        let (before, flavor) = (before?, self.statement.context().flavor);
+        before.altered_with_keys(&self.changes_of(before), Setting { name, flavor, schema }).ok()
     }
 
     /// The foreign keys that an ALTER adds.
@@ -186,7 +225,7 @@ impl Piece {
             .collect();
         let sequences = self.statement.sequences.iter().zip(self.sequences());
         edits.extend(sequences.map(|(place, name)| (place.span, to(&name).to_string())));
-        edits.extend(self.engine_edits());
+        edits.extend(engine_option::edits(&self.statement));
         edits.extend(self.reserved_name_edits());
         edits.sort_by_key(|(span, _)| (span.start, span.end));
         self.edited(&edits)
@@ -201,7 +240,15 @@ impl Piece {
         let mentions =
             self.statement.tables.iter().zip(self.tables()).filter(|(_, (_, name))| Some(name) == target.as_ref());
         let edits: Vec<(Span, String)> = mentions.map(|(place, _)| (place.span, table.to_string())).collect();
-        Ok(Self { statement: parse(&self.edited(&edits), &self.statement.source.context)? })
+        self.sibling(&self.edited(&edits))
+    }
+
+    /// Parses another statement under the same session settings. It is not split, and its names must be qualified.
+    ///
+    /// # Errors
+    /// As [`parse`].
+    pub fn sibling(&self, sql: &str) -> Result<Self, Error> {
+        Ok(Self { statement: parse(sql, self.statement.context())? })
     }
 
     /// The text with the database's name replaced; unchanged for statements about tables.

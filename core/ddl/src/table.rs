@@ -21,10 +21,10 @@ mod schema_defaults;
 mod tests;
 
 pub(crate) use altered::Setting;
-pub use charset::{is_no_pad, max_bytes_per_char, of_collation};
+pub use charset::{is_no_pad, max_bytes_per_char, of_collation, standard_name};
 pub use checks::{Checks, check_names};
 pub use difference::AmbiguousColumns;
-pub(crate) use new_keys::{AddedForeignKey, KeyChanges};
+pub use new_keys::{AddedForeignKey, KeyChanges};
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
 pub use schema_defaults::SchemaDefaults;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use dm_model::TableName;
 
-use crate::alter::Change;
-use crate::create_table::CreateTable;
-use crate::index::Constraint;
 use crate::piece::Piece;
-use crate::statement::{Body, StatementKind, TableRole};
+use crate::syntax::alter::Change;
+use crate::syntax::create_table::CreateTable;
+use crate::syntax::index::Constraint;
+use crate::syntax::statement::{Body, StatementKind, TableRole};
 use crate::table::{SchemaDefaults, Setting, Table, Unknown};
 
 #[cfg(test)]
@@ -232,7 +232,7 @@ impl Tracker {
 
     /// A table that names neither charset nor collation gets those of its schema.
     fn fill_defaults(&self, create: &mut CreateTable, schema: &str) {
-        use crate::create_table::TableOption as O;
+        use crate::syntax::create_table::TableOption as O;
         let named = create.options.iter().any(|o| matches!(o, O::Charset(_) | O::Collation(_)));
         if let Some(defaults) = self.schema_defaults(schema)
             && !named

@@ -39,7 +39,7 @@ pub enum Feature {
     DropWithOtherClauses,
 }
 
-/// The answers of one server. Charsets and collations have their [standard names](super::standard_name).
+/// The answers of one server. Charsets and collations have their [standard names](dm_ddl::table::standard_name).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities {
     pub product: Product,
@@ -83,15 +83,15 @@ impl Capabilities {
 }
 
 impl Servers {
-    pub(super) fn is_to_tidb(&self) -> bool {
+    pub(crate) fn is_to_tidb(&self) -> bool {
         self.target.product == Product::TiDb
     }
 
-    pub(super) fn is_to_mariadb(&self) -> bool {
+    pub(crate) fn is_to_mariadb(&self) -> bool {
         self.target.product == Product::MariaDb
     }
 
-    pub(super) fn leaves_mariadb(&self) -> bool {
+    pub(crate) fn leaves_mariadb(&self) -> bool {
         self.source.product == Product::MariaDb && !self.is_to_mariadb()
     }
 

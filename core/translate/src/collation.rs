@@ -7,8 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use super::capabilities::{Capabilities, Product, Servers};
-use crate::table::{Table, is_no_pad, of_collation};
+use dm_ddl::fold::Fold;
+use dm_ddl::table::{Table, is_no_pad, of_collation, standard_name};
+use dm_model::Flavor;
+
+use crate::capabilities::{Capabilities, Product, Servers};
 
 /// The task's `collation_compatible`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,22 +40,13 @@ const LANGUAGES: [(&str, &str); 10] = [
 /// Charsets whose collations compare as the utf8mb4 collation of the same name does.
 const UNICODE: [&str; 7] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf16le", "utf32", "ascii"];
 
-/// The name of a charset or collation in lower case, with `utf8mb3` for `utf8`.
-pub fn standard_name(name: &str) -> String {
-    let name = name.to_ascii_lowercase();
-    match name.strip_prefix("utf8") {
-        Some(rest) if rest.is_empty() || rest.starts_with('_') => format!("utf8mb3{rest}"),
-        Some(_) | None => name,
-    }
-}
-
-pub(super) fn charset_of(collation: &str) -> &str {
+pub(crate) fn charset_of(collation: &str) -> &str {
     of_collation(collation).unwrap_or("utf8mb4")
 }
 
 impl Capabilities {
     /// The collation of a text column in a table of this server.
-    pub(super) fn collation_of(&self, table: &Table, column: &str) -> Option<String> {
+    pub(crate) fn collation_of(&self, table: &Table, column: &str) -> Option<String> {
         let (at, _) = table.column(column)?;
         let default = self.charsets.get(&standard_name(table.column_charset(at)?));
         table.column_collation(at).map(standard_name).or_else(|| default.cloned())
@@ -80,7 +74,7 @@ impl Capabilities {
     }
 
     /// The nearest collation of `charset` or of utf8mb4.
-    pub(super) fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
+    pub(crate) fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
         let (own, rules) = collation.split_once('_')?;
         let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
         candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
@@ -106,7 +100,7 @@ impl Servers {
 }
 
 /// The warning for a substitute.
-pub(super) fn describe(from: &str, to: &str) -> String {
+pub(crate) fn describe(from: &str, to: &str) -> String {
     let mut text = format!("collation {from} becomes {to}");
     if to.ends_with("_bin") && !from.ends_with("_bin") {
         text.push_str(", which compares and sorts by code point ('a' and 'A' differ)");
@@ -118,7 +112,7 @@ pub(super) fn describe(from: &str, to: &str) -> String {
 }
 
 /// Whether both have the same rules, perhaps for other versions of Unicode.
-pub(super) fn is_similar(from: &str, to: &str) -> bool {
+pub(crate) fn is_similar(from: &str, to: &str) -> bool {
     let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else { return from == to };
     from == to || (UNICODE.contains(&own) && similar(rules).iter().any(|it| it == other))
 }
@@ -143,4 +137,27 @@ fn similar(rules: &str) -> Vec<String> {
         }
     }
     all
+}
+
+/// `CHARACTER SET … COLLATE …` for a collation. Older servers know utf8mb3 only as utf8.
+pub(crate) fn charset_clause(collation: &str) -> String {
+    format!("CHARACTER SET {} COLLATE {collation}", charset_of(collation)).replace("utf8mb3", "utf8")
+}
+
+/// Whether TiDB would refuse the members in this collation.
+pub(crate) fn has_equal_members(members: &[String], collation: &str) -> bool {
+    let fold = fold_of(collation, Flavor::MySql);
+    let keys: BTreeSet<Vec<u8>> = members.iter().map(|text| folded(fold, text)).collect();
+    !collation.ends_with("_bin") && fold != Fold::Uncertain && keys.len() < members.len()
+}
+
+pub(crate) fn fold_of(collation: &str, flavor: Flavor) -> Fold {
+    Fold::of_collation(collation, Some(charset_of(collation)), flavor)
+}
+
+/// Servers cut the trailing spaces of members.
+pub(crate) fn folded(fold: Fold, text: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    fold.push(text.trim_end_matches(' '), &mut bytes);
+    bytes
 }

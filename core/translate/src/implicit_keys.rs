@@ -3,15 +3,27 @@
 //! TiDB names an implicit key after its foreign key, and never drops it. MySQL and MariaDB drop only the keys that they
 //! have added themselves, and after a full copy all keys are explicit.
 
+mod foreign_keys;
+
+use dm_ddl::table::{AddedForeignKey, Index, KeyChanges, Table, print};
 use dm_model::name::quote_identifier;
 
-use super::{correction::spare_name, rewrite::Rewrite};
-use crate::table::{Index, KeyChanges, Table};
+use crate::index::spare_name;
 
-impl KeyChanges {
+/// The indexes and foreign key names that the source has added or dropped without a clause for them.
+pub(crate) struct ImplicitKeys {
+    replaced: Vec<Index>,
+    added: Vec<AddedForeignKey>,
+}
+
+impl ImplicitKeys {
+    pub(crate) fn new(KeyChanges { replaced, added }: KeyChanges) -> Self {
+        Self { replaced, added }
+    }
+
     /// For TiDB: gives a spare name to each replaced key whose name the ALTER needs. Returns the clauses that do so.
     /// Afterwards `before` is the table that the ALTER finds.
-    pub(super) fn set_aside(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
+    pub(crate) fn set_aside(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
             let key = &self.replaced[at];
@@ -20,7 +32,7 @@ impl KeyChanges {
             if !is_needed || self.successor(key).is_some_and(|new| new.name == key.name) {
                 continue;
             }
-            let spare = spare_name(&crate::table::print::index(key));
+            let spare = spare_name(&print::index(key));
             clauses.push(rename(&key.name, &spare));
             before.indexes.iter_mut().filter(|it| it.name == key.name).for_each(|it| it.name.clone_from(&spare));
             self.replaced[at].name = spare;
@@ -29,7 +41,7 @@ impl KeyChanges {
     }
 
     /// The new implicit keys that TiDB has to build, each with the name of its foreign key.
-    pub(super) fn to_build(&self) -> impl Iterator<Item = (&str, &Index)> {
+    pub(crate) fn to_build(&self) -> impl Iterator<Item = (&str, &Index)> {
         let all = self.added.iter().filter_map(|added| Some((added.name.as_str(), added.implicit_key.as_ref()?)));
         all.filter(|(_, new)| !self.replaced.iter().any(|old| old.has_parts_of(new)))
     }
@@ -38,28 +50,26 @@ impl KeyChanges {
     fn successor(&self, replaced: &Index) -> Option<&Index> {
         self.added.iter().filter_map(|added| added.implicit_key.as_ref()).find(|new| replaced.has_parts_of(new))
     }
-}
 
-impl Rewrite<'_> {
     /// For MySQL and MariaDB: the clauses to put before those of the source.
-    pub(super) fn drops_of_replaced_keys(&self) -> Vec<String> {
-        self.keys.replaced.iter().map(|key| format!("DROP INDEX {}", quote_identifier(&key.name))).collect()
+    pub(crate) fn drops_of_replaced_keys(&self) -> Vec<String> {
+        self.replaced.iter().map(|key| format!("DROP INDEX {}", quote_identifier(&key.name))).collect()
     }
 
     /// For TiDB: the clauses of the statements after the ALTER. A RENAME that finds no key is no error: the steps of the
     /// fallback add each key under its right name.
-    pub(super) fn corrections_of_implicit_keys(&self) -> Vec<String> {
+    pub(crate) fn corrections(&self, after: Option<&Table>) -> Vec<String> {
         let (mut drops, mut renames) = (Vec::new(), Vec::new());
-        for key in &self.keys.replaced {
-            match self.keys.successor(key) {
+        for key in &self.replaced {
+            match self.successor(key) {
                 Some(new) if new.name == key.name => {}
                 Some(new) => renames.push(rename(&key.name, &new.name)),
                 None => drops.push(format!("DROP INDEX IF EXISTS {}", quote_identifier(&key.name))),
             }
         }
-        for (name, key) in self.keys.to_build() {
+        for (name, key) in self.to_build() {
             // If a key of the source has the name, that is the implicit key itself, or TiDB has refused the whole ALTER.
-            if self.after.is_some_and(|table| table.index(name).is_none()) {
+            if after.is_some_and(|table| table.index(name).is_none()) {
                 renames.push(rename(name, &key.name));
             }
         }

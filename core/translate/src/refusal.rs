@@ -1,14 +1,14 @@
 //! Why a statement has no translation, and what an operator can do then.
 
+use dm_ddl::Piece;
+use dm_ddl::alter::Change;
+use dm_ddl::table::Table;
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 
-use super::Product;
-use crate::Piece;
-use crate::alter::Change;
-use crate::table::Table;
+use crate::capabilities::Product;
 
 const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
-pub(super) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
+pub(crate) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
 
 /// The error with which the check before an ALTER says that it has found a value: "Subquery returns more than 1 row".
 pub const VALUE_FOUND: u16 = 1242;
@@ -38,7 +38,7 @@ const UNREADABLE: Code = Code::new(
 const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
 /// Those with which it refuses a row that ALTER IGNORE deletes: a duplicate, and one that fits no partition.
-pub(super) const ROW_REFUSED: [u16; 2] = [1062, 1526];
+pub(crate) const ROW_REFUSED: [u16; 2] = [1062, 1526];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
@@ -47,7 +47,7 @@ pub enum Refusal {
     #[error("{}", .0.message)]
     Unsupported(Unsupported),
     #[error("cannot translate the statement")]
-    Unreadable(#[from] crate::Error),
+    Unreadable(#[from] dm_ddl::Error),
 }
 
 /// A change that the target cannot make to an existing table.
@@ -58,7 +58,7 @@ pub struct Unsupported {
     /// What the operator can do.
     pub advice: String,
     /// Errors of the target that have this meaning only for this statement.
-    pub(super) own_errors: &'static [u16],
+    pub(crate) own_errors: &'static [u16],
 }
 
 impl Coded for Refusal {
@@ -82,12 +82,12 @@ impl Unsupported {
     }
 
     /// Without advice so far. `page` is a place in TiDB's manual.
-    pub(super) fn tidb_cannot(what: &str, page: &str) -> Self {
+    fn tidb_cannot(what: &str, page: &str) -> Self {
         Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new(), own_errors: &[] }
     }
 
     /// The same for any target.
-    pub(super) fn cannot(target: Product, what: &str, tidb_page: &str) -> Self {
+    pub(crate) fn cannot(target: Product, what: &str, tidb_page: &str) -> Self {
         match target {
             Product::TiDb => Self::tidb_cannot(what, tidb_page),
             Product::MySql | Product::MariaDb => {
@@ -97,7 +97,7 @@ impl Unsupported {
     }
 
     /// What it means if TiDB does not support a step.
-    pub(super) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
+    pub(crate) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
         let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
         // Of the clauses that share a step, TiDB most likely refuses the first in this order.
         let rank = |change: &&Change| match change {
@@ -143,10 +143,10 @@ impl Unsupported {
 }
 
 /// The command that executes these statements in place of the refused one.
-pub(super) fn replace_command(statements: &[String]) -> String {
+pub(crate) fn replace_command(statements: &[String]) -> String {
     format!("dmctl binlog replace <task> {}", shell_word(&statements.join("; ")))
 }
 
-pub(super) fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

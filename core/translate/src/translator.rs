@@ -1,62 +1,39 @@
-//! Translates a DDL of the source into statements that the target accepts. The precheck, the full copy and replication
-//! all use it, for every kind of target (docs/operations/translation.md).
-//!
-//! A translation may change how a table compares, indexes or stores its values, and then has a warning. It never changes
-//! the values. The result depends only on the statement, the source's structure and the [`Capabilities`] of the
-//! servers, so a worker that takes over in the middle of the steps computes the same steps.
+//! The entry points of the crate. Runs the stages of a translation in order, and turns their results into steps.
 
-mod added_columns;
-mod alter;
-mod capabilities;
-mod check_names;
-mod collation;
-mod column;
-mod conversion;
-mod copy_again;
-mod correction;
-mod create;
-mod default_value;
-mod doubt;
-mod duplicates;
-mod editor;
-mod expression;
-mod foreign_keys;
-mod implicit_keys;
-mod key;
-mod key_collation;
-mod multi_change;
-mod numbering;
-mod options;
-mod own_results;
-mod partition;
-mod rebuild;
-mod refusal;
-mod renamed_tables;
-mod rewrite;
-mod steps;
+pub(crate) mod check_names;
+pub(crate) mod renamed_tables;
 #[cfg(test)]
 mod tests;
-mod value_check;
 
 use std::collections::BTreeSet;
 
+use dm_ddl::alter::{Change, PartitionChange};
+use dm_ddl::lexer::without_comments;
+use dm_ddl::statement::Body;
+use dm_ddl::table::{Column, DataType, Table, parse_create};
+use dm_ddl::{ParseContext, Piece, SqlMode, alter_for_index, pieces};
 use dm_model::TableName;
 
-pub use self::capabilities::{Capabilities, Feature, Product, Servers};
-pub use self::collation::{CollationPolicy, standard_name};
-use self::conversion::Conversions;
-use self::doubt::{Doubt, StopsIf};
-pub use self::numbering::NewNumbers;
-pub use self::rebuild::{fills_rebuild_table, is_rebuild_table};
-pub use self::refusal::{Refusal, Unsupported, VALUE_FOUND};
-pub use self::renamed_tables::RenamedTable;
-pub use self::rewrite::Subject;
-use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
-use crate::alter::{Change, PartitionChange};
-use crate::lexer::without_comments;
-use crate::statement::{Body, parse};
-use crate::table::{Column, DataType, KeyChanges, Table, parse_create};
-use crate::{ParseContext, Piece, SqlMode, pieces};
+use crate::advice::copy_again;
+use crate::advice::rebuild::{Conversions, Rebuild};
+use crate::alter::AlterPlanner;
+use crate::alter::added_columns::with_final_columns;
+use crate::alter::correction::needs_keys_added_again;
+use crate::capabilities::{Product, Servers};
+use crate::check::conversion::ConvertedColumns;
+use crate::check::doubt::{Doubt, StopsIf};
+use crate::check::duplicates::Duplicates;
+use crate::check::numbering::{NewNumbers, Numbering};
+use crate::check::own_results::OwnResults;
+use crate::check::value_check::ValueCheck;
+use crate::collation::{CollationPolicy, is_similar};
+use crate::expression::mentions;
+use crate::implicit_keys::ImplicitKeys;
+use crate::mapping::is_bytes;
+use crate::refusal::{Refusal, Unsupported};
+use crate::rewrite::Rewrite;
+use crate::source_ddl::{SourceDdl, Subject};
+use crate::text::{table_of, without_version_comments};
 
 /// The translation compares an ALTER's clauses pairwise, and servers accept any number of redundant ones. This is MySQL's
 /// limit for the columns of a table.
@@ -94,12 +71,12 @@ impl Translator {
     /// # Errors
     /// The target has nothing that gives the same rows, or the policy forbids a substitute.
     pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
-        match &piece.statement.body {
+        match &piece.statement().body {
             Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
             Body::AlterTable(_) => self.alter(piece, subject),
             Body::CreateIndex { .. } => self.create_index(piece, subject),
             Body::DropIndex { name, .. } if self.servers.is_to_tidb() && name.eq_ignore_ascii_case("PRIMARY") => {
-                self.alter(&piece.sibling(&format!("ALTER TABLE {} DROP PRIMARY KEY", piece.table()))?, subject)
+                self.alter(&piece.sibling(&format!("ALTER TABLE {} DROP PRIMARY KEY", table_of(piece)))?, subject)
             }
             Body::DropIndex { .. }
             | Body::DropTable { .. }
@@ -115,9 +92,9 @@ impl Translator {
     /// As [`translate`](Self::translate).
     pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
         let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
-        let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(crate::Error::Empty)?;
+        let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(dm_ddl::Error::Empty)?;
         let Translation { steps, warnings } = self.definition(&piece, None)?;
-        Ok((steps.into_iter().next().ok_or(crate::Error::Empty)?.piece, warnings))
+        Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
     }
 
     /// The structure that the target gets for a table of the source; `None` if the translation is refused.
@@ -130,16 +107,16 @@ impl Translator {
     /// `target`: the table that it changes there.
     pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
         let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
-        (self.servers.is_to_tidb() && (has_unnamed || piece.needs_keys_added_again(target)))
+        (self.servers.is_to_tidb() && (has_unnamed || needs_keys_added_again(piece, target)))
             || target.leaves_key_names_open(piece)
             || self.needs_structure_for_rows(piece, target)
     }
 
     /// As [`needs_structure`](Self::needs_structure), without the keys.
     pub fn needs_structure_for_rows(&self, piece: &Piece, target: &Table) -> bool {
-        let rewrite = Rewrite::new(&self.servers, self.policy, piece, None, None);
+        let values = ValueCheck::new(self.source_ddl(piece, None, None));
         let is_padded = |old: &str, new: &Column| {
-            target.column(old).is_some_and(|(_, old)| rewrite.padded_in_source(old, new).is_some())
+            target.column(old).is_some_and(|(_, old)| values.padded_in_source(old, new).is_some())
         };
         let pads = |change: &Change| match change {
             Change::ModifyColumn { def, .. } => is_padded(&def.column.name, &def.column),
@@ -147,7 +124,7 @@ impl Translator {
             _ => false,
         };
         piece.alter_changes().any(pads)
-            || self.depends_on_source(piece, target, |old, new| !rewrite.doubtful_conversions(old, new).is_empty())
+            || self.depends_on_source(piece, target, |old, new| !values.doubtful_conversions(old, new).is_empty())
     }
 
     /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.
@@ -158,16 +135,13 @@ impl Translator {
     fn depends_on_source(&self, piece: &Piece, target: &Table, is_doubtful: impl Fn(&Column, &Column) -> bool) -> bool {
         let converts = |old: &str, new: &Column| {
             let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
-            let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && column::is_bytes(bytes);
+            let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && is_bytes(bytes);
             let differs = |old| recodes(old, new) || recodes(new, old) || is_doubtful(old, new);
             is_address || target.column(old).is_some_and(|(_, old)| differs(old))
         };
         let partitioning = target.partitioning();
-        let is_partitioned_by_text = expression::mentions(&partitioning, "key")
-            || target
-                .columns
-                .iter()
-                .any(|it| it.data_type.has_charset() && expression::mentions(&partitioning, &it.name));
+        let is_partitioned_by_text = mentions(&partitioning, "key")
+            || target.columns.iter().any(|it| it.data_type.has_charset() && mentions(&partitioning, &it.name));
         let needs = |change: &Change| match change {
             Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
             Change::ChangeColumn { old, def, .. } => converts(old, &def.column),
@@ -187,7 +161,7 @@ impl Translator {
     pub fn compares_stricter(&self, source: &Table, target: &Table, column: &str) -> bool {
         let Servers { source: from, target: to } = &self.servers;
         let both = from.collation_of(source, column).zip(to.collation_of(target, column));
-        both.is_some_and(|(own, there)| !own.ends_with("_bin") && !collation::is_similar(&own, &there))
+        both.is_some_and(|(own, there)| !own.ends_with("_bin") && !is_similar(&own, &there))
     }
 
     /// The target's collation that compares a key column as the source does, if the column itself gets a binary one there.
@@ -198,33 +172,50 @@ impl Translator {
             .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
     }
 
+    /// `None` if the piece numbers no rows, or if its translation checks that. Without the structure `before` it, only a new
+    /// column counts.
+    pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
+        let after = before.and_then(|_| piece.structure_after(before, None));
+        Numbering::new(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table))).new_numbers()
+    }
+
+    fn source_ddl<'a>(
+        &'a self,
+        piece: &'a Piece,
+        before: Option<&'a Table>,
+        after: Option<&'a Table>,
+    ) -> SourceDdl<'a> {
+        SourceDdl::new(&self.servers, self.policy, piece, before, after)
+    }
+
     /// `target`: the name of a new table there, if it has another one.
     fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, Refusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
-        let (after, keys) = piece.structure_after(Subject::default()).unzip();
-        let rewrite = Rewrite::new(&self.servers, self.policy, &piece, None, after.as_ref());
-        let mut rewrite = Rewrite { keys: keys.unwrap_or_default(), ..rewrite };
-        let text = match &piece.statement.body {
+        let (after, keys) = piece.structure_after(None, None).unzip();
+        let ddl = self.source_ddl(&piece, None, after.as_ref());
+        let (keys, mut warnings) = (ImplicitKeys::new(keys.unwrap_or_default()), BTreeSet::new());
+        let mut rewrite = Rewrite::new(ddl, &mut warnings);
+        let text = match &piece.statement().body {
             Body::Database(database) => rewrite.database(database)?,
             Body::CreateTable(create) => Some(rewrite.create_table(create)?),
             _ => Some(piece.text().to_owned()),
         };
         let Some(plain) = text.map(|text| piece.sibling(&text)).transpose()? else {
-            return Ok(Translation::of(None, rewrite.warnings));
+            return Ok(Translation::of(None, warnings));
         };
-        let steps = match rewrite.with_foreign_keys(&plain, target)? {
+        let steps = match keys.with_foreign_keys(ddl, &mut warnings, &plain, target)? {
             None => vec![Step::of(plain)],
             Some(named) if self.servers.is_to_tidb() => vec![Step::of(named)],
             // In MySQL and MariaDB, another table of the schema may have a foreign key with this name.
             Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
         };
-        Ok(Translation { steps: self.with_unnamed_checks(steps), warnings: rewrite.warnings })
+        Ok(Translation { steps: self.with_unnamed_checks(steps), warnings })
     }
 
     /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
     fn create_index(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
         let plain = without_version_comments(piece, self.servers.target.product)?;
-        let (text, is_portable) = key::as_alter(&plain);
+        let (text, is_portable) = alter_for_index(&plain);
         let translation = self.alter(&piece.sibling(&text)?, subject)?;
         let is_same = matches!(translation.steps.as_slice(), [step] if step.piece.text() == text);
         if is_same && (is_portable || self.servers.source.product == self.servers.target.product) {
@@ -246,30 +237,33 @@ impl Translator {
         let piece = match self.servers.target.product {
             Product::MariaDb => Some(piece.clone()),
             Product::MySql | Product::TiDb if self.servers.leaves_mariadb() => {
-                piece.without_guards(subject.before)?.map(Piece::with_final_columns).transpose()?
+                piece.without_guards(subject.before)?.map(with_final_columns).transpose()?
             }
             Product::MySql | Product::TiDb => piece.without_guards(subject.before)?,
         };
         let Some(piece) = piece else { return Ok(Translation::default()) };
         let piece = without_version_comments(&piece, self.servers.target.product)?;
-        let (after, keys) = piece.structure_after(subject).unzip();
-        let (mut keys, mut before) = (keys.unwrap_or_default(), subject.before.cloned());
+        let (after, keys) = piece.structure_after(subject.before, subject.schema).unzip();
+        let (mut keys, mut before) = (ImplicitKeys::new(keys.unwrap_or_default()), subject.before.cloned());
         let set_aside = match (&mut before, &after) {
             (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.set_aside(before, after),
             _ => Vec::new(),
         };
-        let mut rewrite =
-            Rewrite { keys, ..Rewrite::new(&self.servers, self.policy, &piece, before.as_ref(), after.as_ref()) };
+        let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
+        let converted = ConvertedColumns::new(ddl);
         let rebuild = |conversions: &Conversions| {
             Rebuild::new(&piece, subject, after.as_ref(), conversions, |create| {
                 self.definition(create, None).ok()?.steps.into_iter().next().map(|step| step.piece)
             })
         };
-        let (converting, table) = (rebuild(&rewrite.conversions()), piece.table());
-        let (texts, last_doubt) = match rewrite.alter_table(subject.target, set_aside) {
-            Ok(texts) => (texts, rewrite.conversion_check()),
+        let (converting, table) = (rebuild(&converted.conversions()), table_of(&piece));
+        let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
+        let planned = AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, set_aside);
+        let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
+        let (texts, last_doubt) = match planned {
+            Ok(texts) => (texts, converted.conversion_check()),
             // The rebuild, too, may only be offered for values that have passed their check.
-            Err(Refusal::Unsupported(reason)) if converting.is_possible() && rewrite.has_doubts() => {
+            Err(Refusal::Unsupported(reason)) if converting.is_possible() && !doubts.is_empty() => {
                 (Vec::new(), Some(Doubt { reason, stops_if: StopsIf::Always }))
             }
             Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(converting.offer(reason))),
@@ -281,7 +275,7 @@ impl Translator {
         let changes = self.with_unnamed_checks(texts.iter().map(step).collect::<Result<_, _>>()?);
         // An operator's statements have no fallback.
         let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
-        let advice = if rewrite.has_own_results() {
+        let advice = if OwnResults::new(ddl).can_be_offered() {
             copy_again::advice_or_accept(&piece, offered)
         } else {
             copy_again::advice(&piece)
@@ -292,7 +286,7 @@ impl Translator {
             steps.push(Step { if_unsupported: Some(reason), ..Step::of(query) });
             Ok::<(), Refusal>(())
         };
-        for Doubt { reason, stops_if } in rewrite.value_check().into_iter().chain(std::mem::take(&mut rewrite.doubts)) {
+        for Doubt { reason, stops_if } in doubts {
             check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
         }
         if let Some(Doubt { reason, stops_if }) = last_doubt {
@@ -300,8 +294,8 @@ impl Translator {
         }
         // The values have passed all checks, so none needs an expression.
         let mut rebuild = rebuild(&Conversions::new());
-        let has_deleted = changes.iter().any(|step| step.piece.statement.written_table().is_some());
-        let of_ignore = rewrite.refused_by_ignore().filter(|_| !has_deleted);
+        let has_deleted = changes.iter().any(|step| step.piece.statement().written_table().is_some());
+        let of_ignore = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted);
         for step in changes {
             let in_tidb =
                 || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step.piece, subject.before)));
@@ -311,7 +305,7 @@ impl Translator {
             }
             steps.push(Step { if_unsupported, ..step });
         }
-        Ok(Translation { steps, warnings: rewrite.warnings })
+        Ok(Translation { steps, warnings })
     }
 }
 
@@ -324,33 +318,5 @@ impl Translation {
 impl Step {
     fn of(piece: Piece) -> Self {
         Self { piece, if_unsupported: None, n_fallbacks: 0 }
-    }
-}
-
-impl Piece {
-    /// The ALTER TABLE that means the same as this CREATE INDEX. `None` for other statements.
-    pub fn index_as_alter(&self) -> Option<Self> {
-        let Body::CreateIndex { .. } = self.statement.body else { return None };
-        self.sibling(&key::as_alter(self).0).ok()
-    }
-
-    /// Another statement of the same session.
-    fn sibling(&self, sql: &str) -> Result<Self, crate::Error> {
-        Ok(Self { statement: parse(sql, &self.statement.source.context)? })
-    }
-
-    fn table(&self) -> TableName {
-        self.target().unwrap_or_else(|| TableName::new("", ""))
-    }
-
-    /// The source's structure after a CREATE TABLE or an ALTER TABLE, if it can be computed.
-    fn structure_after(&self, subject: Subject<'_>) -> Option<(Table, KeyChanges)> {
-        let name = &self.table();
-        if let Body::CreateTable(create) = &self.statement.body {
-            return Table::of_create_with_keys(create, name).ok();
-        }
-        let changes = self.changes_of(subject.before?);
-        let flavor = self.statement.source.context.flavor;
-        subject.before?.altered_with_keys(&changes, crate::table::Setting { name, flavor, schema: subject.schema }).ok()
     }
 }

@@ -29,6 +29,7 @@ pub const LAWS: &[Law] = &[
     law("dm-rules", Pure, &["dm-model"]),
     law("dm-config", Pure, &["dm-model", "dm-rules", "dm-expression"]),
     law("dm-ddl", Pure, &["dm-model", "dm-rules"]),
+    law("dm-translate", Pure, &["dm-model", "dm-ddl"]),
     law("dm-checkpoint", Pure, &["dm-model", "dm-ddl"]),
     law("dm-expression", Pure, &["dm-model", "dm-ddl"]),
     law("dm-fence", Pure, &["dm-model"]),

@@ -19,7 +19,18 @@ type Module = Vec<String>;
 /// Circles that may exist: the crate's folder and its modules. Only a recursive grammar is a reason.
 const KNOWN: &[(&str, &[&str])] = &[
     // A column can hold an expression, a statement a table, a table a statement.
-    ("core/ddl", &["alter", "column", "create_table", "index", "parser", "statement", "table"]),
+    ("core/ddl", &["syntax", "table"]),
+    (
+        "core/ddl",
+        &[
+            "syntax::alter",
+            "syntax::column",
+            "syntax::create_table",
+            "syntax::index",
+            "syntax::parser",
+            "syntax::statement",
+        ],
+    ),
 ];
 
 /// Every circle that is not known, as a sentence.

@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 
 use super::{EventKind, type_change};
-use crate::alter::ColumnPosition;
-use crate::column::ColumnDef;
+use crate::syntax::alter::ColumnPosition;
+use crate::syntax::column::ColumnDef;
 use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, of_collation};
 
 /// `name` is the column's name before the change.

@@ -1,6 +1,7 @@
 use expect_test::{Expect, expect};
 
-use crate::{ParseContext, SqlMode, pieces, table::parse_create};
+use crate::table::parse_create;
+use crate::{ParseContext, SqlMode, pieces};
 
 /// The kinds of each piece of each statement, with the structure that `create` gives.
 fn check(create: &str, sqls: &[&str], expected: &Expect) {

@@ -3,13 +3,13 @@
 
 use dm_model::Flavor;
 
-use crate::alter::Change;
-use crate::create_table::TableOption;
 use crate::error::Error;
-use crate::lexer::{Span, Token, TokenKind, unquote_name};
-use crate::parser::TokenizedText;
 use crate::piece::Piece;
-use crate::statement::{Body, StatementKind, parse};
+use crate::syntax::alter::{AlterClause, Change};
+use crate::syntax::create_table::TableOption;
+use crate::syntax::lexer::{Span, Token, TokenKind, unquote_name};
+use crate::syntax::parser::TokenizedText;
+use crate::syntax::statement::{Body, StatementKind, parse};
 use crate::table::{SchemaDefaults, of_collation};
 
 /// The source's defaults when the statement ran, as names of collations. `None`: not known, so the target's defaults
@@ -37,8 +37,9 @@ impl Piece {
     pub fn with_charsets(&self, defaults: &CharsetDefaults, schema: Option<&SchemaDefaults>) -> Result<Self, Error> {
         let source = &self.statement.source;
         let mut edits: Vec<(Span, String)> = Vec::new();
-        let options = self.charset_options();
-        let kept = self.kept_collation().filter(|_| !self.names_schema_charset());
+        let clauses = CharsetClauses::of(self);
+        let options = clauses.charset_options();
+        let kept = clauses.kept_collation().filter(|_| !self.names_schema_charset());
         if let Some(collation) = &defaults.utf8mb4 {
             let is_option = |token: &Token| options.binary_search_by_key(&token.span.start, |it| it.span.start).is_ok();
             let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !is_option(token));
@@ -47,8 +48,8 @@ impl Piece {
         if let (Some(KeptCollation::OfConversion(collation)), Some(token)) = (kept, options.last()) {
             edits.push(added(source, token, &format!(" COLLATE {collation}")));
         }
-        edits.extend(self.missing_default(defaults, schema));
-        edits.extend(schema.into_iter().flat_map(|schema| self.named_default(schema)));
+        edits.extend(clauses.missing_default(defaults, schema));
+        edits.extend(schema.into_iter().flat_map(|schema| clauses.named_default(schema)));
         if edits.is_empty() {
             return Ok(self.clone());
         }
@@ -58,19 +59,34 @@ impl Piece {
 
     /// Whether it says `CHARACTER SET DEFAULT` of a table, which means the charset of the table's schema.
     pub fn names_schema_charset(&self) -> bool {
-        self.default_words().next().is_some()
+        CharsetClauses::of(self).default_words().next().is_some()
+    }
+}
+
+/// Finds where a statement names a charset or a collation, and where it omits one.
+struct CharsetClauses<'a> {
+    kind: StatementKind,
+    source: &'a TokenizedText,
+    body: &'a Body,
+    clauses: &'a [AlterClause],
+}
+
+impl<'a> CharsetClauses<'a> {
+    fn of(piece: &'a Piece) -> Self {
+        let statement = &piece.statement;
+        Self { kind: statement.kind, source: &statement.source, body: &statement.body, clauses: piece.clauses() }
     }
 
     /// The names of charsets in the table's options.
     fn charset_options(&self) -> Vec<&Token> {
-        let source = &self.statement.source;
+        let source = self.source;
         let tokens = &source.lexed.tokens;
-        let runs: Vec<_> = match &self.statement.body {
+        let runs: Vec<_> = match self.body {
             Body::CreateTable(create) => {
                 create.element_runs.last().map(|it| it.end..tokens.len()).into_iter().collect()
             }
             _ => {
-                let options = self.clauses().iter().filter(|it| matches!(it.change, Change::Options(_)));
+                let options = self.clauses.iter().filter(|it| matches!(it.change, Change::Options(_)));
                 options.map(|it| it.run.clone()).collect()
             }
         };
@@ -80,28 +96,32 @@ impl Piece {
 
     /// MySQL 5.7 keeps none, and MariaDB only that of an option.
     fn kept_collation(&self) -> Option<KeptCollation<'_>> {
-        let context = &self.statement.source.context;
+        let context = &self.source.context;
         let is_mysql = context.flavor != Flavor::MariaDb;
         if is_mysql && context.version.is_some_and(|version| version < 80_000) {
             return None;
         }
         let has_collation = |options: &[TableOption]| options.iter().any(|it| matches!(it, TableOption::Collation(_)));
-        if matches!(&self.statement.body, Body::CreateTable(create) if has_collation(&create.options))
-            || self.alter_changes().any(|it| matches!(it, Change::Options(options) if has_collation(options)))
+        if matches!(self.body, Body::CreateTable(create) if has_collation(&create.options))
+            || self
+                .clauses
+                .iter()
+                .map(|it| &it.change)
+                .any(|it| matches!(it, Change::Options(options) if has_collation(options)))
         {
             return Some(KeptCollation::OfOption);
         }
-        let conversions = self.alter_changes().filter_map(|change| match change {
+        let mut conversions = self.clauses.iter().map(|it| &it.change).filter_map(|change| match change {
             Change::ConvertCharset { collation, .. } => Some(collation.as_deref()),
             _ => None,
         });
-        conversions.last().flatten().filter(|_| is_mysql).map(KeptCollation::OfConversion)
+        conversions.next_back().flatten().filter(|_| is_mysql).map(KeptCollation::OfConversion)
     }
 
     /// The places of this `DEFAULT` among the tokens.
     fn default_words(&self) -> impl Iterator<Item = usize> {
-        let source = &self.statement.source;
-        let is_of_table = matches!(self.statement.body, Body::AlterTable(_) | Body::CreateTable(_));
+        let source = self.source;
+        let is_of_table = matches!(self.body, Body::AlterTable(_) | Body::CreateTable(_));
         let tokens = if is_of_table { &source.lexed.tokens[..] } else { &[] };
         let is_it = move |at: &usize| {
             let words = tokens[..*at].iter().rev().take(3).map(|token| source.raw(token).to_ascii_uppercase());
@@ -119,7 +139,7 @@ impl Piece {
 
     /// The target's schema may have another charset by the time the statement runs there.
     fn named_default(&self, schema: &SchemaDefaults) -> Vec<(Span, String)> {
-        let (source, collation) = (&self.statement.source, schema.collation.as_deref());
+        let (source, collation) = (self.source, schema.collation.as_deref());
         let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else { return Vec::new() };
         let edit = |at: usize| {
             let tokens = &source.lexed.tokens;
@@ -139,10 +159,10 @@ impl Piece {
 
     /// The charset of a new schema or table that names none.
     fn missing_default(&self, defaults: &CharsetDefaults, schema: Option<&SchemaDefaults>) -> Option<(Span, String)> {
-        let source = &self.statement.source;
-        match &self.statement.body {
+        let source = self.source;
+        match self.body {
             Body::Database(database)
-                if self.kind() == StatementKind::CreateDatabase
+                if self.kind == StatementKind::CreateDatabase
                     && database.charset.is_none()
                     && database.collation.is_none() =>
             {

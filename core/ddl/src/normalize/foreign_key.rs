@@ -8,16 +8,14 @@ use std::{collections::BTreeMap, ops::Range};
 
 use dm_model::{Flavor, name::quote_identifier};
 
-use crate::{
-    alter::{AlterClause, Change},
-    create_table::{Element, TableOption},
-    error::Error,
-    index::Constraint,
-    piece::Piece,
-    split::pieces,
-    statement::Body,
-    table::{ForeignKey, Index, IndexOn, Table},
-};
+use crate::error::Error;
+use crate::piece::Piece;
+use crate::piece::split::pieces;
+use crate::syntax::alter::{AlterClause, Change};
+use crate::syntax::create_table::{Element, TableOption};
+use crate::syntax::index::Constraint;
+use crate::syntax::statement::Body;
+use crate::table::{ForeignKey, Index, IndexOn, Table};
 
 /// What the engine of a table does with a foreign key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +118,7 @@ impl Piece {
         };
         // Token by token, because a clause may begin or end inside `/*! … */`.
         let mut new: BTreeMap<usize, String> = BTreeMap::new();
+        let mut removed = Vec::new();
         let nothing = |run: Range<usize>| run.map(|at| (at, String::new()));
         if found.engine.map_or(unnamed, ForeignKeyFate::in_engine) == ForeignKeyFate::Kept {
             for (_, run, _) in found.keys.iter().filter(|_| matches!(self.statement.body, Body::AlterTable(_))) {
@@ -130,13 +129,11 @@ impl Piece {
         } else {
             new.extend(found.attributes.iter().filter(|run| is(run.start, "REFERENCES")).cloned().flat_map(nothing));
             for (key, run, may_go) in &found.keys {
-                new.extend(nothing(run.clone()));
                 let has_index = found.has_index(key);
                 if has_index && *may_go {
-                    let previous = (0..run.start).rev().find(|at| !new.contains_key(at));
-                    let comma = [Some(run.end), previous].into_iter().flatten().find(|at| is(*at, ","));
-                    new.extend(comma.map(|at| (at, String::new())));
+                    removed.push(run.clone());
                 } else {
+                    new.extend(nothing(run.clone()));
                     let add = if is(run.start, "ADD") { "ADD " } else { "" };
                     let name = key.name.as_ref().or(key.index_name.as_ref()).filter(|_| !has_index);
                     let name = name.map(|it| quote_identifier(it)).unwrap_or_default();
@@ -145,11 +142,13 @@ impl Piece {
                 }
             }
         }
-        if new.is_empty() {
+        if new.is_empty() && removed.is_empty() {
             return Ok(Some(self));
         }
-        let edits: Vec<_> =
+        let mut edits: Vec<_> =
             new.into_iter().filter_map(|(at, text)| Some((source.lexed.tokens.get(at)?.span, text))).collect();
+        edits.extend(self.removals(removed.into_iter()));
+        edits.sort_by_key(|(span, _)| span.start);
         Ok(pieces(&self.edited(&edits), &source.context, "")?.pop())
     }
 }
@@ -225,7 +224,8 @@ fn first_columns(index: &Index) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ParseContext, SqlMode, table::parse_create};
+    use crate::table::parse_create;
+    use crate::{ParseContext, SqlMode};
 
     /// What is left of a statement about a table of this engine, without quotes and double spaces.
     fn left(engine: &str, sql: &str) -> String {

@@ -1,12 +1,12 @@
 //! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated against the table before it.
 
-use crate::alter::{AlterClause, Change};
-use crate::create_table::Element;
 use crate::error::Error;
-use crate::index::Constraint;
-use crate::lexer::Span;
 use crate::piece::Piece;
-use crate::statement::{Body, parse};
+use crate::syntax::alter::{AlterClause, Change};
+use crate::syntax::create_table::Element;
+use crate::syntax::index::Constraint;
+use crate::syntax::lexer::Span;
+use crate::syntax::statement::{Body, parse};
 use crate::table::{ForeignKey, Table};
 
 impl Piece {

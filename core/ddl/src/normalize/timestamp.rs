@@ -2,13 +2,13 @@
 //! depends on a setting; written out, the column is the same everywhere. It concerns only MySQL's three old rules: NULL
 //! or NOT NULL, and the two defaults.
 
-use crate::alter::Change;
-use crate::column::ColumnDef;
-use crate::create_table::{Element, TableOption};
 use crate::error::Error;
-use crate::lexer::Span;
 use crate::piece::Piece;
-use crate::statement::{Body, parse};
+use crate::syntax::alter::Change;
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::{Element, TableOption};
+use crate::syntax::lexer::Span;
+use crate::syntax::statement::{Body, parse};
 use crate::table::{DataType, IndexOn, Setting, Table};
 
 /// `explicit_defaults_for_timestamp` of the session that a statement ran in.
@@ -119,7 +119,9 @@ mod tests {
     use expect_test::{Expect, expect};
 
     use super::*;
-    use crate::{ParseContext, pieces, sql_mode::SqlMode, table::parse_create};
+    use crate::syntax::sql_mode::SqlMode;
+    use crate::table::parse_create;
+    use crate::{ParseContext, pieces};
 
     fn check(rule: Timestamps, before: Option<&str>, sqls: &[&str], expected: &Expect) {
         let before = before.map(|create| parse_create(create, SqlMode::default()).unwrap().2);

@@ -3,50 +3,55 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::capabilities::Product;
-use crate::lexer::{TokenKind, unquote_name};
-use crate::parser::TokenizedText;
+use crate::syntax::create_table::TableOption;
+use crate::syntax::lexer::{Span, TokenKind, unquote_name};
+use crate::syntax::parser::{Parser, TokenizedText};
 use crate::{Error, Piece};
 
 /// A statement and its edits. Positions are numbers of tokens; questions are about the text before the edits.
-pub(super) struct Editor<'a> {
-    pub(super) source: &'a TokenizedText,
+pub struct Editor<'a> {
+    source: &'a TokenizedText,
     replaced: BTreeMap<usize, String>,
 }
 
 impl<'a> Editor<'a> {
-    pub(super) fn new(piece: &'a Piece) -> Self {
+    /// Starts without edits.
+    pub fn new(piece: &'a Piece) -> Self {
         Self { source: &piece.statement.source, replaced: BTreeMap::new() }
     }
 
-    pub(super) fn all(&self) -> Range<usize> {
+    /// The positions of all tokens.
+    pub fn all(&self) -> Range<usize> {
         0..self.source.lexed.tokens.len()
     }
 
-    pub(super) fn kind(&self, at: usize) -> Option<TokenKind> {
+    /// `None` past the last token.
+    pub fn kind(&self, at: usize) -> Option<TokenKind> {
         self.source.lexed.tokens.get(at).map(|token| token.kind)
     }
 
-    pub(super) fn raw(&self, at: usize) -> &'a str {
+    /// The token as it was written; empty past the last token.
+    pub fn raw(&self, at: usize) -> &'a str {
         self.source.lexed.tokens.get(at).map_or("", |token| self.source.raw(token))
     }
 
     /// The token in capitals and without quotes.
-    pub(super) fn word(&self, at: usize) -> String {
+    pub fn word(&self, at: usize) -> String {
         unquote_name(self.raw(at)).trim_matches('\'').to_ascii_uppercase()
     }
 
     /// Whether the token is one of these keywords or symbols.
-    pub(super) fn is(&self, at: usize, words: &[&str]) -> bool {
+    pub fn is(&self, at: usize, words: &[&str]) -> bool {
         words.iter().any(|word| self.raw(at).eq_ignore_ascii_case(word))
     }
 
-    pub(super) fn find(&self, mut run: Range<usize>, words: &[&str]) -> Option<usize> {
+    /// The position of the first of these keywords or symbols in `run`.
+    pub fn find(&self, mut run: Range<usize>, words: &[&str]) -> Option<usize> {
         run.find(|at| self.is(*at, words))
     }
 
     /// The position behind the parenthesis that closes the one at `open`.
-    pub(super) fn group_end(&self, open: usize) -> usize {
+    pub fn group_end(&self, open: usize) -> usize {
         let mut depth = 0;
         let close = (open..self.all().end).find(|at| {
             depth += i32::from(self.is(*at, &["("])) - i32::from(self.is(*at, &[")"]));
@@ -56,34 +61,36 @@ impl<'a> Editor<'a> {
     }
 
     /// The position behind `[=] value`, which begins at `at`.
-    pub(super) fn value_end(&self, at: usize) -> usize {
+    pub fn value_end(&self, at: usize) -> usize {
         at + 1 + usize::from(self.is(at, &["="]))
     }
 
-    pub(super) fn replace(&mut self, run: Range<usize>, text: impl Into<String>) {
+    /// Replaces the tokens, including earlier edits to them. Does nothing if `run` is empty.
+    pub fn replace(&mut self, run: Range<usize>, text: impl Into<String>) {
         let mut text = text.into();
         for at in run {
             self.replaced.insert(at, std::mem::take(&mut text));
         }
     }
 
-    pub(super) fn remove(&mut self, run: Range<usize>) {
+    /// Removes the tokens, including earlier edits to them.
+    pub fn remove(&mut self, run: Range<usize>) {
         self.replace(run, "");
     }
 
     /// Undoes the edits of a token.
-    pub(super) fn restore(&mut self, at: usize) {
+    pub fn restore(&mut self, at: usize) {
         self.replaced.remove(&at);
     }
 
     /// Puts words behind a token, or behind what has replaced it.
-    pub(super) fn append(&mut self, at: usize, words: &str) {
+    pub fn append(&mut self, at: usize, words: &str) {
         let text = format!("{} {words}", self.text(at..at + 1));
         self.replaced.insert(at, text.trim_start().to_owned());
     }
 
     /// The edited text of some tokens, without the marks of version comments.
-    pub(super) fn text(&self, run: Range<usize>) -> String {
+    pub fn text(&self, run: Range<usize>) -> String {
         let mut out = String::new();
         let mut last = None;
         for at in run {
@@ -105,8 +112,38 @@ impl<'a> Editor<'a> {
     }
 
     /// The text before the edits, without line breaks between its tokens.
-    pub(super) fn single_line(&self) -> String {
+    pub fn single_line(&self) -> String {
         self.all().flat_map(|at| [if self.gap_before(at).is_empty() { "" } else { " " }, self.raw(at)]).collect()
+    }
+
+    /// The text of some tokens before the edits.
+    pub fn original(&self, run: Range<usize>) -> String {
+        self.source.slice(run)
+    }
+
+    /// The position of the first token after a byte range.
+    pub fn position_after(&self, span: Span) -> usize {
+        self.source.lexed.tokens.iter().take_while(|token| token.span.start < span.end).count()
+    }
+
+    /// Parses the table option that starts at `at`. Returns it with the position after it.
+    ///
+    /// # Errors
+    /// No valid table option starts there.
+    pub fn table_option(&self, at: usize) -> Result<(TableOption, usize), Error> {
+        let mut parser = Parser::new(self.source);
+        parser.at = at;
+        Ok((parser.table_option()?, parser.at))
+    }
+
+    /// Removes the contents of all `/*T! … */` comments.
+    pub fn remove_tidb_comments(&mut self) {
+        let source = self.source;
+        for comment in &source.lexed.comments {
+            if source.text.get(comment.open.start..).is_some_and(|text| text.starts_with("/*T!")) {
+                self.remove(comment.first_token..comment.end_token);
+            }
+        }
     }
 
     fn gap_before(&self, at: usize) -> &'a str {
@@ -115,17 +152,4 @@ impl<'a> Editor<'a> {
         let has_marks = before.comment != token.comment || ["/*!", "/*M!", "/*T!"].iter().any(|it| gap.contains(it));
         if has_marks { " " } else { gap }
     }
-}
-
-/// The statement as the source has read it. The target would execute other version comments than the source did. Comments
-/// for TiDB are opened for TiDB, and removed for others.
-pub(super) fn without_version_comments(piece: &Piece, target: Product) -> Result<Piece, Error> {
-    let mut editor = Editor::new(piece);
-    let source = editor.source;
-    for comment in source.lexed.comments.iter().filter(|_| target != Product::TiDb) {
-        if source.text.get(comment.open.start..).is_some_and(|text| text.starts_with("/*T!")) {
-            editor.remove(comment.first_token..comment.end_token);
-        }
-    }
-    piece.sibling(&editor.text(editor.all()))
 }

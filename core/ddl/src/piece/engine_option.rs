@@ -6,99 +6,96 @@
 
 use dm_model::name::quote_identifier;
 
-use crate::{
-    lexer::{Span, Token, TokenKind},
-    piece::Piece,
-    statement::StatementKind,
-    table::{Index, IndexOn, parse_create},
-};
+use crate::syntax::lexer::{Span, Token, TokenKind};
+use crate::syntax::parser::TokenizedText;
+use crate::syntax::statement::{Statement, StatementKind};
+use crate::table::{Index, IndexOn, parse_create};
 
 /// Engines that store rows themselves and cannot roll back.
 const REPLACED: [&str; 6] = ["MYISAM", "ARIA", "MEMORY", "HEAP", "CSV", "ARCHIVE"];
 /// An option that is accepted everywhere, any number of times, and has no effect.
 const NOTHING: &str = "ROW_FORMAT=DEFAULT";
 
-impl Piece {
-    /// What to change in the text so that the table can roll back; in text order, empty for most statements.
-    pub(crate) fn engine_edits(&self) -> Vec<(Span, String)> {
-        if !matches!(self.kind(), StatementKind::CreateTable | StatementKind::AlterTable) {
-            return Vec::new();
-        }
-        let (mut edits, mut depth, mut is_partitioned) = (Vec::new(), 0_u32, false);
-        let tokens = &self.statement().source.lexed.tokens;
-        let mut is_replaced = false;
-        for (at, token) in tokens.iter().enumerate() {
-            match token.kind {
-                TokenKind::Symbol('(') => depth += 1,
-                TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
-                _ => {}
-            }
-            is_partitioned |= depth == 0 && self.is_word(token, "PARTITION");
-            // In parentheses it is a column's name, or the engine of a partition.
-            if depth > 0 && !is_partitioned {
-                continue;
-            }
-            let Some(value) = option_value(tokens, at) else { continue };
-            let text = self.word(value);
-            if self.is_word(token, "ENGINE") && REPLACED.contains(&text.as_str()) {
-                edits.push((value.span, "InnoDB".to_owned()));
-                is_replaced = true;
-            }
-            let is_theirs = match self.word(token).as_str() {
-                "ROW_FORMAT" => matches!(text.as_str(), "FIXED" | "PAGE"),
-                "PAGE_CHECKSUM" | "TRANSACTIONAL" => true,
-                _ => false,
-            };
-            if depth == 0 && is_theirs {
-                edits.push((Span { start: token.span.start, end: value.span.end }, NOTHING.to_owned()));
-            }
-        }
-        if !is_replaced {
-            return Vec::new();
-        }
-        edits.extend(self.key_of_automatic_column());
-        edits.sort_by_key(|(span, _)| span.start);
-        edits
+/// What to change in the text so that the table can roll back; in text order, empty for most statements.
+pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
+    if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
+        return Vec::new();
     }
-
-    /// MyISAM counts in the second column of a key; InnoDB wants a key that begins with the AUTO_INCREMENT column.
-    fn key_of_automatic_column(&self) -> Option<(Span, String)> {
-        let (_, _, table) = parse_create(self.text(), self.statement().source.context.sql_mode).ok()?;
-        let column = table.columns.iter().find(|column| column.auto_increment)?;
-        let is_first = |index: &Index| match index.parts.first().map(|part| &part.on) {
-            Some(IndexOn::Column(name)) => name.eq_ignore_ascii_case(&column.name),
-            Some(IndexOn::Expression(_)) | None => false,
+    let (mut edits, mut depth, mut is_partitioned) = (Vec::new(), 0_u32, false);
+    let source = &statement.source;
+    let tokens = &source.lexed.tokens;
+    let mut is_replaced = false;
+    for (at, token) in tokens.iter().enumerate() {
+        match token.kind {
+            TokenKind::Symbol('(') => depth += 1,
+            TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        is_partitioned |= depth == 0 && is_word(source, token, "PARTITION");
+        // In parentheses it is a column's name, or the engine of a partition.
+        if depth > 0 && !is_partitioned {
+            continue;
+        }
+        let Some(value) = option_value(tokens, at) else { continue };
+        let text = word(source, value);
+        if is_word(source, token, "ENGINE") && REPLACED.contains(&text.as_str()) {
+            edits.push((value.span, "InnoDB".to_owned()));
+            is_replaced = true;
+        }
+        let is_theirs = match word(source, token).as_str() {
+            "ROW_FORMAT" => matches!(text.as_str(), "FIXED" | "PAGE"),
+            "PAGE_CHECKSUM" | "TRANSACTIONAL" => true,
+            _ => false,
         };
-        if table.indexes.iter().any(is_first) {
-            return None;
+        if depth == 0 && is_theirs {
+            edits.push((Span { start: token.span.start, end: value.span.end }, NOTHING.to_owned()));
         }
-        let end = self.end_of_definitions()?;
-        Some((Span { start: end, end }, format!(", KEY ({})", quote_identifier(&column.name))))
     }
+    if !is_replaced {
+        return Vec::new();
+    }
+    edits.extend(key_of_automatic_column(source));
+    edits.sort_by_key(|(span, _)| span.start);
+    edits
+}
 
-    /// Where the parenthesis around the columns closes.
-    fn end_of_definitions(&self) -> Option<usize> {
-        let mut depth = 0_u32;
-        for token in &self.statement().source.lexed.tokens {
-            match token.kind {
-                TokenKind::Symbol('(') => depth += 1,
-                TokenKind::Symbol(')') if depth == 1 => return Some(token.span.start),
-                TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
-                _ => {}
-            }
+/// MyISAM counts in the second column of a key; InnoDB wants a key that begins with the AUTO_INCREMENT column.
+fn key_of_automatic_column(source: &TokenizedText) -> Option<(Span, String)> {
+    let (_, _, table) = parse_create(&source.text, source.context.sql_mode).ok()?;
+    let column = table.columns.iter().find(|column| column.auto_increment)?;
+    let is_first = |index: &Index| match index.parts.first().map(|part| &part.on) {
+        Some(IndexOn::Column(name)) => name.eq_ignore_ascii_case(&column.name),
+        Some(IndexOn::Expression(_)) | None => false,
+    };
+    if table.indexes.iter().any(is_first) {
+        return None;
+    }
+    let end = end_of_definitions(source)?;
+    Some((Span { start: end, end }, format!(", KEY ({})", quote_identifier(&column.name))))
+}
+
+/// Where the parenthesis around the columns closes.
+fn end_of_definitions(source: &TokenizedText) -> Option<usize> {
+    let mut depth = 0_u32;
+    for token in &source.lexed.tokens {
+        match token.kind {
+            TokenKind::Symbol('(') => depth += 1,
+            TokenKind::Symbol(')') if depth == 1 => return Some(token.span.start),
+            TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
+            _ => {}
         }
-        None
     }
+    None
+}
 
-    fn is_word(&self, token: &Token, word: &str) -> bool {
-        token.kind == TokenKind::Word && self.word(token) == word
-    }
+fn is_word(source: &TokenizedText, token: &Token, keyword: &str) -> bool {
+    token.kind == TokenKind::Word && word(source, token) == keyword
+}
 
-    /// A token's text in capitals, without quotes.
-    fn word(&self, token: &Token) -> String {
-        let text = self.text().get(token.span.start..token.span.end).unwrap_or_default();
-        text.trim_matches(['`', '\'', '"']).to_ascii_uppercase()
-    }
+/// A token's text in capitals, without quotes.
+fn word(source: &TokenizedText, token: &Token) -> String {
+    let text = source.text.get(token.span.start..token.span.end).unwrap_or_default();
+    text.trim_matches(['`', '\'', '"']).to_ascii_uppercase()
 }
 
 /// The value of `name [=] value` whose name stands at `at`.
@@ -111,7 +108,8 @@ fn option_value(tokens: &[Token], at: usize) -> Option<&Token> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{lexer::ParseContext, pieces};
+    use crate::pieces;
+    use crate::syntax::lexer::ParseContext;
 
     fn in_target(sql: &str) -> String {
         let pieces = pieces(sql, &ParseContext::default(), "s").expect("a statement");

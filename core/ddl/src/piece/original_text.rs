@@ -1,9 +1,9 @@
 //! Parts of a statement as they were written. They have what a [`Table`](crate::table::Table) does not keep: display
 //! widths, checks, options of indexes.
 
-use crate::alter::AlterClause;
-use crate::column::ColumnDef;
 use crate::piece::Piece;
+use crate::syntax::alter::AlterClause;
+use crate::syntax::column::ColumnDef;
 
 impl Piece {
     /// The text of one of this piece's clauses.

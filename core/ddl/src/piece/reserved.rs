@@ -4,10 +4,10 @@
 //! server from MySQL 5.7 and MariaDB 10.11 on, or TiDB, takes as a bare name and another does not, found by asking them
 //! (`tests/cases/servers/reserved.rs` asks again). Some of them are also words of the grammar: these are told by their neighbours.
 
-use crate::lexer::{Span, Token, TokenKind};
-use crate::parser::TokenizedText;
 use crate::piece::Piece;
-use crate::statement::Body;
+use crate::syntax::lexer::{Span, Token, TokenKind};
+use crate::syntax::parser::TokenizedText;
+use crate::syntax::statement::Body;
 
 const WORDS: [&str; 67] = [
     "ARRAY",

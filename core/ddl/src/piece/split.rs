@@ -1,5 +1,5 @@
 //! One statement per table: for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays whole,
-//! because its clauses may depend on each other; [`translate`](crate::translate) splits it for TiDB. Only
+//! because its clauses may depend on each other; `dm-translate` splits it for TiDB. Only
 //! MariaDB's own clauses about partitions become several statements. Where the
 //! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name gets its schema. A statement that is no
 //! DDL stays one piece with its own text.
@@ -9,13 +9,13 @@ use std::ops::Range;
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use crate::alter::{AlterClause, AlterTable, Change};
-use crate::create_table::CreateTable;
 use crate::error::Error;
 use crate::event_kind::{EventKind, kinds_of_clauses};
-use crate::lexer::{ParseContext, Span};
 use crate::piece::Piece;
-use crate::statement::{Body, Database, Statement, StatementKind, TableRef, TableRole, Treatment, parse};
+use crate::syntax::alter::{AlterClause, AlterTable, Change};
+use crate::syntax::create_table::CreateTable;
+use crate::syntax::lexer::{ParseContext, Span};
+use crate::syntax::statement::{Body, Database, Statement, StatementKind, TableRef, TableRole, Treatment, parse};
 use crate::table::Table;
 
 mod names;
@@ -149,7 +149,10 @@ impl Piece {
     }
 
     /// The ALTER with some of its own clauses only; `None` without any.
-    pub(crate) fn with_clauses(&self, kept: &[&AlterClause]) -> Result<Option<Self>, Error> {
+    ///
+    /// # Errors
+    /// As [`parse`]; it does not fail for clauses of this statement.
+    pub fn with_clauses(&self, kept: &[&AlterClause]) -> Result<Option<Self>, Error> {
         let Body::AlterTable(alter) = &self.statement.body else { return Ok(None) };
         let split = Split { statement: &self.statement, names: qualify(&self.statement, "")?, default_schema: "" };
         let Some(text) = split.alter_table_with(alter, kept) else { return Ok(None) };

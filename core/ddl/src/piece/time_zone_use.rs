@@ -1,12 +1,12 @@
 //! Whether the result of a DDL depends on the session's time zone. Servers log the zone whenever they have looked at
 //! it, which says little: MySQL does so for every change of a table that has a DATETIME with a default.
 
-use crate::alter::{Change, PartitionChange};
-use crate::column::ColumnDef;
-use crate::create_table::Element;
-use crate::index::Constraint;
 use crate::piece::Piece;
-use crate::statement::Body;
+use crate::syntax::alter::{Change, PartitionChange};
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::Element;
+use crate::syntax::index::Constraint;
+use crate::syntax::statement::Body;
 use crate::table::{DataType, Index, IndexOn};
 
 /// Which times are converted from one zone to the other.

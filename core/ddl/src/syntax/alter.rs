@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-use crate::column::ColumnDef;
-use crate::create_table::{Element, TableOption};
 use crate::error::Error;
-use crate::index::Constraint;
-use crate::parser::Parser;
-use crate::statement::TableRole;
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::{Element, TableOption};
+use crate::syntax::index::Constraint;
+use crate::syntax::parser::Parser;
+use crate::syntax::statement::TableRole;
 
 mod partition;
 
@@ -21,7 +21,7 @@ pub struct AlterTable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterClause {
     pub change: Change,
-    pub(crate) run: Range<usize>,
+    pub run: Range<usize>,
     /// The tokens of its IF EXISTS or IF NOT EXISTS.
     pub(crate) guard: Option<Range<usize>>,
 }
@@ -46,7 +46,7 @@ pub enum ColumnPosition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedElement {
     pub element: Element,
-    pub(crate) run: Range<usize>,
+    pub run: Range<usize>,
 }
 
 /// What one clause changes.

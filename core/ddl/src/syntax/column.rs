@@ -6,10 +6,10 @@ use std::ops::Range;
 use dm_model::Flavor;
 
 use crate::error::Error;
-use crate::lexer::{Span, TokenKind};
-use crate::parser::Parser;
-use crate::sql_mode::SqlMode;
-use crate::statement::TableRole;
+use crate::syntax::lexer::{Span, TokenKind};
+use crate::syntax::parser::Parser;
+use crate::syntax::sql_mode::SqlMode;
+use crate::syntax::statement::TableRole;
 use crate::table::{Checks, Column, DataType, ForeignKey, Generated};
 
 mod data_type;
@@ -33,9 +33,9 @@ pub struct ColumnDef {
     /// The last token of its type.
     pub(crate) type_end: Span,
     /// The tokens of its type. The name is the token before them.
-    pub(crate) type_run: Range<usize>,
+    pub type_run: Range<usize>,
     /// The tokens of each attribute.
-    pub(crate) attribute_runs: Vec<Range<usize>>,
+    pub attribute_runs: Vec<Range<usize>>,
 }
 
 /// Our own keyword in stored structures, see [`Column::left_out`].

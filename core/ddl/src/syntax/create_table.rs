@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use crate::column::ColumnDef;
 use crate::error::Error;
-use crate::index::Constraint;
-use crate::parser::Parser;
-use crate::statement::TableRole;
+use crate::syntax::column::ColumnDef;
+use crate::syntax::index::Constraint;
+use crate::syntax::parser::Parser;
+use crate::syntax::statement::TableRole;
 
 /// A CREATE TABLE as written. The table's own name is the first of the statement's tables.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -16,7 +16,7 @@ pub struct CreateTable {
     pub if_not_exists: bool,
     pub elements: Vec<Element>,
     /// The tokens of each element.
-    pub(crate) element_runs: Vec<Range<usize>>,
+    pub element_runs: Vec<Range<usize>>,
     pub options: Vec<TableOption>,
     /// Index of the LIKE source among the statement's tables.
     pub like: Option<usize>,

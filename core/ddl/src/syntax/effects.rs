@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use dm_model::TableName;
 
-use crate::lexer::{ParseContext, unquote_name};
-use crate::parser::{Parser, TokenizedText};
-use crate::statement::{Statement, StatementKind, TableRole};
+use crate::syntax::lexer::{ParseContext, unquote_name};
+use crate::syntax::parser::{Parser, TokenizedText};
+use crate::syntax::statement::{Statement, StatementKind, TableRole};
 
 #[cfg(test)]
 mod tests;

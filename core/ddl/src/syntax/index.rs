@@ -3,12 +3,12 @@
 use dm_model::Flavor;
 
 use crate::error::Error;
-use crate::parser::Parser;
-use crate::statement::TableRole;
+use crate::syntax::parser::Parser;
+use crate::syntax::statement::TableRole;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, ReferentialAction};
 
 /// The word for [`Index::implicit`] in the text of a stored structure.
-pub(crate) const IMPLICIT: &str = "DM_IMPLICIT";
+pub const IMPLICIT: &str = "DM_IMPLICIT";
 
 /// An index as written; an empty name means that the server chooses one.
 #[derive(Debug, Clone, PartialEq, Eq)]

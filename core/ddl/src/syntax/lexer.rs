@@ -5,7 +5,7 @@
 use dm_model::Flavor;
 
 use crate::error::Error;
-use crate::sql_mode::SqlMode;
+use crate::syntax::sql_mode::SqlMode;
 
 #[cfg(test)]
 mod tests;
@@ -397,7 +397,7 @@ fn is_exponent_form(word: &[u8]) -> bool {
 }
 
 /// What `sql[span]` names: quotes taken off, doubled quotes made single.
-pub(crate) fn unquote_name(raw: &str) -> String {
+pub fn unquote_name(raw: &str) -> String {
     let quote = match raw.chars().next() {
         Some(q @ ('`' | '"')) if raw.len() >= 2 => q,
         _ => return raw.to_owned(),

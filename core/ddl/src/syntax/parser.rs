@@ -4,10 +4,10 @@
 use std::ops::Range;
 
 use crate::error::Error;
-use crate::lexer::{
+use crate::syntax::lexer::{
     Lexed, ParseContext, Span, Token, TokenKind, is_plain_word, lex, requoted, unquote_name, unquote_text,
 };
-use crate::statement::{TableRef, TableRole};
+use crate::syntax::statement::{TableRef, TableRole};
 
 /// The text of one statement with its tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! A statement: what it is, which tables it names, and its structure where that is read.
 
-use crate::alter::AlterTable;
-use crate::create_table::CreateTable;
 use crate::error::Error;
-use crate::index::IndexDef;
-use crate::lexer::{ParseContext, Span, without_comments};
-use crate::parser::{Parser, TokenizedText};
+use crate::syntax::alter::AlterTable;
+use crate::syntax::create_table::CreateTable;
+use crate::syntax::index::IndexDef;
+use crate::syntax::lexer::{ParseContext, Span, without_comments};
+use crate::syntax::parser::{Parser, TokenizedText};
 
 mod head;
 #[cfg(test)]
@@ -167,7 +167,7 @@ pub struct Database {
     pub charset: Option<String>,
     pub collation: Option<String>,
     /// The name, or the place where it would stand.
-    pub(crate) name_span: Span,
+    pub name_span: Span,
 }
 
 /// The structure of a statement that has one.
@@ -212,6 +212,11 @@ pub struct Statement {
 impl Statement {
     pub fn text(&self) -> &str {
         &self.source.text
+    }
+
+    /// The session settings under which it was parsed.
+    pub fn context(&self) -> &ParseContext {
+        &self.source.context
     }
 
     /// The database a CREATE, ALTER or DROP DATABASE names.

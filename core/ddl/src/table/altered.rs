@@ -6,7 +6,7 @@
 
 use dm_model::{Flavor, TableName};
 
-use crate::alter::{Change, PartitionChange};
+use crate::syntax::alter::{Change, PartitionChange};
 use crate::table::{Checks, KeyChanges, SchemaDefaults, Table, Unknown};
 
 mod charset;

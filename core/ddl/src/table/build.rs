@@ -1,8 +1,8 @@
 //! From the parts of a definition to a [`Table`]: its options, and types that depend on the charset.
 
-use crate::column::ColumnDef;
-use crate::create_table::{CreateTable, Element, TableOption};
-use crate::index::Constraint;
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::{CreateTable, Element, TableOption};
+use crate::syntax::index::Constraint;
 use crate::table::charset::{max_bytes_per_char, of_collation};
 use dm_model::TableName;
 
@@ -82,7 +82,10 @@ impl Table {
     }
 
     /// The column with everything that depends on the table's charset.
-    pub(crate) fn resolve(&self, def: &ColumnDef) -> Result<Column, Unknown> {
+    ///
+    /// # Errors
+    /// The column's effective definition cannot be determined.
+    pub fn resolve(&self, def: &ColumnDef) -> Result<Column, Unknown> {
         let mut column = def.column.clone();
         if !column.data_type.has_charset() && def.text_length.is_none() {
             return Ok(column);

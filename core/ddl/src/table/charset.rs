@@ -74,7 +74,7 @@ impl DataType {
     }
 
     /// What a value of a TEXT type may take; `None` for other types.
-    pub(crate) fn max_text_bytes(&self) -> Option<u64> {
+    pub fn max_text_bytes(&self) -> Option<u64> {
         match self {
             Self::TinyText => Some(0xff),
             Self::Text => Some(0xffff),
@@ -84,12 +84,12 @@ impl DataType {
         }
     }
 
-    pub(crate) fn is_blob(&self) -> bool {
+    pub fn is_blob(&self) -> bool {
         matches!(self, Self::TinyBlob | Self::Blob | Self::MediumBlob | Self::LongBlob)
     }
 
     /// Whether an index may hold only the beginning of a value.
-    pub(crate) fn takes_prefix(&self) -> bool {
+    pub fn takes_prefix(&self) -> bool {
         matches!(
             self,
             Self::Char { .. }
@@ -111,7 +111,7 @@ impl DataType {
     }
 
     /// The length in the type's parentheses, of types whose whole values an index can hold.
-    pub(crate) fn declared_length(&self) -> Option<u32> {
+    pub fn declared_length(&self) -> Option<u32> {
         match self {
             Self::Char { n_chars } | Self::VarChar { n_chars } => Some(*n_chars),
             Self::Binary { n_bytes } | Self::VarBinary { n_bytes } => Some(*n_bytes),
@@ -120,7 +120,7 @@ impl DataType {
     }
 
     /// The smallest TEXT type that holds so many bytes.
-    pub(crate) fn text_for(n_bytes: u64) -> Self {
+    pub fn text_for(n_bytes: u64) -> Self {
         match n_bytes {
             0 | 256..=0xffff => Self::Text,
             1..=255 => Self::TinyText,
@@ -178,9 +178,19 @@ impl Table {
     }
 }
 
+/// The name of a charset or collation in lower case, with `utf8mb3` for `utf8`.
+pub fn standard_name(name: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    match name.strip_prefix("utf8") {
+        Some(rest) if rest.is_empty() || rest.starts_with('_') => format!("utf8mb3{rest}"),
+        Some(_) | None => name,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use crate::{SqlMode, table::parse_create};
+    use crate::SqlMode;
+    use crate::table::parse_create;
 
     /// MySQL 9.7 and MariaDB 10.11 about columns that were made before and after `ALTER TABLE t COLLATE latin1_bin`.
     #[test]

@@ -3,11 +3,11 @@
 //! Their names and conditions are not followed. So a check that was dropped still counts.
 
 use super::{DataType, Table};
-use crate::alter::Change;
-use crate::create_table::Element;
-use crate::index::Constraint;
-use crate::lexer::ParseContext;
-use crate::statement::{Body, parse};
+use crate::syntax::alter::Change;
+use crate::syntax::create_table::Element;
+use crate::syntax::index::Constraint;
+use crate::syntax::lexer::ParseContext;
+use crate::syntax::statement::{Body, parse};
 
 /// See the module. Each value includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]

@@ -133,7 +133,9 @@ mod tests {
     use dm_model::TableName;
 
     use super::*;
-    use crate::{ParseContext, SqlMode, pieces, table::parse_create, tracker::Tracker};
+    use crate::table::parse_create;
+    use crate::tracker::Tracker;
+    use crate::{ParseContext, SqlMode, pieces};
 
     fn table(definition: &str) -> Table {
         parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default()).unwrap().2

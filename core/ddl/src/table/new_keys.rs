@@ -5,24 +5,25 @@
 
 use dm_model::TableName;
 
-use crate::column::ColumnDef;
+use crate::syntax::column::ColumnDef;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, Table, Unknown};
 
 /// What a server does to the keys of a table although the statement does not say it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct KeyChanges {
+pub struct KeyChanges {
     /// The old implicit keys that it drops.
-    pub(crate) replaced: Vec<Index>,
+    pub replaced: Vec<Index>,
     /// The new foreign keys, in the order of the text.
-    pub(crate) added: Vec<AddedForeignKey>,
+    pub added: Vec<AddedForeignKey>,
 }
 
+/// A new foreign key, with the name and the index that the server has chosen for it.
 #[derive(Debug, Clone)]
-pub(crate) struct AddedForeignKey {
-    pub(crate) name: String,
-    pub(crate) columns: Vec<String>,
+pub struct AddedForeignKey {
+    pub name: String,
+    pub columns: Vec<String>,
     /// `None` if another key serves it.
-    pub(crate) implicit_key: Option<Index>,
+    pub implicit_key: Option<Index>,
 }
 
 /// Adds the keys of one statement to a table. They have their names only after [`finish`](Self::finish).
@@ -147,12 +148,12 @@ fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
 
 impl Table {
     /// The name that a new key gets.
-    pub(crate) fn name_for(&self, index: &Index) -> String {
+    pub fn name_for(&self, index: &Index) -> String {
         if index.name.is_empty() { self.free_index_name(index) } else { index.name.clone() }
     }
 
     /// The name that a server gives to a key without one.
-    pub(crate) fn free_index_name(&self, index: &Index) -> String {
+    pub fn free_index_name(&self, index: &Index) -> String {
         let base = match index.parts.first().map(|p| &p.on) {
             Some(IndexOn::Column(name)) => self.column(name).map_or(name, |(_, column)| &column.name).clone(),
             Some(IndexOn::Expression(_)) | None => "functional_index".to_owned(),

@@ -2,8 +2,8 @@
 //!
 //! Equal results mean the same. Different results may still mean the same, because servers also rewrite functions.
 
-use crate::lexer::{ParseContext, TokenKind, lex, unquote_name, unquote_text};
-use crate::sql_mode::SqlMode;
+use crate::syntax::lexer::{ParseContext, TokenKind, lex, unquote_name, unquote_text};
+use crate::syntax::sql_mode::SqlMode;
 use crate::table::{Column, DataType};
 
 /// The default of a column, in a spelling that serves only for comparisons.

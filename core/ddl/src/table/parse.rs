@@ -3,9 +3,9 @@
 use dm_model::{Flavor, TableName};
 
 use crate::error::Error;
-use crate::lexer::ParseContext;
-use crate::parser::{Parser, TokenizedText};
-use crate::sql_mode::SqlMode;
+use crate::syntax::lexer::ParseContext;
+use crate::syntax::parser::{Parser, TokenizedText};
+use crate::syntax::sql_mode::SqlMode;
 use crate::table::{Table, Unknown};
 
 /// The structure in the text of SHOW CREATE TABLE (MySQL, MariaDB, TiDB) or in a CREATE TABLE of a dump: schema if the

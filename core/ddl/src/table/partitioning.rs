@@ -2,7 +2,8 @@
 //! added or dropped later.
 
 use super::Table;
-use crate::{lexer::ParseContext, parser::TokenizedText};
+use crate::syntax::lexer::ParseContext;
+use crate::syntax::parser::TokenizedText;
 
 impl Table {
     /// Empty if the table has no partitions.

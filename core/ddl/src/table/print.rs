@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use crate::column::{CHARSET_GUESSED, LEFT_OUT};
-use crate::index::IMPLICIT;
-use crate::lexer::is_plain_word;
+use crate::syntax::column::{CHARSET_GUESSED, LEFT_OUT};
+use crate::syntax::index::IMPLICIT;
+use crate::syntax::lexer::is_plain_word;
 use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, ReferentialAction, Table};
 
 impl Table {
@@ -126,7 +126,7 @@ pub fn index(index: &Index) -> String {
     format!("{kind} ({}){invisible}", parts.join(","))
 }
 
-pub(crate) fn foreign_key(key: &ForeignKey) -> String {
+pub fn foreign_key(key: &ForeignKey) -> String {
     let names = |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(",");
     let symbol = key.name.as_deref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
     let parent = match &key.parent_schema {

@@ -3,20 +3,24 @@
 //! No `binlog replace` is offered that leaves a table with other rows until its copy begins: replication would go on
 //! meanwhile, and a cascade, a RENAME or an EXCHANGE PARTITION could carry them to tables that nobody copies.
 
+use dm_ddl::Piece;
+use dm_ddl::alter::{Change, PartitionChange};
+use dm_ddl::statement::TableRole;
 use dm_model::TableName;
 
-use super::refusal::{replace_command, shell_word};
-use crate::Piece;
-use crate::alter::{Change, PartitionChange};
-use crate::statement::TableRole;
+use crate::refusal::{replace_command, shell_word};
+use crate::text::table_of;
 
-pub(super) fn advice(alter: &Piece) -> String {
+pub(crate) fn advice(alter: &Piece) -> String {
     let of_role = |wanted: TableRole| alter.tables().filter(move |(role, _)| *role == wanted).map(|(_, table)| table);
     let partner = || of_role(TableRole::ExchangePartner);
     let drops: Vec<String> =
         of_role(TableRole::Target).chain(partner()).map(|table| format!("DROP TABLE {table}")).collect();
-    let copies: Vec<String> =
-        [alter.renamed_to().unwrap_or_else(|| alter.table())].into_iter().chain(partner()).map(copy_command).collect();
+    let copies: Vec<String> = [alter.renamed_to().unwrap_or_else(|| table_of(alter))]
+        .into_iter()
+        .chain(partner())
+        .map(copy_command)
+        .collect();
     let (replace, copies) = (replace_command(&drops), copies.join(" && "));
     // A copy into the existing table changes neither its name nor its partitions.
     let outlasts_copy = |change: &Change| match change {
@@ -38,8 +42,8 @@ pub(super) fn advice(alter: &Piece) -> String {
 }
 
 /// Also offers the target's own results. `steps`: what it would execute.
-pub(super) fn advice_or_accept<'a>(alter: &Piece, steps: impl Iterator<Item = &'a Piece>) -> String {
-    let alters = steps.filter(|step| step.statement.written_table().is_none());
+pub(crate) fn advice_or_accept<'a>(alter: &Piece, steps: impl Iterator<Item = &'a Piece>) -> String {
+    let alters = steps.filter(|step| step.statement().written_table().is_none());
     let texts: Vec<String> = alters.map(|step| step.text().to_owned()).collect();
     if texts.is_empty() {
         return advice(alter);

@@ -3,19 +3,26 @@
 //!
 //! It is offered and never run unasked, because it copies the table in one transaction and drops the old one.
 
+use std::collections::BTreeMap;
+
+use dm_ddl::alter::Change;
+use dm_ddl::table::{Checks, Column, IndexOn, Table};
+use dm_ddl::{Editor, Piece, Statement};
 use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
-use super::conversion::Conversions;
-use super::refusal::{Unsupported, replace_command};
-use super::{copy_again, default_value::implicit_default, expression::is_volatile, rewrite::Subject};
-use crate::Piece;
-use crate::alter::Change;
-use crate::statement::Statement;
-use crate::table::{Checks, Column, IndexOn, Table};
+use super::copy_again;
+use crate::expression::is_volatile;
+use crate::mapping::implicit_default;
+use crate::refusal::{Unsupported, replace_command};
+use crate::source_ddl::Subject;
+use crate::text::table_of;
 
 const PREFIX: &str = "_dm_rebuild_";
 const MAX_NAME_CHARS: usize = 64;
+
+/// By the new name of each column that the target would convert differently: the expression over the old table, if there is one.
+pub(crate) type Conversions = BTreeMap<String, Option<String>>;
 
 /// Whether the table is the new table of a rebuild. It exists only in the target, so no rule filters or routes it.
 pub fn is_rebuild_table(table: &TableName) -> bool {
@@ -28,7 +35,7 @@ pub fn fills_rebuild_table(statement: &Statement) -> bool {
 }
 
 /// Follows the steps of an ALTER, so that its offer fits the table as the earlier steps have left it.
-pub(super) struct Rebuild {
+pub(crate) struct Rebuild {
     /// `None`: the structure is not known, or the target cannot compute the rows after the statement.
     plan: Option<RebuildPlan>,
     /// The advice without a plan.
@@ -54,7 +61,7 @@ enum ColumnOrigin {
 
 impl Rebuild {
     /// `translate` translates a CREATE TABLE.
-    pub(super) fn new(
+    pub(crate) fn new(
         alter: &Piece,
         subject: Subject<'_>,
         after: Option<&Table>,
@@ -72,7 +79,7 @@ impl Rebuild {
     }
 
     /// The target has executed a step.
-    pub(super) fn follow(&mut self, step: &Piece) {
+    pub(crate) fn follow(&mut self, step: &Piece) {
         for (_, value) in self.plan.iter_mut().flat_map(|plan| &mut plan.values) {
             if let ColumnOrigin::Column(name) = value {
                 *name = step.column_name_after(name).unwrap_or(name).to_owned();
@@ -80,11 +87,11 @@ impl Rebuild {
         }
     }
 
-    pub(super) fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         self.plan.is_some()
     }
 
-    pub(super) fn offer(&self, reason: Unsupported) -> Unsupported {
+    pub(crate) fn offer(&self, reason: Unsupported) -> Unsupported {
         Unsupported {
             advice: self.plan.as_ref().map_or_else(|| self.copy_again.clone(), RebuildPlan::advice),
             ..reason
@@ -100,7 +107,7 @@ impl RebuildPlan {
         conversions: &Conversions,
         translate: impl Fn(&Piece) -> Option<Piece>,
     ) -> Option<Self> {
-        let (before, name) = (subject.before?, alter.table());
+        let (before, name) = (subject.before?, table_of(alter));
         let old = subject.target.unwrap_or(&name).clone();
         let short: String = PREFIX.chars().chain(old.table.chars()).take(MAX_NAME_CHARS).collect();
         let new = TableName::new(old.schema.clone(), short);
@@ -126,7 +133,7 @@ impl RebuildPlan {
             key.parent_schema.get_or_insert_with(|| name.schema.clone());
         }
         let create = translate(&alter.sibling(&table.to_create_sql(&new)).ok()?)?;
-        let create = super::editor::Editor::new(&create).single_line();
+        let create = Editor::new(&create).single_line();
         let swap = format!("DROP TABLE {name}; RENAME TABLE {new} TO {}", alter.renamed_to().as_ref().unwrap_or(&name));
         Some(Self { create, swap, old, new, values, left_out })
     }

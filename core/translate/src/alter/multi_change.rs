@@ -7,16 +7,23 @@
 
 use std::collections::BTreeSet;
 
-use super::{capabilities::Feature, expression::mentions, rewrite::Rewrite};
-use crate::Piece;
-use crate::alter::{Change, ColumnPosition};
-use crate::create_table::TableOption;
-use crate::index::Constraint;
-use crate::table::{Column, ForeignKey, Index, IndexOn, Table};
+use dm_ddl::Piece;
+use dm_ddl::alter::{Change, ColumnPosition};
+use dm_ddl::create_table::TableOption;
+use dm_ddl::index::Constraint;
+use dm_ddl::table::{Column, ForeignKey, Index, IndexOn, Table};
+
+use crate::capabilities::Feature;
+use crate::expression::mentions;
+use crate::implicit_keys::ImplicitKeys;
+use crate::index::{begins_with, columns, has};
+use crate::source_ddl::SourceDdl;
+use crate::text::table_of;
 
 /// The clauses so far. Names are in lower case.
 struct Whole<'a> {
-    rewrite: &'a Rewrite<'a>,
+    ddl: SourceDdl<'a>,
+    implicit_keys: &'a ImplicitKeys,
     translated: &'a Piece,
     before: &'a Table,
     after: &'a Table,
@@ -30,33 +37,32 @@ struct Whole<'a> {
     keys: BTreeSet<String>,
 }
 
-impl Rewrite<'_> {
-    /// Whether TiDB may refuse the statement and take its steps. `translated`: the whole ALTER, as TiDB gets it.
-    pub(super) fn needs_fallback(&self, translated: &Piece) -> bool {
-        let (Some(before), Some(after)) = (self.before, self.after) else { return true };
-        let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
-        let mut whole = Whole {
-            rewrite: self,
-            translated,
-            before,
-            after,
-            named_columns,
-            modified_columns,
-            used_columns,
-            neighbours,
-            keys,
-        };
-        let is_taken = translated.alter_changes().all(|change| whole.takes(change))
-            && whole.named_columns.is_disjoint(&whole.modified_columns)
-            && whole.named_columns.is_disjoint(&whole.neighbours)
-            && whole.named_columns.is_disjoint(&whole.used_columns)
-            && whole.modified_columns.is_disjoint(&whole.used_columns)
-            && !before
-                .indexes
-                .iter()
-                .any(|key| self.missing_kind(key).is_none() && self.is_in_the_way(key, before, after));
-        !is_taken
-    }
+/// Whether TiDB may refuse the statement and take its steps. `translated`: the whole ALTER, as TiDB gets it.
+pub(super) fn needs_fallback(ddl: SourceDdl<'_>, implicit_keys: &ImplicitKeys, translated: &Piece) -> bool {
+    let (Some(before), Some(after)) = (ddl.before, ddl.after) else { return true };
+    let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
+    let mut whole = Whole {
+        ddl,
+        implicit_keys,
+        translated,
+        before,
+        after,
+        named_columns,
+        modified_columns,
+        used_columns,
+        neighbours,
+        keys,
+    };
+    let is_taken = translated.alter_changes().all(|change| whole.takes(change))
+        && whole.named_columns.is_disjoint(&whole.modified_columns)
+        && whole.named_columns.is_disjoint(&whole.neighbours)
+        && whole.named_columns.is_disjoint(&whole.used_columns)
+        && whole.modified_columns.is_disjoint(&whole.used_columns)
+        && !before
+            .indexes
+            .iter()
+            .any(|key| ddl.mapping.missing_kind(key).is_none() && ddl.is_in_the_way(key, before, after));
+    !is_taken
 }
 
 /// Whether TiDB takes this kind of clause together with others.
@@ -122,7 +128,7 @@ impl<'a> Whole<'a> {
             Change::AddConstraint(Constraint::ForeignKey(key)) => self.add_foreign_key(key),
             Change::DropIndex { name, .. } => before.index(name).is_some_and(|key| self.drop_key(key)),
             Change::DropPrimaryKey => before.primary_key().is_some_and(|key| self.drop_key(key)),
-            Change::DropForeignKey { .. } => !self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses),
+            Change::DropForeignKey { .. } => !self.ddl.servers.target_lacks(Feature::DropWithOtherClauses),
             Change::RenameIndex { from, to } => {
                 before.index(to).is_none()
                     && self.keys.insert(from.to_lowercase())
@@ -143,7 +149,7 @@ impl<'a> Whole<'a> {
         let Some(was) = column(self.before, old) else { return false };
         // A constraint forbids a new type also if the statement drops it.
         let is_in_dropped_primary_key =
-            self.before.primary_key().is_some_and(|key| self.rewrite.is_dropped(key) && has(key, old));
+            self.before.primary_key().is_some_and(|key| self.ddl.is_dropped(key) && has(key, old));
         let is_held =
             Some(was) != column(self.after, new) && (is_in_dropped_primary_key || self.is_in_foreign_key(old));
         if is_held || self.is_computed_from(old) {
@@ -173,8 +179,8 @@ impl<'a> Whole<'a> {
         }
         // TiDB builds the key first, and then refuses to change its collation.
         let is_reordered =
-            |(old, new): (&Column, &Column)| has(key, &old.name) && self.rewrite.gets_other_collation(old, new);
-        if self.rewrite.kept_columns().any(is_reordered) {
+            |(old, new): (&Column, &Column)| has(key, &old.name) && self.ddl.gets_other_collation(old, new);
+        if self.ddl.kept_columns().any(is_reordered) {
             return false;
         }
         let name = self.before.name_for(key);
@@ -182,7 +188,7 @@ impl<'a> Whole<'a> {
     }
 
     fn add_foreign_key(&mut self, key: &ForeignKey) -> bool {
-        let is_own = key.parent(&self.translated.table()) == self.translated.table();
+        let is_own = key.parent(&table_of(self.translated)) == table_of(self.translated);
         let parent_columns = if is_own { key.parent_columns.as_slice() } else { &[] };
         self.used_columns.extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
         let name = key.name.as_deref().unwrap_or_default();
@@ -191,8 +197,7 @@ impl<'a> Whole<'a> {
         let gets_own_key = n_alike == 1
             && self.before.index(name).is_none()
             && self
-                .rewrite
-                .keys
+                .implicit_keys
                 .to_build()
                 .any(|(own, new)| own == name && self.after.index(name).is_none_or(|it| it == new))
             && !self.before.indexes.iter().any(|index| begins_with(index, &key.columns));
@@ -207,7 +212,7 @@ impl<'a> Whole<'a> {
         let own = columns(key);
         let is_added = |new: &&Index| !self.before.indexes.contains(new);
         let is_replaced = self.after.indexes.iter().filter(is_added).any(|new| columns(new).first() == own.first());
-        let has_counter = self.rewrite.servers.target_lacks(Feature::DropWithOtherClauses)
+        let has_counter = self.ddl.servers.target_lacks(Feature::DropWithOtherClauses)
             && self.before.columns.iter().any(|it| it.auto_increment && has(key, &it.name));
         let is_free = !self.before.foreign_keys.iter().any(|it| is_needed_for(&it.columns));
         is_free
@@ -223,11 +228,11 @@ impl<'a> Whole<'a> {
 
     /// Whether a key that begins with these columns is there before and after the statement.
     fn keeps_key_for(&self, columns: &[String]) -> bool {
-        self.before.indexes.iter().any(|key| begins_with(key, columns) && !self.rewrite.is_dropped(key))
+        self.before.indexes.iter().any(|key| begins_with(key, columns) && !self.ddl.is_dropped(key))
     }
 
     fn is_computed_from(&self, column: &str) -> bool {
-        let keys = self.before.indexes.iter().filter(|key| self.rewrite.missing_kind(key).is_none());
+        let keys = self.before.indexes.iter().filter(|key| self.ddl.mapping.missing_kind(key).is_none());
         let mut generated = self.before.columns.iter().filter_map(|it| it.generated.as_ref());
         generated.any(|it| mentions(&it.expression, column))
             || keys
@@ -238,18 +243,4 @@ impl<'a> Whole<'a> {
     fn is_in_foreign_key(&self, column: &str) -> bool {
         self.before.foreign_keys.iter().flat_map(|key| &key.columns).any(|name| name.eq_ignore_ascii_case(column))
     }
-}
-
-/// In lower case. An expression has no name.
-pub(super) fn columns(key: &Index) -> Vec<String> {
-    let name = |on: &IndexOn| if let IndexOn::Column(name) = on { name.to_lowercase() } else { String::new() };
-    key.parts.iter().map(|part| name(&part.on)).collect()
-}
-
-pub(super) fn has(key: &Index, column: &str) -> bool {
-    columns(key).contains(&column.to_lowercase())
-}
-
-pub(super) fn begins_with(key: &Index, first: &[String]) -> bool {
-    columns(key).starts_with(&first.iter().map(|name| name.to_lowercase()).collect::<Vec<_>>())
 }

@@ -3,15 +3,23 @@
 //! In MySQL the clauses of one statement work together, in any order. TiDB checks each of them against the table as it
 //! was before. So the steps are sorted: what frees a name comes before what takes it, and a column comes before its keys.
 
+use std::collections::BTreeSet;
+
+use dm_ddl::alter::{Change, ColumnPosition, PartitionChange};
+use dm_ddl::index::Constraint;
+use dm_ddl::table::{Column, Index, IndexKind, IndexOn, Table, print};
+use dm_ddl::{Editor, Piece};
 use dm_model::name::quote_identifier;
 
-use super::{
-    correction::Corrected, editor::Editor, expression::mentions, multi_change::has, refusal::Refusal, rewrite::Rewrite,
-};
-use crate::Piece;
-use crate::alter::{Change, ColumnPosition, PartitionChange};
-use crate::index::Constraint;
-use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, print};
+use super::correction::{Corrected, has_other_key_for};
+use super::multi_change::needs_fallback;
+use crate::expression::mentions;
+use crate::implicit_keys::ImplicitKeys;
+use crate::index::has;
+use crate::refusal::Refusal;
+use crate::rewrite::clauses::extra_clause;
+use crate::source_ddl::SourceDdl;
+use crate::text::text_of_clauses;
 
 /// The order of the steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,22 +48,29 @@ enum Phase {
     RenameTable,
 }
 
-#[derive(Debug, Default)]
-struct StepPlan {
+/// The steps so far, not yet sorted.
+pub(super) struct StepPlan<'a> {
+    ddl: SourceDdl<'a>,
+    keys: &'a ImplicitKeys,
+    warnings: &'a mut BTreeSet<String>,
     steps: Vec<(Phase, String)>,
     /// Old and new names.
     column_renames: Vec<(String, String)>,
     key_renames: Vec<(String, String)>,
 }
 
-impl Rewrite<'_> {
-    /// The clauses of the whole and of its fallback, each with its [`n_fallbacks`](super::Step::n_fallbacks).
-    pub(super) fn whole_or_steps(&mut self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
-        let whole = corrected.whole.text_of_clauses();
+impl<'a> StepPlan<'a> {
+    pub(super) fn new(ddl: SourceDdl<'a>, keys: &'a ImplicitKeys, warnings: &'a mut BTreeSet<String>) -> Self {
+        Self { ddl, keys, warnings, steps: Vec::new(), column_renames: Vec::new(), key_renames: Vec::new() }
+    }
+
+    /// The clauses of the whole and of its fallback, each with its [`n_fallbacks`](crate::Step::n_fallbacks).
+    pub(super) fn whole_or_steps(self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
+        let whole = text_of_clauses(&corrected.whole);
         if whole.is_empty() {
             return Ok(Vec::new());
         }
-        if !self.needs_fallback(&corrected.whole) {
+        if !needs_fallback(self.ddl, self.keys, &corrected.whole) {
             return Ok(vec![(whole, 0)]);
         }
         let steps = [corrected.undoing.clone(), self.single_changes(&corrected.whole)?].concat();
@@ -64,41 +79,40 @@ impl Rewrite<'_> {
         Ok(attempt.into_iter().chain(steps.into_iter().map(|text| (text, 0))).collect())
     }
 
-    fn single_changes(&mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
+    fn single_changes(mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
         let editor = Editor::new(translated);
-        let mut plan = StepPlan::default();
         for clause in translated.clauses() {
             let mut text = editor.text(clause.run.clone());
             match &clause.change {
-                Change::RenameColumn { from, to } => plan.column_renames.push((from.clone(), to.clone())),
-                Change::RenameIndex { from, to } => plan.key_renames.push((from.clone(), to.clone())),
-                Change::DropIndex { name, .. } => self.drop_key(name, &mut plan),
+                Change::RenameColumn { from, to } => self.column_renames.push((from.clone(), to.clone())),
+                Change::RenameIndex { from, to } => self.key_renames.push((from.clone(), to.clone())),
+                Change::DropIndex { name, .. } => self.drop_key(name),
                 Change::AddColumn { def, place: ColumnPosition::Same, .. }
                     if self.place_of_computed(&def.column).is_some() =>
                 {
                     let previous = self.place_of_computed(&def.column).unwrap_or_default();
-                    plan.steps.push((Phase::AddComputed, format!("{text} AFTER {}", quote_identifier(previous))));
+                    self.steps.push((Phase::AddComputed, format!("{text} AFTER {}", quote_identifier(previous))));
                 }
-                Change::AddConstraint(Constraint::ForeignKey(key)) if translated.has_other_key_for(key) => {
-                    plan.steps.push((Phase::AddCoveredForeignKey, text));
+                Change::AddConstraint(Constraint::ForeignKey(key)) if has_other_key_for(translated, key) => {
+                    self.steps.push((Phase::AddCoveredForeignKey, text));
                 }
                 change => {
                     if let (Change::ChangeColumn { old, def, .. }, 2..) = (change, translated.clauses().len()) {
-                        plan.column_renames.push((old.clone(), def.column.name.clone()));
+                        self.column_renames.push((old.clone(), def.column.name.clone()));
                         text = format!("MODIFY COLUMN {}", editor.text(def.type_run.start - 1..clause.run.end));
                     }
-                    plan.steps.push((self.phase(change), text));
+                    self.steps.push((self.phase(change), text));
                 }
             }
         }
-        plan.steps.extend(self.keys.to_build().map(|(_, key)| (Phase::AddKey, format!("ADD {}", print::index(key)))));
-        if let (Some(before), Some(after)) = (self.before, self.after) {
-            self.recreate_keys(before, after, &mut plan)?;
+        self.steps.extend(self.keys.to_build().map(|(_, key)| (Phase::AddKey, format!("ADD {}", print::index(key)))));
+        if let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) {
+            self.recreate_keys(before, after)?;
         }
-        let renames = [renames("COLUMN", plan.column_renames), renames("INDEX", plan.key_renames)].concat();
-        plan.steps.extend(renames.into_iter().map(|text| (Phase::Rename, text)));
-        plan.steps.sort_by_key(|(phase, _)| *phase);
-        Ok(plan.steps.into_iter().map(|(_, text)| text).collect())
+        let renames = [renames("COLUMN", self.column_renames), renames("INDEX", self.key_renames)].concat();
+        self.steps.extend(renames.into_iter().map(|text| (Phase::Rename, text)));
+        self.steps.sort_by_key(|(phase, _)| *phase);
+        Ok(self.steps.into_iter().map(|(_, text)| text).collect())
     }
 
     fn phase(&self, change: &Change) -> Phase {
@@ -109,7 +123,7 @@ impl Rewrite<'_> {
             | Change::Check
             | Change::Partition(PartitionChange::RemovePartitioning) => Phase::DropConstraint,
             Change::DropIndex { .. } => Phase::DropKey,
-            Change::DropColumn { name, .. } => match self.before.and_then(|table| table.column(name)) {
+            Change::DropColumn { name, .. } => match self.ddl.before.and_then(|table| table.column(name)) {
                 Some((_, column)) if column.generated.is_some() => Phase::DropGeneratedColumn,
                 Some(_) | None => Phase::DropColumn,
             },
@@ -137,10 +151,10 @@ impl Rewrite<'_> {
     }
 
     /// The column before an added one, if that is computed from an added column behind it.
-    fn place_of_computed(&self, column: &Column) -> Option<&str> {
-        let (after, generated) = (self.after?, column.generated.as_ref()?);
+    fn place_of_computed(&self, column: &Column) -> Option<&'a str> {
+        let (after, generated) = (self.ddl.after?, column.generated.as_ref()?);
         let (earlier, later) = after.columns.split_at(after.column(&column.name)?.0);
-        let added = self.piece.added_columns();
+        let added = self.ddl.piece.added_columns();
         let is_used = |it: &Column| added.contains(&it.name.as_str()) && mentions(&generated.expression, &it.name);
         earlier.last().filter(|_| later.iter().any(is_used)).map(|it| it.name.as_str())
     }
@@ -149,141 +163,59 @@ impl Rewrite<'_> {
     fn may_be_needed(&self, key: &Index) -> bool {
         let stays = |on: &IndexOn| {
             let IndexOn::Column(name) = on else { return false };
-            self.kept_columns().any(|(old, new)| {
+            self.ddl.kept_columns().any(|(old, new)| {
                 let is_same = (&old.name, &old.data_type, old.unsigned) == (&new.name, &new.data_type, new.unsigned);
                 old.name.eq_ignore_ascii_case(name)
                     && is_same
                     && old.generated == new.generated
-                    && !self.gets_other_collation(old, new)
+                    && !self.ddl.gets_other_collation(old, new)
             })
         };
-        (key.kind == IndexKind::Unique || self.before.is_some_and(|table| !table.foreign_keys.is_empty()))
+        (key.kind == IndexKind::Unique || self.ddl.before.is_some_and(|table| !table.foreign_keys.is_empty()))
             && key.parts.iter().all(|part| stays(&part.on))
     }
 
-    fn drop_key(&self, name: &str, plan: &mut StepPlan) {
-        let adds_key = self.changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))))
-            || self.keys.to_build().next().is_some();
-        let key = self.before.and_then(|table| table.index(name));
-        let may_stay = self.piece.keeps_columns() || key.is_some_and(|key| self.may_be_needed(key));
+    fn drop_key(&mut self, name: &str) {
+        let adds_key =
+            self.ddl.piece.alter_changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))))
+                || self.keys.to_build().next().is_some();
+        let key = self.ddl.before.and_then(|table| table.index(name));
+        let may_stay = self.ddl.piece.keeps_columns() || key.is_some_and(|key| self.may_be_needed(key));
         if adds_key && may_stay && !name.eq_ignore_ascii_case("PRIMARY") {
-            let spare = format!("_dm_replaced_{}", plan.key_renames.len());
-            plan.steps.push((Phase::DropReplacedKey, format!("DROP INDEX `{spare}`")));
-            plan.key_renames.push((name.to_owned(), spare));
+            let spare = format!("_dm_replaced_{}", self.key_renames.len());
+            self.steps.push((Phase::DropReplacedKey, format!("DROP INDEX `{spare}`")));
+            self.key_renames.push((name.to_owned(), spare));
         } else {
-            plan.steps.push(drop_step(name));
+            self.steps.push(drop_step(name));
         }
     }
 
     /// TiDB neither drops a column out of a key nor changes its collation there. Such keys are dropped and added again.
-    fn recreate_keys(&mut self, before: &Table, after: &Table, plan: &mut StepPlan) -> Result<(), Refusal> {
+    fn recreate_keys(&mut self, before: &Table, after: &Table) -> Result<(), Refusal> {
         for key in &before.indexes {
-            let rename = plan.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
-            let kept = after.index(rename.map_or(&key.name, |at| &plan.key_renames[at].1));
-            let is_in_the_way = self.is_in_the_way(key, before, after);
+            let rename = self.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
+            let kept = after.index(rename.map_or(&key.name, |at| &self.key_renames[at].1));
+            let is_in_the_way = self.ddl.is_in_the_way(key, before, after);
             // Where a new column takes the name, the source keeps the key. TiDB does not.
-            let is_gone = key
-                .parts
-                .iter()
-                .all(|part| matches!(&part.on, IndexOn::Column(name) if self.piece.column_name_after(name).is_none()));
-            if !(is_in_the_way || is_gone) || self.is_dropped(key) || self.missing_kind(key).is_some() {
+            let is_gone = key.parts.iter().all(
+                |part| matches!(&part.on, IndexOn::Column(name) if self.ddl.piece.column_name_after(name).is_none()),
+            );
+            if !(is_in_the_way || is_gone) || self.ddl.is_dropped(key) || self.ddl.mapping.missing_kind(key).is_some() {
                 continue;
             }
-            plan.steps.push(drop_step(&key.name));
-            plan.key_renames.retain(|(from, _)| !from.eq_ignore_ascii_case(&key.name));
+            self.steps.push(drop_step(&key.name));
+            self.key_renames.retain(|(from, _)| !from.eq_ignore_ascii_case(&key.name));
             // A key that has lost all its columns is gone, and a new key may have its name.
-            let added = self.piece.added_columns();
+            let added = self.ddl.piece.added_columns();
             let is_added_again = !is_gone || added.iter().any(|name| has(key, name));
             if let Some(kept) = kept.filter(|_| is_added_again) {
-                plan.steps.push((Phase::AddKey, self.extra_clause(&format!("ADD {}", print::index(kept)))?));
+                self.steps.push((
+                    Phase::AddKey,
+                    extra_clause(self.ddl, self.warnings, &format!("ADD {}", print::index(kept)))?,
+                ));
             }
         }
         Ok(())
-    }
-
-    /// Whether TiDB refuses a change of the key's columns while the key is there.
-    pub(super) fn is_in_the_way(&self, key: &Index, before: &Table, after: &Table) -> bool {
-        let mut renamed = key.clone();
-        let mut is_affected = false;
-        for part in &mut renamed.parts {
-            let IndexOn::Column(name) = &mut part.on else { continue };
-            let Some((old, new)) = self.kept_columns().find(|(old, _)| old.name.eq_ignore_ascii_case(name)) else {
-                // A secondary key goes with its only column.
-                return key.parts.len() > 1 || key.kind == IndexKind::Primary;
-            };
-            let is_built_anew = key.kind != IndexKind::Primary
-                && self.rewrites_values(old, new)
-                && !self.changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
-            is_affected |= new.data_type == DataType::Json || (self.gets_other_collation(old, new) && !is_built_anew);
-            name.clone_from(&new.name);
-        }
-        is_affected || (self.shortened(after, &renamed).is_some() && self.shortened(before, key).is_none())
-    }
-
-    /// Whether TiDB converts each value for the new type. It then builds the column's keys anew, in any collation but gbk's.
-    pub(super) fn rewrites_values(&self, old: &Column, new: &Column) -> bool {
-        let collations = [self.column_collation(self.before, old), self.column_collation(self.after, new)];
-        let (from, to) = (self.type_in_target(self.before, old), self.type_in_target(self.after, new));
-        let is_shorter = from.declared_length().zip(to.declared_length()).is_some_and(|(from, to)| to < from);
-        let is_string = |it: &DataType| it.takes_prefix() || it.has_charset();
-        let is_char = |it: &DataType| matches!(it, DataType::Char { .. } | DataType::Binary { .. });
-        let is_long = to.is_blob() || to.max_text_bytes().is_some();
-        (is_shorter || is_string(&from) != is_string(&to) || (is_char(&from) != is_char(&to) && !is_long))
-            && !collations.iter().flatten().any(|name| name.starts_with("gb"))
-    }
-
-    pub(super) fn is_dropped(&self, key: &Index) -> bool {
-        self.changes().any(|change| match change {
-            Change::DropIndex { name, .. } => name.eq_ignore_ascii_case(&key.name),
-            Change::DropConstraint { name } => {
-                name.eq_ignore_ascii_case(&key.name)
-                    && self.before.is_none_or(|it| it.key_of_constraint(name).is_some())
-            }
-            other => *other == Change::DropPrimaryKey && key.kind == IndexKind::Primary,
-        })
-    }
-
-    /// In the target.
-    pub(super) fn gets_other_collation(&self, old: &Column, new: &Column) -> bool {
-        let is_converted = self.changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
-        let of_new_key = if is_converted { self.any_key_collation() } else { self.key_collation(self.after, new) };
-        let of_old_key = self.key_collation(self.before, old);
-        match (self.column_collation(self.before, old), self.column_collation(self.after, new)) {
-            (Some(old), Some(new)) => {
-                let rules = |name: String| name.replace("utf8mb3", "utf8mb4");
-                rules(of_old_key.unwrap_or_else(|| self.in_target(&old, None)))
-                    != rules(of_new_key.unwrap_or_else(|| self.in_target(&new, Some(&old))))
-            }
-            (None, None) => false,
-            (Some(_), None) | (None, Some(_)) => true,
-        }
-    }
-
-    fn changes(&self) -> impl Iterator<Item = &Change> {
-        self.piece.clauses().iter().map(|clause| &clause.change)
-    }
-}
-
-impl Piece {
-    /// All of an ALTER behind the name of its table.
-    pub(super) fn text_of_clauses(&self) -> String {
-        let ([first, .., last] | [first @ last]) = self.clauses() else { return String::new() };
-        Editor::new(self).text(first.run.start..last.run.end)
-    }
-
-    /// The name of a column after this statement; `None` if it drops the column.
-    pub(super) fn column_name_after<'a>(&'a self, column: &'a str) -> Option<&'a str> {
-        for clause in self.clauses() {
-            match &clause.change {
-                Change::DropColumn { name, .. } if name.eq_ignore_ascii_case(column) => return None,
-                Change::RenameColumn { from, to } if from.eq_ignore_ascii_case(column) => return Some(to),
-                Change::ChangeColumn { old, def, .. } if old.eq_ignore_ascii_case(column) => {
-                    return Some(&def.column.name);
-                }
-                _ => {}
-            }
-        }
-        Some(column)
     }
 }
 
@@ -303,7 +235,7 @@ fn renames(kind: &str, pending: Vec<(String, String)>) -> Vec<String> {
 
 /// Orders renames, each with its old and its new name, so that each new name is free. Names that go round in a circle
 /// need a spare one.
-pub(super) fn one_by_one<T: Copy>(mut pending: Vec<(T, String, String)>) -> Vec<(T, String, String)> {
+pub(crate) fn one_by_one<T: Copy>(mut pending: Vec<(T, String, String)>) -> Vec<(T, String, String)> {
     pending.retain(|(_, from, to)| from != to);
     let mut ordered = Vec::new();
     while !pending.is_empty() {

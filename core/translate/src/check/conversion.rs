@@ -1,53 +1,43 @@
 //! Columns whose values the target would convert in another way than the source, because it holds them in a substitute
 //! type or charset. For some of them, an expression gives the source's result, and ASCII needs none.
 
-use std::collections::BTreeMap;
-
+use dm_ddl::table::{Column, DataType};
 use dm_model::name::quote_identifier;
 
 use super::doubt::{Doubt, StopsIf, hex, is_beyond_ascii};
-use super::{collation::charset_of, column::is_bytes, refusal::Unsupported, rewrite::Rewrite};
-use crate::table::{Column, DataType};
+use crate::advice::rebuild::Conversions;
+use crate::mapping::is_bytes;
+use crate::source_ddl::SourceDdl;
 
 /// The characters of MySQL's latin1 from 0x80 to 0x9F. All others have their number in Unicode.
 pub(super) const LATIN1_FROM_0X80: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
-/// By the new name of each such column: the expression over the old table, if there is one.
-pub(super) type Conversions = BTreeMap<String, Option<String>>;
+/// The columns that the target would convert differently, each before and after the ALTER.
+pub(crate) struct ConvertedColumns<'a> {
+    ddl: SourceDdl<'a>,
+    columns: Vec<(&'a Column, &'a Column)>,
+}
 
-impl Rewrite<'_> {
-    pub(super) fn conversions(&self) -> Conversions {
-        let converted = self.kept_columns().filter(|(old, new)| self.converts_otherwise(old, new));
-        converted.map(|(old, new)| (new.name.clone(), self.converted(old, new))).collect()
+impl<'a> ConvertedColumns<'a> {
+    pub(crate) fn new(ddl: SourceDdl<'a>) -> Self {
+        Self { ddl, columns: ddl.kept_columns().filter(|(old, new)| ddl.converts_otherwise(old, new)).collect() }
     }
 
-    /// Whether not even ASCII gives the source's result.
-    pub(super) fn cannot_convert_any(&self, old: &Column, new: &Column) -> bool {
-        let collation = self.column_collation(self.before, old).or_else(|| self.column_collation(self.after, new));
-        let has_ascii =
-            collation.is_some_and(|name| !["ucs2", "utf16", "utf16le", "utf32", "swe7"].contains(&charset_of(&name)));
-        self.converts_otherwise(old, new) && !(has_ascii && (is_bytes(old) || is_bytes(new)))
+    pub(crate) fn conversions(&self) -> Conversions {
+        self.columns.iter().map(|(old, new)| (new.name.clone(), self.converted(old, new))).collect()
     }
 
     /// Finds the values that are not ASCII, in the columns that change between text and bytes.
-    pub(super) fn conversion_check(&self) -> Option<Doubt> {
-        let converted = self.kept_columns().filter(|(old, new)| self.converts_otherwise(old, new));
-        let names: Vec<&str> = converted.map(|(old, _)| old.name.as_str()).collect();
+    pub(crate) fn conversion_check(&self) -> Option<Doubt> {
+        let names: Vec<&str> = self.columns.iter().map(|(old, _)| old.name.as_str()).collect();
         let found = names.iter().map(|name| StopsIf::RowMatches(is_beyond_ascii(&quote_identifier(name))));
-        Some(Doubt { stops_if: found.reduce(StopsIf::or)?, reason: self.cannot_convert(&names.join("` or `")) })
-    }
-
-    pub(super) fn cannot_convert(&self, column: &str) -> Unsupported {
-        let what =
-            format!("convert the values of column `{column}` as the source does: it lacks their type or charset");
-        let page = "mysql-compatibility/#unsupported-features";
-        Unsupported::cannot(self.servers.target.product, &what, page)
+        Some(Doubt { stops_if: found.reduce(StopsIf::or)?, reason: self.ddl.cannot_convert(&names.join("` or `")) })
     }
 
     fn converted(&self, old: &Column, new: &Column) -> Option<String> {
         let name = quote_identifier(&old.name);
         let is_uuid_bytes = |it: &DataType| matches!(it, DataType::Binary { .. }) && it.declared_length() == Some(16);
-        let collation = self.column_collation(self.before, old).unwrap_or_default();
+        let collation = self.ddl.collation_before(old).unwrap_or_default();
         match (&old.data_type, &new.data_type) {
             (DataType::Uuid, to) if is_uuid_bytes(to) => Some(format!("UNHEX(REPLACE({name}, '-', ''))")),
             (from, DataType::Uuid) if is_uuid_bytes(from) => Some(uuid_text(&format!("HEX({name})"))),
@@ -57,10 +47,9 @@ impl Rewrite<'_> {
                 Some(format!("IF({name} REGEXP '^[0-9a-fA-F](-*[0-9a-fA-F]){{31}}$', {uuid}, NULL)"))
             }
             _ if collation.starts_with("latin1_") && is_bytes(new) => Some(latin1_bytes(&name)),
-            _ if is_bytes(old) && self.servers.is_to_tidb() => self
-                .column_collation(self.after, new)
-                .filter(|it| it.starts_with("latin1_"))
-                .map(|_| latin1_text(&name)),
+            _ if is_bytes(old) && self.ddl.servers.is_to_tidb() => {
+                self.ddl.collation_after(new).filter(|it| it.starts_with("latin1_")).map(|_| latin1_text(&name))
+            }
             _ => None,
         }
     }

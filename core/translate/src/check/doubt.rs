@@ -2,17 +2,17 @@
 
 use dm_model::TableName;
 
-use super::refusal::Unsupported;
+use crate::refusal::Unsupported;
 
 /// A reason to stop, and when it applies.
 #[derive(Debug)]
-pub(super) struct Doubt {
-    pub(super) reason: Unsupported,
-    pub(super) stops_if: StopsIf,
+pub(crate) struct Doubt {
+    pub(crate) reason: Unsupported,
+    pub(crate) stops_if: StopsIf,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum StopsIf {
+pub(crate) enum StopsIf {
     /// Later rows would differ, too.
     Always,
     HasRows,
@@ -21,7 +21,7 @@ pub(super) enum StopsIf {
 }
 
 impl StopsIf {
-    pub(super) fn or(self, other: Self) -> Self {
+    pub(crate) fn or(self, other: Self) -> Self {
         match (self, other) {
             (Self::Always, _) | (_, Self::Always) => Self::Always,
             (Self::HasRows, _) | (_, Self::HasRows) => Self::HasRows,
@@ -29,8 +29,8 @@ impl StopsIf {
         }
     }
 
-    /// It fails with [`VALUE_FOUND`](super::VALUE_FOUND). `target`: the table's name there.
-    pub(super) fn query(&self, target: &TableName) -> String {
+    /// It fails with [`VALUE_FOUND`](crate::VALUE_FOUND). `target`: the table's name there.
+    pub(crate) fn query(&self, target: &TableName) -> String {
         let (selected, condition) = match self {
             // COUNT gives a row without reading any.
             Self::Always => ("COUNT(*)", "FALSE"),
@@ -43,15 +43,15 @@ impl StopsIf {
 }
 
 /// The UTF-8 of a text, in hexadecimal. Comparing it needs no collation, and no backslashes.
-pub(super) fn utf8_hex(column: &str) -> String {
+pub(crate) fn utf8_hex(column: &str) -> String {
     format!("HEX(CONVERT({column} USING utf8mb4))")
 }
 
-pub(super) fn hex(text: &str) -> String {
+pub(crate) fn hex(text: &str) -> String {
     text.bytes().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
 }
 
 /// For text in a charset that includes ASCII, and for bytes.
-pub(super) fn is_beyond_ascii(column: &str) -> String {
+pub(crate) fn is_beyond_ascii(column: &str) -> String {
     format!("HEX({column}) REGEXP '^(..)*[89A-F]'")
 }

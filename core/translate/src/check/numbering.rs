@@ -2,13 +2,13 @@
 //! has none of these numbers. InnoDB stores rows by their key. Without a key it stores them in the order of their INSERTs,
 //! which is not the order of their commits.
 
+use dm_ddl::SqlMode;
+use dm_ddl::table::{Column, IndexKind};
 use dm_model::name::quote_identifier;
 
-use super::{Subject, Translator, doubt::StopsIf, rewrite::Rewrite, value_check::TypeClass};
-use crate::{
-    Piece, SqlMode,
-    table::{Column, IndexKind, Table},
-};
+use super::doubt::StopsIf;
+use super::type_class::TypeClass;
+use crate::source_ddl::SourceDdl;
 
 /// The numbers that an ALTER gives to the rows of the target, if it has the same rows as the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,45 +17,50 @@ pub enum NewNumbers {
     MayDiffer,
 }
 
-impl Translator {
-    /// `None` if the piece numbers no rows, or if its translation checks that. Without the structure `before` it, only a new
-    /// column counts.
-    pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
-        let after = before.and_then(|_| piece.structure_after(Subject { before, ..Subject::default() }));
-        let rewrite = Rewrite::new(&self.servers, self.policy, piece, before, after.as_ref().map(|(table, _)| table));
-        let numbers_rows = piece.added_definitions().iter().any(|it| it.auto_increment)
-            || rewrite.new_counter().is_some_and(|old| !rewrite.is_key(old));
-        numbers_rows.then(|| if rewrite.keeps_order() { NewNumbers::AsInSource } else { NewNumbers::MayDiffer })
-    }
+/// The AUTO_INCREMENT values that an ALTER assigns to existing rows.
+pub(crate) struct Numbering<'a> {
+    ddl: SourceDdl<'a>,
+    /// The existing column that becomes AUTO_INCREMENT. Only its rows with 0 or NULL get a number.
+    new_counter: Option<&'a Column>,
 }
 
-impl<'a> Rewrite<'a> {
+impl<'a> Numbering<'a> {
+    pub(crate) fn new(ddl: SourceDdl<'a>) -> Self {
+        let found = ddl.kept_columns().find(|(old, new)| new.auto_increment && !old.auto_increment);
+        Self { ddl, new_counter: found.map(|(old, _)| old) }
+    }
+
+    pub(crate) fn new_numbers(&self) -> Option<NewNumbers> {
+        let numbers_rows = self.ddl.piece.added_definitions().iter().any(|it| it.auto_increment)
+            || self.new_counter.is_some_and(|old| !self.is_key(old));
+        numbers_rows.then(|| if self.keeps_order() { NewNumbers::AsInSource } else { NewNumbers::MayDiffer })
+    }
+
     /// A key that becomes AUTO_INCREMENT usually has no 0, and then keeps all its values. TiDB has no such ALTER.
     pub(super) fn doubtful_zero(&self) -> Option<(String, StopsIf)> {
         let old =
-            self.new_counter().filter(|it| self.is_key(it) && !self.keeps_order() && !self.servers.is_to_tidb())?;
+            self.new_counter.filter(|it| self.is_key(it) && !self.keeps_order() && !self.ddl.servers.is_to_tidb())?;
         let name = quote_identifier(&old.name);
-        let keeps_zero = self.sql_mode().contains(SqlMode::NO_AUTO_VALUE_ON_ZERO);
+        let keeps_zero = self.ddl.sql_mode().contains(SqlMode::NO_AUTO_VALUE_ON_ZERO);
         (!keeps_zero).then(|| (name.clone(), StopsIf::RowMatches(format!("{name} = 0"))))
     }
 
-    /// The existing column that becomes AUTO_INCREMENT. Only its rows with 0 or NULL get a number.
-    fn new_counter(&self) -> Option<&'a Column> {
-        self.kept_columns().find(|(old, new)| new.auto_increment && !old.auto_increment).map(|(old, _)| old)
-    }
-
     fn is_key(&self, column: &Column) -> bool {
-        self.before.is_some_and(|it| matches!(it.identity().as_deref(), Some([at]) if it.columns[*at] == *column))
+        self.ddl.before.is_some_and(|it| matches!(it.identity().as_deref(), Some([at]) if it.columns[*at] == *column))
     }
 
     /// A unique key may be a hash, some servers ignore DESC, and the binlog does not have the default engine of a session.
     fn keeps_order(&self) -> bool {
-        let Some(before) = self.before else { return false };
-        let sorts_alike = |column: &Column| match self.column_collation(self.before, column) {
+        let Some(before) = self.ddl.before else { return false };
+        let sorts_alike = |column: &Column| match self.ddl.collation_before(column) {
             Some(own) if column.data_type.has_charset() => {
-                self.key_collation(self.before, column).unwrap_or_else(|| self.in_target(&own, None)) == own
+                self.ddl
+                    .mapping
+                    .key_collation(self.ddl.before, column)
+                    .unwrap_or_else(|| self.ddl.mapping.in_target(&own, None))
+                    == own
             }
-            _ => TypeClass::of(column) != TypeClass::Other || self.servers.is_to_mariadb(),
+            _ => TypeClass::of(column) != TypeClass::Other || self.ddl.servers.is_to_mariadb(),
         };
         let key =
             before.indexes.iter().find(|it| it.kind == IndexKind::Primary && !it.parts.iter().any(|it| it.descending));
@@ -67,12 +72,10 @@ impl<'a> Rewrite<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{NewNumbers::*, *};
-    use crate::{
-        ParseContext, pieces,
-        table::parse_create,
-        translate::{Capabilities, CollationPolicy, Product, Servers},
-    };
+    use dm_ddl::{ParseContext, SqlMode, pieces, table::parse_create};
+
+    use super::NewNumbers::*;
+    use crate::{Capabilities, CollationPolicy, Product, Servers, Translator};
 
     #[test]
     fn numbers_are_the_sources_only_if_a_key_gives_both_servers_one_order() {

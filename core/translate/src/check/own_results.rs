@@ -3,43 +3,59 @@
 //!
 //! `tests/cases/servers/conversions.rs` and `translation/offers.rs` execute the offers on real servers.
 
+use dm_ddl::alter::Change;
+use dm_ddl::index::Constraint;
+use dm_ddl::table::{Checks, Column, Index, IndexOn, Table};
 use dm_model::name::quote_identifier;
 
-use super::expression::{is_volatile, mentions};
-use super::{collation::charset_of, rewrite::Rewrite, value_check::TypeClass};
-use crate::alter::Change;
-use crate::index::Constraint;
-use crate::table::{Checks, Column, Index, IndexOn, Table};
+use super::doubt::StopsIf;
+use super::type_class::TypeClass;
+use super::value_check::ValueCheck;
+use crate::collation::charset_of;
+use crate::expression::{is_volatile, mentions};
+use crate::index::uses;
+use crate::source_ddl::SourceDdl;
 
-impl Rewrite<'_> {
-    pub(super) fn has_own_results(&self) -> bool {
-        let (Some(before), Some(after)) = (self.before, self.after) else { return false };
+/// The rows that the target would compute if it executed the ALTER despite a failed check.
+pub(crate) struct OwnResults<'a> {
+    ddl: SourceDdl<'a>,
+    /// The columns that have a check, by their quoted names.
+    doubtful: Vec<(String, StopsIf)>,
+}
+
+impl<'a> OwnResults<'a> {
+    pub(crate) fn new(ddl: SourceDdl<'a>) -> Self {
+        Self { ddl, doubtful: ValueCheck::new(ddl).doubtful_columns().unwrap_or_default() }
+    }
+
+    pub(crate) fn can_be_offered(&self) -> bool {
+        let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return false };
         // The target refuses the rows that the source has deleted.
-        let has_deleted = self.piece.is_alter_ignore()
-            && !self.keeps_ignore()
-            && (after.checks != Checks::None || !self.new_unique_keys().is_empty());
-        let doubtful = self.doubtful_columns().unwrap_or_default();
+        let has_deleted = self.ddl.piece.is_alter_ignore()
+            && !self.ddl.keeps_ignore()
+            && (after.checks != Checks::None || !self.ddl.new_unique_keys().is_empty());
         let converts = |(old, new): (&Column, &Column)| {
-            let is_doubtful = doubtful.iter().any(|(name, _)| *name == quote_identifier(&old.name));
+            let is_doubtful = self.doubtful.iter().any(|(name, _)| *name == quote_identifier(&old.name));
             (!is_doubtful || self.takes_other_values(after, old, new))
-                && (!self.servers.is_to_tidb() || self.tidb_converts(before, old, new))
+                && (!self.ddl.servers.is_to_tidb() || self.tidb_converts(before, old, new))
         };
         let fills = |column: &Column| {
             let is_random = column.default.as_deref().is_some_and(is_volatile);
-            (!is_random || self.servers.is_to_mariadb()) && !(column.auto_increment && self.servers.is_to_tidb())
+            (!is_random || self.ddl.servers.is_to_mariadb())
+                && !(column.auto_increment && self.ddl.servers.is_to_tidb())
         };
         !has_deleted
-            && self.piece.added_definitions().into_iter().all(fills)
-            && self.piece.alter_changes().all(|it| self.takes_clause(it))
-            && self.kept_columns().all(converts)
+            && self.ddl.piece.added_definitions().into_iter().all(fills)
+            && self.ddl.piece.alter_changes().all(|it| self.takes_clause(it))
+            && self.ddl.kept_columns().all(converts)
     }
 
     fn takes_clause(&self, change: &Change) -> bool {
         match change {
             // The source has checked its own values, and put them into partitions.
             Change::Partition(_) => false,
-            Change::AddConstraint(Constraint::Check { .. }) => self.keeps_ignore(),
-            Change::DropPrimaryKey => !self.servers.is_to_tidb(),
+            Change::AddConstraint(Constraint::Check { .. }) => self.ddl.keeps_ignore(),
+            Change::DropPrimaryKey => !self.ddl.servers.is_to_tidb(),
             _ => true,
         }
     }
@@ -52,14 +68,14 @@ impl Rewrite<'_> {
         let is_constrained = after.checks != Checks::None
             || after.unique_keys().any(|key| uses(key, &new.name))
             || mentions(&after.partitioning(), &new.name);
-        (rounds || !self.is_strict()) && (!is_constrained || self.keeps_ignore())
+        (rounds || !self.ddl.is_strict()) && (!is_constrained || self.ddl.keeps_ignore())
     }
 
     fn tidb_converts(&self, before: &Table, old: &Column, new: &Column) -> bool {
         use TypeClass::{
             Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,
         };
-        let collations = [self.column_collation(self.before, old), self.column_collation(self.after, new)];
+        let collations = [self.ddl.collation_before(old), self.ddl.collation_after(new)];
         if (old.nullable && !new.nullable)
             || (new.auto_increment && !old.auto_increment)
             || old.generated != new.generated
@@ -91,19 +107,12 @@ impl Rewrite<'_> {
         );
         let [from, to] = &collations;
         let charset = |name: Option<String>| name.map_or_else(|| "binary".to_owned(), |it| charset_of(&it).to_owned());
-        let to = charset(to.as_ref().map(|it| self.in_target(it, from.as_deref())));
-        let from = charset(from.as_ref().map(|it| self.in_target(it, None)));
-        let is_converted = self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+        let to = charset(to.as_ref().map(|it| self.ddl.mapping.in_target(it, from.as_deref())));
+        let from = charset(from.as_ref().map(|it| self.ddl.mapping.in_target(it, None)));
+        let is_converted = self.ddl.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
         let recodes = from == to
             || (to == "utf8mb4" && ["utf8mb3", "latin1"].contains(&from.as_str()))
-            || (self.rewrites_values(old, new) && !is_converted);
+            || (self.ddl.rewrites_values(old, new) && !is_converted);
         !is_held && has_conversion && recodes
     }
-}
-
-fn uses(key: &Index, column: &str) -> bool {
-    key.parts.iter().any(|part| match &part.on {
-        IndexOn::Column(name) => name.eq_ignore_ascii_case(column),
-        IndexOn::Expression(text) => mentions(text, column),
-    })
 }

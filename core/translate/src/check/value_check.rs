@@ -9,41 +9,20 @@ mod ignored_checks;
 mod members;
 mod substitutes;
 
+use dm_ddl::alter::{AlterClause, Change, PartitionChange};
+use dm_ddl::index::Constraint;
+use dm_ddl::table::{Column, DataType, Table, max_bytes_per_char};
+use dm_ddl::{Editor, SqlMode};
 use dm_model::name::quote_identifier;
 
-pub(super) use self::members::has_equal_members;
-use super::capabilities::{Product, Servers};
-use super::collation::charset_of;
 use super::doubt::{Doubt, StopsIf};
-use super::{
-    column::is_bytes,
-    expression::{is_volatile, needs_unlogged_setting},
-    refusal::Unsupported,
-    rewrite::Rewrite,
-};
-use crate::SqlMode;
-use crate::alter::{AlterClause, Change, PartitionChange};
-use crate::index::Constraint;
-use crate::table::{Column, DataType, Table, max_bytes_per_char};
-
-/// Types whose values are converted by the same rules. The numbers are the digits of a second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TypeClass {
-    Integer,
-    Decimal,
-    Float,
-    Bit,
-    Year,
-    Date,
-    DateTime(u8),
-    Time(u8),
-    Text,
-    Bytes,
-    Enum,
-    Set,
-    Json,
-    Other,
-}
+use super::numbering::Numbering;
+use super::type_class::TypeClass;
+use crate::capabilities::{Product, Servers};
+use crate::collation::charset_of;
+use crate::expression::{is_volatile, needs_unlogged_setting};
+use crate::refusal::Unsupported;
+use crate::source_ddl::SourceDdl;
 
 /// The values that both servers convert in the same way.
 enum EqualValues {
@@ -52,52 +31,35 @@ enum EqualValues {
     None,
 }
 
-impl TypeClass {
-    pub(super) fn of(column: &Column) -> Self {
-        use DataType as T;
-        match column.data_type {
-            T::TinyInt | T::SmallInt | T::MediumInt | T::Int | T::BigInt => Self::Integer,
-            T::Decimal { .. } => Self::Decimal,
-            T::Float | T::Double => Self::Float,
-            T::Bit { .. } => Self::Bit,
-            T::Year => Self::Year,
-            T::Date => Self::Date,
-            T::DateTime { fsp } | T::Timestamp { fsp } => Self::DateTime(fsp),
-            T::Time { fsp } => Self::Time(fsp),
-            T::Enum { .. } => Self::Enum,
-            T::Set { .. } => Self::Set,
-            T::Json => Self::Json,
-            _ if is_bytes(column) => Self::Bytes,
-            _ if column.data_type.has_charset() => Self::Text,
-            _ => Self::Other,
-        }
-    }
+/// Finds the values that an ALTER may convert differently in the target.
+pub(crate) struct ValueCheck<'a> {
+    ddl: SourceDdl<'a>,
 }
 
-impl Rewrite<'_> {
-    pub(super) fn value_check(&self) -> Option<Doubt> {
+impl<'a> ValueCheck<'a> {
+    pub(crate) fn new(ddl: SourceDdl<'a>) -> Self {
+        Self { ddl }
+    }
+
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
         let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
         let doubts = self
             .doubtful_defaults()
             .chain(ignored)
-            .chain(self.doubtful_zero())
+            .chain(Numbering::new(self.ddl).doubtful_zero())
             .chain(self.doubtful_columns().unwrap_or_default());
         let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
         let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
         let page = "sql-statement-modify-column/#mysql-compatibility";
-        let reason = Unsupported::cannot(self.servers.target.product, &what, page);
+        let reason = Unsupported::cannot(self.ddl.servers.target.product, &what, page);
         Some(Doubt { reason, stops_if: found.into_iter().reduce(StopsIf::or)? })
-    }
-
-    pub(super) fn has_doubts(&self) -> bool {
-        !self.doubts.is_empty() || self.value_check().is_some()
     }
 
     /// New columns whose default, such as `UUID()`, gives every row a value that only the source knows.
     fn doubtful_defaults(&self) -> impl Iterator<Item = (String, StopsIf)> {
         // The target's session never has this mode.
-        let makes_null =
-            self.servers.source.product == Product::MariaDb && self.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL);
+        let makes_null = self.ddl.servers.source.product == Product::MariaDb
+            && self.ddl.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL);
         let is_unknown = move |default: &str| {
             is_volatile(default)
                 || needs_unlogged_setting(default)
@@ -106,17 +68,17 @@ impl Rewrite<'_> {
         let is_doubtful = move |column: &&Column| {
             column.default.as_deref().is_some_and(is_unknown) || self.is_doubtful_member(column)
         };
-        let added = self.piece.added_definitions().into_iter();
+        let added = self.ddl.piece.added_definitions().into_iter();
         added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }
 
     /// Existing columns, each with what finds its doubtful values.
     pub(super) fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
-        let (may_copy, mut columns) = (self.may_copy_rows(self.before?, self.after?), Vec::new());
-        for (old, new) in self.kept_columns().filter(|(_, new)| new.generated.is_none()) {
+        let (may_copy, mut columns) = (self.may_copy_rows(self.ddl.before?, self.ddl.after?), Vec::new());
+        for (old, new) in self.ddl.kept_columns().filter(|(_, new)| new.generated.is_none()) {
             // These have their own check.
             let mut conditions =
-                if self.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
+                if self.ddl.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
             conditions.extend(self.padded_in_source(old, new));
             conditions.extend(self.doubtful_members(old, new));
             conditions.extend(self.kept_by_substitute(old, new));
@@ -125,7 +87,7 @@ impl Rewrite<'_> {
                 conditions.extend(self.doubtful_dates(old));
             }
             let mut doubts: Vec<StopsIf> = conditions.into_iter().map(StopsIf::RowMatches).collect();
-            if !self.servers.is_to_mariadb() || self.servers.source.product != Product::MariaDb {
+            if !self.ddl.servers.is_to_mariadb() || self.ddl.servers.source.product != Product::MariaDb {
                 doubts.extend(self.doubtful_between_versions(old, new));
             }
             columns.extend(doubts.into_iter().reduce(StopsIf::or).map(|found| (quote_identifier(&old.name), found)));
@@ -134,8 +96,8 @@ impl Rewrite<'_> {
     }
 
     /// Conditions that find the values which the new definition may change in another way than in the source.
-    pub(super) fn doubtful_conversions(&self, old: &Column, new: &Column) -> Vec<String> {
-        if self.servers.source.product == self.servers.target.product && self.rounds_as_source() {
+    pub(crate) fn doubtful_conversions(&self, old: &Column, new: &Column) -> Vec<String> {
+        if self.ddl.servers.source.product == self.ddl.servers.target.product && self.rounds_as_source() {
             return Vec::new();
         }
         let name = quote_identifier(&old.name);
@@ -157,7 +119,9 @@ impl Rewrite<'_> {
         let has_digits = |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
         match (TypeClass::of(old), TypeClass::of(new)) {
             // TiDB leaves the zeros out.
-            (Integer | Decimal | Float, Text | Bytes) if old.zerofill && self.servers.is_to_tidb() => EqualValues::None,
+            (Integer | Decimal | Float, Text | Bytes) if old.zerofill && self.ddl.servers.is_to_tidb() => {
+                EqualValues::None
+            }
             (Integer, Integer | Decimal | Float | Bit | Text | Bytes | Enum | Json)
             | (Decimal, Integer | Decimal | Float | Text | Bytes)
             | (Float, Decimal | Float)
@@ -176,13 +140,15 @@ impl Rewrite<'_> {
             (DateTime(_), DateTime(to)) | (Time(_), Time(to)) => has_digits(to),
             (DateTime(_), Date) => text("NOT LIKE '% 23:59:59.%'"),
             // MySQL rewrites the text, and MariaDB keeps it.
-            (Text, Json) if self.servers.source.product == Product::MariaDb || !self.servers.is_to_mariadb() => {
+            (Text, Json)
+                if self.ddl.servers.source.product == Product::MariaDb || !self.ddl.servers.is_to_mariadb() =>
+            {
                 EqualValues::All
             }
             (Float, Integer) => EqualValues::Where(format!("ABS({name}) < 9e18")),
-            (Float, Text | Bytes) if !self.servers.is_to_tidb() => EqualValues::All,
+            (Float, Text | Bytes) if !self.ddl.servers.is_to_tidb() => EqualValues::All,
             (Integer, Year) | (Year, Text | Bytes) => EqualValues::Where(format!("{name} BETWEEN 1901 AND 2155")),
-            (Text, Integer) if self.is_strict() => text("REGEXP '^-?[0-9]+$'"),
+            (Text, Integer) if self.ddl.is_strict() => text("REGEXP '^-?[0-9]+$'"),
             (Text, Integer) => text("REGEXP '^-?[0-9]{0,18}$'"),
             (Text, Decimal | Float) => text("REGEXP '^-?[0-9]*([.][0-9]+)?$'"),
             (Text, Date | DateTime(_)) => {
@@ -191,9 +157,9 @@ impl Rewrite<'_> {
             (Set, Set) if keeps_members(old, new) => EqualValues::All,
             // A number that is no member is read as a bit mask.
             (Text | Enum | Set, Set) => text("NOT REGEXP '^[ 0-9+-]+$'"),
-            (Bytes, Text) if self.is_strict() => EqualValues::All,
-            (Bytes, Text) => self.column_collation(self.after, new).map_or(EqualValues::None, |collation| {
-                let collation = self.in_target(&collation, None);
+            (Bytes, Text) if self.ddl.is_strict() => EqualValues::All,
+            (Bytes, Text) => self.ddl.collation_after(new).map_or(EqualValues::None, |collation| {
+                let collation = self.ddl.mapping.in_target(&collation, None);
                 EqualValues::Where(format!("HEX(CONVERT({name} USING {})) = HEX({name})", charset_of(&collation)))
             }),
             _ => EqualValues::None,
@@ -201,11 +167,11 @@ impl Rewrite<'_> {
     }
 
     /// With this mode the spaces that fill a CHAR become a part of the value. The target's session never has it.
-    pub(super) fn padded_in_source(&self, old: &Column, new: &Column) -> Option<String> {
+    pub(crate) fn padded_in_source(&self, old: &Column, new: &Column) -> Option<String> {
         let DataType::Char { n_chars } = old.data_type else { return None };
         let keeps_spaces = matches!(TypeClass::of(new), TypeClass::Text | TypeClass::Bytes | TypeClass::Json)
             && !matches!(new.data_type, DataType::Char { .. });
-        (keeps_spaces && self.sql_mode().contains(SqlMode::PAD_CHAR_TO_FULL_LENGTH))
+        (keeps_spaces && self.ddl.sql_mode().contains(SqlMode::PAD_CHAR_TO_FULL_LENGTH))
             .then(|| format!("CHAR_LENGTH({}) < {n_chars}", quote_identifier(&old.name)))
     }
 
@@ -220,16 +186,16 @@ impl Rewrite<'_> {
             }
             // If the bytes stay as many, MySQL 8 keeps the spaces that fill a CHAR. The others fill with zeros.
             DataType::Char { n_chars } => {
-                let width = max_bytes_per_char(charset_of(&self.column_collation(self.before, old)?))?;
+                let width = max_bytes_per_char(charset_of(&self.ddl.collation_before(old)?))?;
                 let n_bytes = n_chars * u32::from(width);
                 let is_short = format!("CHAR_LENGTH({}) < {n_bytes}", quote_identifier(&old.name));
                 (new.data_type == DataType::Binary { n_bytes }).then_some(StopsIf::RowMatches(is_short))
             }
             // CONVERT TO keeps the bytes of the members, which damages those that need other bytes.
             DataType::Enum { members } | DataType::Set { members }
-                if self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. })) =>
+                if self.ddl.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. })) =>
             {
-                let collations = [self.column_collation(self.before, old)?, self.column_collation(self.after, new)?];
+                let collations = [self.ddl.collation_before(old)?, self.ddl.collation_after(new)?];
                 let charsets = collations.each_ref().map(|name| charset_of(name));
                 let is_wide = charsets.iter().any(|name| ["ucs2", "utf16", "utf16le", "utf32"].contains(name));
                 let keeps_bytes = charsets[0] == charsets[1]
@@ -244,11 +210,13 @@ impl Rewrite<'_> {
     /// Without strict mode, some servers turn dates that the session forbids into zero dates while they copy the rows.
     fn doubtful_dates(&self, column: &Column) -> Vec<String> {
         let mut doubts = Vec::new();
-        if self.is_strict() || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
+        if self.ddl.is_strict() || !matches!(column.data_type, DataType::Date | DataType::DateTime { .. }) {
             return doubts;
         }
-        let (mode, text) = (self.sql_mode(), as_text(column));
-        if self.servers.source.product != self.servers.target.product && !mode.contains(SqlMode::ALLOW_INVALID_DATES) {
+        let (mode, text) = (self.ddl.sql_mode(), as_text(column));
+        if self.ddl.servers.source.product != self.ddl.servers.target.product
+            && !mode.contains(SqlMode::ALLOW_INVALID_DATES)
+        {
             doubts.push(is_invalid_date(&text));
         }
         // The target's session never has this mode.
@@ -264,15 +232,16 @@ impl Rewrite<'_> {
         let retypes = |old: &str, new: &str| {
             before.column(old).zip(after.column(new)).is_none_or(|((_, old), (_, new))| !self.is_stored_alike(old, new))
         };
+        let editor = Editor::new(self.ddl.piece);
         let copies = |clause: &AlterClause| match &clause.change {
             Change::AddColumn { .. } | Change::AddList { .. } => {
                 let is_computed = |it: &Column| it.default.as_deref().is_some_and(|text| text.starts_with('('));
-                self.editor.find(clause.run.clone(), &["STORED", "PERSISTENT", "CHECK"]).is_some()
+                editor.find(clause.run.clone(), &["STORED", "PERSISTENT", "CHECK"]).is_some()
                     || after.columns.iter().any(|it| before.column(&it.name).is_none() && is_computed(it))
             }
             Change::ModifyColumn { def, .. } => retypes(&def.column.name, &def.column.name),
             Change::ChangeColumn { old, def, .. } => retypes(old, &def.column.name),
-            Change::Hint => self.editor.find(clause.run.clone(), &["COPY"]).is_some(),
+            Change::Hint => editor.find(clause.run.clone(), &["COPY"]).is_some(),
             Change::AddConstraint(Constraint::Index(_))
             | Change::DropColumn { .. }
             | Change::RenameColumn { .. }
@@ -290,12 +259,12 @@ impl Rewrite<'_> {
             ) => false,
             _ => true,
         };
-        !is_innodb(before) || !is_innodb(after) || self.piece.clauses().iter().any(copies)
+        !is_innodb(before) || !is_innodb(after) || self.ddl.piece.clauses().iter().any(copies)
     }
 
     /// Whether InnoDB gives the column its new definition in place.
     fn is_stored_alike(&self, old: &Column, new: &Column) -> bool {
-        let collation = self.column_collation(self.before, old);
+        let collation = self.ddl.collation_before(old);
         let keeps_format = match (&old.data_type, &new.data_type) {
             // The length takes one byte up to 255 bytes, and two above that.
             (DataType::VarChar { n_chars: old }, DataType::VarChar { n_chars: new }) => {
@@ -308,27 +277,19 @@ impl Rewrite<'_> {
             (old, new) => old == new,
         };
         keeps_format
-            && collation == self.column_collation(self.after, new)
+            && collation == self.ddl.collation_after(new)
             && (old.unsigned, old.auto_increment, old.nullable) == (new.unsigned, new.auto_increment, new.nullable)
             && old.generated == new.generated
     }
 
     /// Whether both servers round the digits of a second that a column cannot hold, or both cut them.
     fn rounds_as_source(&self) -> bool {
-        let Servers { source, target } = self.servers;
+        let Servers { source, target } = self.ddl.servers;
         let source_rounds = match source.product {
-            Product::MariaDb => self.sql_mode().contains(SqlMode::TIME_ROUND_FRACTIONAL),
-            Product::MySql | Product::TiDb => !self.sql_mode().contains(SqlMode::TIME_TRUNCATE_FRACTIONAL),
+            Product::MariaDb => self.ddl.sql_mode().contains(SqlMode::TIME_ROUND_FRACTIONAL),
+            Product::MySql | Product::TiDb => !self.ddl.sql_mode().contains(SqlMode::TIME_TRUNCATE_FRACTIONAL),
         };
         source_rounds == (target.product != Product::MariaDb)
-    }
-
-    pub(super) fn is_strict(&self) -> bool {
-        self.sql_mode().is_strict() && !self.piece.is_alter_ignore()
-    }
-
-    pub(super) fn sql_mode(&self) -> SqlMode {
-        self.piece.statement.source.context.sql_mode
     }
 }
 

@@ -3,18 +3,24 @@
 //! Later statements use these names. A target would choose others if it is another product, if the table has another
 //! name there, or if it alters the table in another way. And only some servers understand REFERENCES in the definition of a column.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_ddl::alter::Change;
+use dm_ddl::column::ColumnDef;
+use dm_ddl::create_table::Element;
+use dm_ddl::index::Constraint;
+use dm_ddl::statement::Body;
+use dm_ddl::table::{AddedForeignKey, ForeignKey, print};
+use dm_ddl::{Editor, Piece};
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
 
-use super::{editor::Editor, refusal::Refusal, rewrite::Rewrite};
-use crate::Piece;
-use crate::alter::Change;
-use crate::column::ColumnDef;
-use crate::create_table::Element;
-use crate::index::Constraint;
-use crate::statement::Body;
-use crate::table::{AddedForeignKey, ForeignKey, print};
+use super::ImplicitKeys;
+use crate::capabilities::Servers;
+use crate::refusal::Refusal;
+use crate::source_ddl::SourceDdl;
+use crate::text::table_of;
 
 /// Something in a statement that may define a foreign key.
 enum Definition<'a> {
@@ -22,24 +28,27 @@ enum Definition<'a> {
     Column(&'a ColumnDef),
 }
 
-impl Rewrite<'_> {
+impl ImplicitKeys {
     /// The translated statement with all its foreign keys written out. `None` if the target reads it as the source did.
     /// `target`: the table's name there, if it has another one.
-    pub(super) fn with_foreign_keys(
-        &mut self,
+    pub(crate) fn with_foreign_keys(
+        &self,
+        ddl: SourceDdl<'_>,
+        warnings: &mut BTreeSet<String>,
         translated: &Piece,
         target: Option<&TableName>,
     ) -> Result<Option<Piece>, Refusal> {
         let is_create = translated.clauses().is_empty();
-        let is_alike = self.servers.source.product == self.servers.target.product
-            && target.is_none_or(|it| it.table == translated.table().table);
+        let is_alike = ddl.servers.source.product == ddl.servers.target.product
+            && target.is_none_or(|it| it.table == table_of(translated).table);
         let has_unnamed = translated.added_foreign_keys().iter().any(|key| key.name.is_none());
-        if has_unnamed && self.after.is_none() && !is_alike {
-            self.warn(
-                "the source's name for the new foreign key is not known, so a later DROP FOREIGN KEY may miss it",
+        if has_unnamed && ddl.after.is_none() && !is_alike {
+            warnings.insert(
+                "the source's name for the new foreign key is not known, so a later DROP FOREIGN KEY may miss it"
+                    .to_owned(),
             );
         }
-        let mut added: Vec<&AddedForeignKey> = self.keys.added.iter().collect();
+        let mut added: Vec<&AddedForeignKey> = self.added.iter().collect();
         let mut take = |key: &ForeignKey| Some(added.remove(added.iter().position(|it| it.columns == key.columns)?));
         let mut editor = Editor::new(translated);
         let unchanged = editor.text(editor.all());
@@ -49,10 +58,10 @@ impl Rewrite<'_> {
                 Definition::Constraint(key) => {
                     let Some(added) = take(key).filter(|_| !(is_alike && is_create)) else { continue };
                     // TiDB would add a key for each foreign key, also if that of a later one can serve it.
-                    let needs_key = is_create && self.servers.is_to_tidb() && added.implicit_key.is_some();
+                    let needs_key = is_create && ddl.servers.is_to_tidb() && added.implicit_key.is_some();
                     let is_said = key.name.is_some() && key.index_name.is_none() && !needs_key;
                     if let Some(open) = editor.find(run.clone(), &["("]).filter(|_| !is_said) {
-                        editor.replace(run.start..open, self.head_of(added, add, translated));
+                        editor.replace(run.start..open, head_of(ddl.servers, added, add, translated));
                     }
                 }
                 Definition::Column(def) => {
@@ -66,22 +75,14 @@ impl Rewrite<'_> {
                     };
                     let Some(added) = take(key) else { continue };
                     editor.remove(references);
-                    let (head, column) = (self.head_of(added, add, translated), quote_identifier(&def.column.name));
+                    let (head, column) =
+                        (head_of(ddl.servers, added, add, translated), quote_identifier(&def.column.name));
                     editor.append(run.end - 1, &format!(", {head} ({column}) {text}"));
                 }
             }
         }
         let text = editor.text(editor.all());
         Ok((text != unchanged).then(|| translated.sibling(&text)).transpose()?)
-    }
-
-    /// The words before the columns. A name for the foreign key would also name its implicit key, so that comes first.
-    /// In an ALTER, TiDB would then add two keys; there its own key is renamed afterwards.
-    fn head_of(&self, added: &AddedForeignKey, add: &str, translated: &Piece) -> String {
-        let is_renamed = self.servers.is_to_tidb() && matches!(translated.statement.body, Body::AlterTable(_));
-        let key = added.implicit_key.as_ref().filter(|_| !is_renamed);
-        let key = key.map(|key| format!("{add}{}, ", print::index(key))).unwrap_or_default();
-        format!("{key}{add}CONSTRAINT {} FOREIGN KEY", quote_identifier(&added.name))
     }
 }
 
@@ -95,7 +96,7 @@ fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
         }
     }
     let mut found = Vec::new();
-    if let Body::CreateTable(create) = &piece.statement.body {
+    if let Body::CreateTable(create) = &piece.statement().body {
         found.extend(create.elements.iter().zip(&create.element_runs).filter_map(|(it, run)| of_element(it, run)));
     }
     for clause in piece.clauses() {
@@ -113,4 +114,13 @@ fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
         }
     }
     found
+}
+
+/// The words before the columns. A name for the foreign key would also name its implicit key, so that comes first.
+/// In an ALTER, TiDB would then add two keys; there its own key is renamed afterwards.
+fn head_of(servers: &Servers, added: &AddedForeignKey, add: &str, translated: &Piece) -> String {
+    let is_renamed = servers.is_to_tidb() && matches!(translated.statement().body, Body::AlterTable(_));
+    let key = added.implicit_key.as_ref().filter(|_| !is_renamed);
+    let key = key.map(|key| format!("{add}{}, ", print::index(key))).unwrap_or_default();
+    format!("{key}{add}CONSTRAINT {} FOREIGN KEY", quote_identifier(&added.name))
 }

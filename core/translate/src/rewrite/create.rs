@@ -1,13 +1,15 @@
 //! Translates CREATE TABLE, and CREATE and ALTER DATABASE.
 
-use super::refusal::Refusal;
-use super::rewrite::{Rewrite, charset_clause};
-use crate::StatementKind;
-use crate::create_table::{CreateTable, Element};
-use crate::statement::Database;
+use dm_ddl::StatementKind;
+use dm_ddl::create_table::{CreateTable, Element};
+use dm_ddl::statement::Database;
+
+use super::Rewrite;
+use crate::collation::charset_clause;
+use crate::refusal::Refusal;
 
 impl Rewrite<'_> {
-    pub(super) fn create_table(&mut self, create: &CreateTable) -> Result<String, Refusal> {
+    pub(crate) fn create_table(&mut self, create: &CreateTable) -> Result<String, Refusal> {
         let mut is_first = true;
         for (element, run) in create.elements.iter().zip(&create.element_runs) {
             match element {
@@ -34,19 +36,18 @@ impl Rewrite<'_> {
     }
 
     /// `None`: an ALTER of which nothing is left.
-    pub(super) fn database(&mut self, database: &Database) -> Result<Option<String>, Refusal> {
-        let tokens = &self.editor.source.lexed.tokens;
-        let first = tokens.iter().take_while(|token| token.span.start < database.name_span.end).count();
+    pub(crate) fn database(&mut self, database: &Database) -> Result<Option<String>, Refusal> {
+        let first = self.editor.position_after(database.name_span);
         let collation = self.collation_to_write((database.charset.as_deref(), database.collation.as_deref()), None)?;
         let mut start = first;
-        while start < tokens.len() {
+        while start < self.editor.all().end {
             let name = start + usize::from(self.editor.is(start, &["DEFAULT"]));
             let n_words = if self.editor.is(name + 1, &["SET", "ONLY", "POLICY"]) { 2 } else { 1 };
             let end = self.editor.value_end(name + n_words);
             match self.editor.word(name).as_str() {
                 "CHARACTER" | "CHAR" | "CHARSET" | "COLLATE" if collation.is_some() => self.editor.remove(start..end),
                 "ENCRYPTION" => self.leave_out_option("ENCRYPTION", start..end),
-                "COMMENT" if !self.servers.is_to_mariadb() => self.leave_out_option("COMMENT", start..end),
+                "COMMENT" if !self.ddl.servers.is_to_mariadb() => self.leave_out_option("COMMENT", start..end),
                 "READ" => self.leave_out_option("READ ONLY", start..end),
                 _ => {}
             }
@@ -54,7 +55,9 @@ impl Rewrite<'_> {
         }
         match collation {
             Some(collation) => self.editor.append(first.saturating_sub(1), &charset_clause(&collation)),
-            None if self.piece.kind() == StatementKind::AlterDatabase && self.editor.text(first..start).is_empty() => {
+            None if self.ddl.piece.kind() == StatementKind::AlterDatabase
+                && self.editor.text(first..start).is_empty() =>
+            {
                 return Ok(None);
             }
             None => {}

@@ -5,15 +5,16 @@
 
 use std::ops::Range;
 
+use dm_ddl::column::ColumnDef;
+use dm_ddl::lexer::TokenKind;
+use dm_ddl::table::DataType;
 use dm_model::name::quote_identifier;
 
-use super::capabilities::Feature;
-use super::expression::functions;
-use super::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
-use super::rewrite::Rewrite;
-use crate::column::ColumnDef;
-use crate::lexer::TokenKind;
-use crate::table::DataType;
+use super::Rewrite;
+use crate::capabilities::Feature;
+use crate::expression::functions;
+use crate::mapping::implicit_default;
+use crate::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
 
 const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
 const ONLY_IN_MYSQL: [&str; 2] = ["uuid_to_bin", "bin_to_uuid"];
@@ -25,8 +26,8 @@ const TODAY: [&str; 3] = ["curdate()", "current_date", "current_date()"];
 impl Rewrite<'_> {
     /// Returns the tokens of the default's value if it is left out.
     pub(super) fn column_default(&mut self, def: &ColumnDef) -> Option<Range<usize>> {
-        let data_type = self.type_in_target(self.after, &def.column);
-        if let Some(run) = self.find_attribute(def, &["ON"]).filter(|_| self.servers.leaves_mariadb())
+        let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &def.column);
+        if let Some(run) = self.find_attribute(def, &["ON"]).filter(|_| self.ddl.servers.leaves_mariadb())
             && let Some(now) = self.current_timestamp(run.start + 2..run.end, Some(&data_type))
         {
             self.editor.replace(run.start + 2..run.end, now);
@@ -47,7 +48,7 @@ impl Rewrite<'_> {
     /// The default of an added column. Returns a clause that has to follow in a statement of its own.
     pub(super) fn default_of_added(&mut self, def: &ColumnDef) -> Result<Option<String>, Refusal> {
         let column = &def.column;
-        let data_type = self.type_in_target(self.after, column);
+        let data_type = self.ddl.mapping.type_in_target(self.ddl.after, column);
         let Some(value) = self.column_default(def) else {
             self.write_implicit_default(def, &data_type);
             return Ok(None);
@@ -55,11 +56,11 @@ impl Rewrite<'_> {
         let literal = match self.compact(value.clone()).as_str() {
             "json_array()" => "'[]'".to_owned(),
             "json_object()" => "'{}'".to_owned(),
-            _ if self.is_literal(value.clone()) => self.editor.source.slice(value.clone()),
+            _ if self.is_literal(value.clone()) => self.editor.original(value.clone()),
             _ => {
                 let what = format!("fill the new column `{}` with its default expression", column.name);
                 return Err(Refusal::Unsupported(Unsupported::cannot(
-                    self.servers.target.product,
+                    self.ddl.servers.target.product,
                     &what,
                     DEFAULT_VALUES,
                 )));
@@ -102,19 +103,19 @@ impl Rewrite<'_> {
         let inner = self.without_parentheses(value.clone());
         let bare = self.editor.text(inner.clone());
         let calls = |names: &[&str]| functions(&bare).iter().any(|name| names.contains(&name.as_str()));
-        let has_expressions = !self.servers.target_lacks(Feature::ExpressionDefault);
+        let has_expressions = !self.ddl.servers.target_lacks(Feature::ExpressionDefault);
         let is_large =
             data_type.is_some_and(|it| it.is_blob() || it.max_text_bytes().is_some() || *it == DataType::Json);
         let compact = self.compact(inner.clone());
-        let text = if self.servers.is_to_mariadb() {
+        let text = if self.ddl.servers.is_to_mariadb() {
             (!calls(&ONLY_IN_MYSQL)).then_some(written)
-        } else if !self.servers.leaves_mariadb() && (has_expressions || (inner == value && !is_large)) {
+        } else if !self.ddl.servers.leaves_mariadb() && (has_expressions || (inner == value && !is_large)) {
             Some(written)
         } else if compact == "null" || (self.is_literal(inner.clone()) && !is_large) {
             Some(bare)
         } else if let Some(now) = self.current_timestamp(inner, data_type) {
             Some(now)
-        } else if self.servers.is_to_tidb() {
+        } else if self.ddl.servers.is_to_tidb() {
             let is_today = TODAY.contains(&compact.as_str()) && data_type == Some(&DataType::Date);
             (is_today || (IN_TIDB.contains(&compact.as_str()) && !is_large)).then(|| format!("({bare})"))
         } else {
@@ -130,7 +131,7 @@ impl Rewrite<'_> {
     fn current_timestamp(&self, value: Range<usize>, data_type: Option<&DataType>) -> Option<String> {
         let (DataType::DateTime { fsp } | DataType::Timestamp { fsp }) = data_type? else { return None };
         let precision = self.compact(value.start + 1..value.end);
-        let is_implied = ["", "()"].contains(&precision.as_str()) && (*fsp == 0 || self.servers.leaves_mariadb());
+        let is_implied = ["", "()"].contains(&precision.as_str()) && (*fsp == 0 || self.ddl.servers.leaves_mariadb());
         let is_now = self.editor.is(value.start, &NOW) && (is_implied || precision == format!("({fsp})"));
         is_now.then(|| if *fsp == 0 { NOW[0].to_owned() } else { format!("{}({fsp})", NOW[0]) })
     }
@@ -164,18 +165,5 @@ impl Rewrite<'_> {
     /// In lower case and without spaces.
     fn compact(&self, run: Range<usize>) -> String {
         run.map(|at| self.editor.raw(at).to_ascii_lowercase()).collect()
-    }
-}
-
-/// What existing rows get in a new NOT NULL column without a default.
-pub(super) fn implicit_default(data_type: &DataType) -> &'static str {
-    match data_type {
-        DataType::Uuid => "'00000000-0000-0000-0000-000000000000'",
-        DataType::Inet4 => "'0.0.0.0'",
-        DataType::Inet6 => "'::'",
-        DataType::Json => "'null'",
-        DataType::Enum { .. } => "1",
-        other if other.takes_prefix() => "''",
-        _ => "0",
     }
 }

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use super::refusal::Refusal;
-use super::rewrite::{Rewrite, charset_clause};
-use crate::StatementKind;
-use crate::create_table::TableOption;
-use crate::parser::Parser;
+use dm_ddl::StatementKind;
+use dm_ddl::create_table::TableOption;
+
+use super::Rewrite;
+use crate::collation::charset_clause;
+use crate::refusal::Refusal;
 
 /// They need files, keys or plugins of the source's machine. The target decides itself how it stores a table.
 const STORAGE: [&str; 14] = [
@@ -46,35 +47,38 @@ impl Rewrite<'_> {
     /// All options of a statement at once, because its charset and its collation may be in different clauses.
     pub(super) fn table_options(&mut self, lists: impl Iterator<Item = Range<usize>>) -> Result<(), Refusal> {
         let (mut charset, mut collation, mut runs) = (None, None, Vec::new());
-        let mut parser = Parser::new(self.editor.source);
         for list in lists {
-            parser.at = list.start;
-            while parser.at < list.end {
-                let start = parser.at;
+            let mut at = list.start;
+            while at < list.end {
+                let start = at;
                 // The commas are optional, and one may be left without an option behind it.
-                if parser.take_symbol(',') {
-                    self.editor.remove(start..parser.at);
+                if self.editor.is(at, &[","]) {
+                    at += 1;
+                    self.editor.remove(start..at);
                     continue;
                 }
-                match parser.table_option()? {
+                let (option, end) = self.editor.table_option(start)?;
+                at = end;
+                match option {
                     TableOption::Charset(name) => charset = Some(name),
                     TableOption::Collation(name) => collation = Some(name),
                     TableOption::Comment(_) | TableOption::AutoIncrement => continue,
                     TableOption::Engine(_) | TableOption::Other(_) => {
-                        self.other_option(start..parser.at);
+                        self.other_option(start..at);
                         continue;
                     }
                 }
-                runs.push(start..parser.at);
+                runs.push(start..at);
             }
         }
-        let old = self.before.and_then(|table| self.table_collation(table));
+        let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         let written = self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
         // `CHARSET utf8mb4, COLLATE x` has got a second COLLATE when the source's defaults were written out.
         // In an ALTER, TiDB reads each option for itself.
-        let is_tidb_alter = self.servers.is_to_tidb() && self.piece.kind() == StatementKind::AlterTable;
+        let is_tidb_alter = self.ddl.servers.is_to_tidb() && self.ddl.piece.kind() == StatementKind::AlterTable;
         let n_allowed = if is_tidb_alter { 1 } else { 2 };
-        let single = self.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > n_allowed);
+        let single =
+            self.ddl.mapping.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > n_allowed);
         if let Some(collation) = written.or(single) {
             let mut text = format!("DEFAULT {}", charset_clause(&collation));
             for run in runs {
@@ -86,11 +90,11 @@ impl Rewrite<'_> {
 
     fn other_option(&mut self, run: Range<usize>) {
         let name = self.option_name(run.start);
-        let is_alter = self.piece.kind() == StatementKind::AlterTable;
+        let is_alter = self.ddl.piece.kind() == StatementKind::AlterTable;
         let is_unknown_to_tidb = name == "INSERT_METHOD" || (is_alter && TUNING.contains(&name.as_str()));
         if STORAGE.contains(&name.as_str())
-            || (self.servers.leaves_mariadb() && OF_MARIADB.contains(&name.as_str()))
-            || (self.servers.is_to_tidb() && is_unknown_to_tidb)
+            || (self.ddl.servers.leaves_mariadb() && OF_MARIADB.contains(&name.as_str()))
+            || (self.ddl.servers.is_to_tidb() && is_unknown_to_tidb)
         {
             self.leave_out_option(&name, run);
         }

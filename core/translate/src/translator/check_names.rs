@@ -3,12 +3,13 @@
 
 use std::ops::Range;
 
-use super::{Step, Translator, editor::Editor};
-use crate::Piece;
-use crate::alter::Change;
-use crate::create_table::Element;
-use crate::index::Constraint;
-use crate::statement::Body;
+use dm_ddl::alter::Change;
+use dm_ddl::create_table::Element;
+use dm_ddl::index::Constraint;
+use dm_ddl::statement::Body;
+use dm_ddl::{Editor, Piece};
+
+use super::{Step, Translator};
 
 impl Translator {
     /// Adds the last step once more without the names of its checks, as the fallback of all steps. They have to be one
@@ -17,7 +18,7 @@ impl Translator {
         let is_one_statement = steps.first().is_some_and(|first| first.n_fallbacks as usize + 1 == steps.len());
         let last =
             steps.last().filter(|_| is_one_statement && self.servers.leaves_mariadb() && !self.servers.is_to_tidb());
-        if let Some(unnamed) = last.and_then(|step| step.piece.without_check_names()) {
+        if let Some(unnamed) = last.and_then(|step| without_check_names(&step.piece)) {
             steps.iter_mut().for_each(|step| step.n_fallbacks += 1);
             steps.push(Step::of(unnamed));
         }
@@ -25,35 +26,34 @@ impl Translator {
     }
 }
 
-impl Piece {
-    /// The CREATE or ALTER without the names of the checks that it defines. `None` if it has none.
-    pub fn without_check_names(&self) -> Option<Self> {
-        let is_named = |constraint: &Constraint| matches!(constraint, Constraint::Check { name: Some(_) });
-        let mut named: Vec<Range<usize>> = Vec::new();
-        if let Body::CreateTable(create) = &self.statement.body {
-            let all = create.elements.iter().zip(&create.element_runs);
-            named.extend(
-                all.filter(|(it, _)| matches!(it, Element::Constraint(it) if is_named(it))).map(|it| it.1.clone()),
-            );
-        }
-        let adds = self.clauses().iter().filter(|it| matches!(&it.change, Change::AddConstraint(it) if is_named(it)));
-        named.extend(adds.map(|clause| clause.run.start + 1..clause.run.end));
-        let mut editor = Editor::new(self);
-        for run in &named {
-            editor.remove(run.start..editor.find(run.clone(), &["CHECK"])?);
-        }
-        self.sibling(&editor.text(editor.all())).ok().filter(|_| !named.is_empty())
+/// The CREATE or ALTER without the names of the checks that it defines. `None` if it has none.
+pub fn without_check_names(piece: &Piece) -> Option<Piece> {
+    let is_named = |constraint: &Constraint| matches!(constraint, Constraint::Check { name: Some(_) });
+    let mut named: Vec<Range<usize>> = Vec::new();
+    if let Body::CreateTable(create) = &piece.statement().body {
+        let all = create.elements.iter().zip(&create.element_runs);
+        named
+            .extend(all.filter(|(it, _)| matches!(it, Element::Constraint(it) if is_named(it))).map(|it| it.1.clone()));
     }
+    let adds = piece.clauses().iter().filter(|it| matches!(&it.change, Change::AddConstraint(it) if is_named(it)));
+    named.extend(adds.map(|clause| clause.run.start + 1..clause.run.end));
+    let mut editor = Editor::new(piece);
+    for run in &named {
+        editor.remove(run.start..editor.find(run.clone(), &["CHECK"])?);
+    }
+    piece.sibling(&editor.text(editor.all())).ok().filter(|_| !named.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::{ParseContext, pieces};
+    use dm_ddl::{ParseContext, pieces};
+
+    use super::without_check_names;
 
     #[test]
     fn only_the_names_of_checks_are_left_out() {
         let unnamed = |sql| {
-            let text = pieces(sql, &ParseContext::default(), "d").unwrap()[0].without_check_names()?.text().to_owned();
+            let text = without_check_names(&pieces(sql, &ParseContext::default(), "d").unwrap()[0])?.text().to_owned();
             Some(text.split_whitespace().collect::<Vec<_>>().join(" "))
         };
         assert_eq!(

@@ -4,11 +4,14 @@
 //! MariaDB go by the names that the table has there. No server can rename a foreign key, so it is added and dropped. That
 //! reads no rows, unless the task's sessions have `foreign_key_checks` on.
 
-use dm_model::{TableName, name::quote_identifier};
+use dm_ddl::Piece;
+use dm_ddl::table::{ForeignKey, Index, IndexKind, Table, print};
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
 
-use super::{Refusal, Step, Translator, steps::one_by_one};
-use crate::Piece;
-use crate::table::{ForeignKey, Index, IndexKind, Table, print};
+use super::{Step, Translator};
+use crate::alter::steps::one_by_one;
+use crate::refusal::Refusal;
 
 const MAX_NAME_CHARS: usize = 64;
 
@@ -27,7 +30,7 @@ impl Translator {
     /// The steps to run after a statement that has renamed tables. `piece`: any piece of that statement.
     ///
     /// # Errors
-    /// As [`parse`](crate::parse); it does not fail for structures that were parsed before.
+    /// As [`parse`](dm_ddl::parse); it does not fail for structures that were parsed before.
     pub fn after_renames(&self, piece: &Piece, tables: &[RenamedTable<'_>]) -> Result<Vec<Step>, Refusal> {
         let mut pending = Vec::new();
         for table in tables {
@@ -48,7 +51,7 @@ impl Translator {
             let mut changes = Vec::new();
             for clauses in self.renaming_clauses(table.structure, key, &from, to) {
                 let sql = format!("ALTER TABLE {} {clauses}", table.in_source[1]);
-                changes.extend(crate::pieces(&sql, &piece.statement.source.context, "")?.into_iter().map(Step::of));
+                changes.extend(dm_ddl::pieces(&sql, piece.statement().context(), "")?.into_iter().map(Step::of));
             }
             // In MySQL and MariaDB, another table of the schema may have the name. Then the foreign key keeps its old one.
             if let ([change], false) = (changes.as_mut_slice(), self.servers.is_to_tidb()) {

@@ -1,6 +1,9 @@
 //! Decisions that `tests/cases/servers/translation.rs` cannot show with rows that arrive.
 
+use dm_ddl::parse;
+
 use super::*;
+use crate::{Capabilities, RenamedTable, expression, fills_rebuild_table};
 
 /// From MariaDB to a TiDB with few collations and no features.
 fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
@@ -118,7 +121,7 @@ fn a_default_that_needs_a_setting_outside_the_binlog_is_doubtful() {
 
 #[test]
 fn the_partitioning_of_an_earlier_alter_counts() {
-    let mut tracker = crate::tracker::Tracker::new(true);
+    let mut tracker = dm_ddl::tracker::Tracker::new(true);
     for (sql, tail) in [
         ("CREATE TABLE t (id INT) ROW_FORMAT=COMPACT /*!50100 PARTITION BY HASH (id) */", None),
         (
@@ -180,8 +183,8 @@ fn alter_ignore_stops_where_a_check_may_delete_rows() {
 
 #[test]
 fn checks_outlast_other_alters_and_the_stored_text() {
-    use crate::table::Checks;
-    let (mut tracker, name) = (crate::tracker::Tracker::new(true), TableName::new("d", "t"));
+    use dm_ddl::table::Checks;
+    let (mut tracker, name) = (dm_ddl::tracker::Tracker::new(true), TableName::new("d", "t"));
     for (sql, checks) in [
         ("CREATE TABLE t (a INT)", Checks::None),
         ("ALTER TABLE t ADD j LONGTEXT CHECK (json_valid(j))", Checks::Json),

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::alter::{AlterClause, Change};
-use crate::column::ColumnDef;
-use crate::create_table::Element;
-use crate::index::{Constraint, IndexDef};
+use crate::syntax::alter::{AlterClause, Change};
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::Element;
+use crate::syntax::index::{Constraint, IndexDef};
 use crate::table::{IndexKind, IndexOn};
 
 /// Something that has a name in a table; names are in lower case.

@@ -2,12 +2,12 @@
 
 use dm_model::Flavor;
 
-use crate::alter::Change;
-use crate::column::ColumnDef;
-use crate::create_table::Element;
-use crate::lexer::Span;
-use crate::sql_mode::SqlMode;
-use crate::statement::{Body, Statement};
+use crate::syntax::alter::Change;
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::Element;
+use crate::syntax::lexer::Span;
+use crate::syntax::sql_mode::SqlMode;
+use crate::syntax::statement::{Body, Statement};
 
 /// The replacements, in text order.
 pub(super) fn edits(statement: &Statement) -> Vec<(Span, String)> {

@@ -1,7 +1,7 @@
 //! Says MariaDB's own clauses about partitions by those that all servers have, and that are followed like any other DDL.
 
 use super::{Split, head};
-use crate::alter::{AlterClause, AlterTable, Change, PartitionChange};
+use crate::syntax::alter::{AlterClause, AlterTable, Change, PartitionChange};
 
 impl Split<'_> {
     /// The statements that do the same as the ALTER. `None` if it has no such clause.

@@ -2,9 +2,9 @@
 
 use super::PartitionChange as P;
 use crate::error::Error;
-use crate::lexer::TokenKind;
-use crate::parser::Parser;
-use crate::statement::TableRole;
+use crate::syntax::lexer::TokenKind;
+use crate::syntax::parser::Parser;
+use crate::syntax::statement::TableRole;
 
 impl P {
     /// Whether the rows of some partitions leave the table.

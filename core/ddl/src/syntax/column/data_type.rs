@@ -3,7 +3,7 @@
 
 use super::ColumnDef;
 use crate::error::Error;
-use crate::parser::Parser;
+use crate::syntax::parser::Parser;
 use crate::table::DataType;
 
 impl Parser<'_> {

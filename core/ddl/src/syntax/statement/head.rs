@@ -2,9 +2,9 @@
 
 use super::{Body, Database, StatementKind as Kind, TableRole};
 use crate::error::Error;
-use crate::index::IndexDef;
-use crate::lexer::Span;
-use crate::parser::Parser;
+use crate::syntax::index::IndexDef;
+use crate::syntax::lexer::Span;
+use crate::syntax::parser::Parser;
 use crate::table::IndexKind;
 
 impl Parser<'_> {

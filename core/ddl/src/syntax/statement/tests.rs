@@ -16,7 +16,7 @@ struct Entry {
 #[allow(clippy::disallowed_methods, reason = "the whole corpus is outside the repository")]
 fn corpus() -> Vec<Entry> {
     let whole = std::env::var("DM_DDL_CORPUS").ok().and_then(|path| std::fs::read_to_string(path).ok());
-    let text = whole.unwrap_or_else(|| include_str!("../../testdata/ddl.jsonl").to_owned());
+    let text = whole.unwrap_or_else(|| include_str!("../../../testdata/ddl.jsonl").to_owned());
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -45,7 +45,8 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
             if again != Ok(vec![piece.text().to_owned()]) {
                 writeln!(wrong, "{}\n    {}\n    {again:?}", entry.sql, piece.text()).unwrap();
             }
-            let is_as_written = piece.statement().treatment() == Treatment::Ddl && piece.engine_edits().is_empty();
+            let is_as_written = piece.statement().treatment() == Treatment::Ddl
+                && crate::piece::engine_option::edits(piece.statement()).is_empty();
             // The only name in the committed corpus that some server reserves. No keyword may get quotes.
             let quoted = piece.text().replace(" vector INT", " `vector` INT");
             if is_as_written && piece.rename(&|name| name.clone()) != quoted {

@@ -3,8 +3,8 @@
 use dm_model::Flavor;
 
 use super::{Conversion, Setting};
-use crate::alter::Change;
-use crate::create_table::TableOption;
+use crate::syntax::alter::Change;
+use crate::syntax::create_table::TableOption;
 use crate::table::{DataType, Table, Unknown, max_bytes_per_char, of_collation};
 
 impl Table {

@@ -4,9 +4,9 @@
 use dm_model::Flavor;
 
 use super::Conversion;
-use crate::alter::{Change, ColumnPosition};
-use crate::column::ColumnDef;
-use crate::create_table::Element;
+use crate::syntax::alter::{Change, ColumnPosition};
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::Element;
 use crate::table::{Column, DataType, Table, Unknown};
 
 /// A column of the new table with the name it had before; `None` for an added one.

@@ -4,10 +4,10 @@
 use dm_model::{Flavor, TableName};
 
 use super::columns::Slot;
-use crate::alter::Change;
-use crate::column::ColumnDef;
-use crate::create_table::Element;
-use crate::index::{Constraint, IndexDef};
+use crate::syntax::alter::Change;
+use crate::syntax::column::ColumnDef;
+use crate::syntax::create_table::Element;
+use crate::syntax::index::{Constraint, IndexDef};
 use crate::table::new_keys::NewKeys;
 use crate::table::{
     DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown, max_bytes_per_char,

@@ -1,22 +1,25 @@
 //! ALTER IGNORE deletes the rows that a CHECK refuses, also if the check is older than the statement. No target does: it
 //! lacks the check, or its session does not apply checks.
 
+use dm_ddl::table::{Checks, Column, DataType};
 use dm_model::name::quote_identifier;
 
-use crate::table::{Checks, Column, DataType};
-use crate::translate::{doubt::StopsIf, rewrite::Rewrite};
+use super::ValueCheck;
+use crate::check::doubt::StopsIf;
 
-impl Rewrite<'_> {
+impl ValueCheck<'_> {
     pub(super) fn ignored_checks(&self) -> Option<StopsIf> {
-        if !self.piece.is_alter_ignore() {
+        if !self.ddl.piece.is_alter_ignore() {
             return None;
         }
-        let Some(after) = self.after.filter(|table| table.checks != Checks::Any) else { return Some(StopsIf::HasRows) };
+        let Some(after) = self.ddl.after.filter(|table| table.checks != Checks::Any) else {
+            return Some(StopsIf::HasRows);
+        };
         let is_json = |column: &&Column| {
             column.data_type == DataType::Json
                 || (after.checks == Checks::Json && column.data_type == DataType::LongText)
         };
-        let invalid = |new: &Column| match self.kept_columns().find(|(_, kept)| kept.name == new.name) {
+        let invalid = |new: &Column| match self.ddl.kept_columns().find(|(_, kept)| kept.name == new.name) {
             Some((old, _)) => {
                 let name = quote_identifier(&old.name);
                 Some(StopsIf::RowMatches(format!("NOT JSON_VALID(CONVERT({name} USING utf8mb4))")))

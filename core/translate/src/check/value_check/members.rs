@@ -4,13 +4,14 @@
 //! column in place keeps the numbers. So servers disagree if two members are equal (`'a'` and `'ä'`, which only a session
 //! without strict mode allows), and if the target's collation is a substitute that tells `'A'` from `'a'`.
 
-use dm_model::{Flavor, name::quote_identifier};
+use dm_ddl::fold::Fold;
+use dm_ddl::table::{Column, DataType, plain_words};
+use dm_model::name::quote_identifier;
 
-use super::TypeClass;
-use crate::fold::Fold;
-use crate::table::{Column, DataType, plain_words};
-use crate::translate::doubt::{hex, utf8_hex};
-use crate::translate::{collation::charset_of, rewrite::Rewrite};
+use super::ValueCheck;
+use crate::check::doubt::{hex, utf8_hex};
+use crate::check::type_class::TypeClass;
+use crate::collation::{fold_of, folded};
 
 /// The members of a column after the statement, and how the servers compare them.
 struct Members<'a> {
@@ -52,11 +53,11 @@ impl Members<'_> {
     }
 }
 
-impl Rewrite<'_> {
+impl ValueCheck<'_> {
     /// The condition that finds such values in a column that gets a new definition.
     pub(super) fn doubtful_members(&self, old: &Column, new: &Column) -> Option<String> {
-        let collation = self.column_collation(self.before, old);
-        if old.data_type == new.data_type && collation == self.column_collation(self.after, new) {
+        let collation = self.ddl.collation_before(old);
+        if old.data_type == new.data_type && collation == self.ddl.collation_after(new) {
             return None;
         }
         let (members, name) = (self.members(new)?, quote_identifier(&old.name));
@@ -89,7 +90,7 @@ impl Rewrite<'_> {
     /// Whether existing rows may get another member for the default of an added column.
     pub(super) fn is_doubtful_member(&self, added: &Column) -> bool {
         let (Some(default), Some(members)) = (&added.default, self.members(added)) else { return false };
-        let words = plain_words(default, self.sql_mode());
+        let words = plain_words(default, self.ddl.sql_mode());
         let Some(text) = words.iter().find_map(|word| word.strip_prefix('\'')?.strip_suffix('\'')) else {
             return false;
         };
@@ -102,32 +103,18 @@ impl Rewrite<'_> {
         let (DataType::Enum { members: texts } | DataType::Set { members: texts }) = &column.data_type else {
             return None;
         };
-        let own = self.column_collation(self.after, column)?;
-        let there = self.key_collation(self.after, column).unwrap_or_else(|| self.in_target(&own, None));
+        let own = self.ddl.collation_after(column)?;
+        let there = self
+            .ddl
+            .mapping
+            .key_collation(self.ddl.after, column)
+            .unwrap_or_else(|| self.ddl.mapping.in_target(&own, None));
         let with_members = |collation: &str, flavor| {
             let fold = fold_of(collation, flavor);
             (fold, texts.iter().map(|text| folded(fold, text)).collect())
         };
-        let mut folds = vec![with_members(&own, self.servers.source.product.flavor())];
-        folds.extend((there != own).then(|| with_members(&there, self.servers.target.product.flavor())));
-        Some(Members { texts, folds, are_distinct: self.sql_mode().is_strict() })
+        let mut folds = vec![with_members(&own, self.ddl.servers.source.product.flavor())];
+        folds.extend((there != own).then(|| with_members(&there, self.ddl.servers.target.product.flavor())));
+        Some(Members { texts, folds, are_distinct: self.ddl.sql_mode().is_strict() })
     }
-}
-
-/// Whether TiDB would refuse the members in this collation.
-pub(in crate::translate) fn has_equal_members(members: &[String], collation: &str) -> bool {
-    let fold = fold_of(collation, Flavor::MySql);
-    let keys: std::collections::BTreeSet<Vec<u8>> = members.iter().map(|text| folded(fold, text)).collect();
-    !collation.ends_with("_bin") && fold != Fold::Uncertain && keys.len() < members.len()
-}
-
-fn fold_of(collation: &str, flavor: Flavor) -> Fold {
-    Fold::of_collation(collation, Some(charset_of(collation)), flavor)
-}
-
-/// Servers cut the trailing spaces of members.
-fn folded(fold: Fold, text: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    fold.push(text.trim_end_matches(' '), &mut bytes);
-    bytes
 }

@@ -1,21 +1,23 @@
 //! Without strict mode, the source cuts a text that its new type cannot hold, and writes `?` for characters that its new
 //! charset lacks. The target keeps such a text if it has a larger type or charset in their place.
 
+use dm_ddl::table::{Column, max_bytes_per_char};
 use dm_model::name::quote_identifier;
 
-use super::TypeClass;
-use crate::table::{Column, max_bytes_per_char};
-use crate::translate::doubt::{hex, utf8_hex};
-use crate::translate::{collation::charset_of, conversion::LATIN1_FROM_0X80, rewrite::Rewrite};
+use super::ValueCheck;
+use crate::check::conversion::LATIN1_FROM_0X80;
+use crate::check::doubt::{hex, utf8_hex};
+use crate::check::type_class::TypeClass;
+use crate::collation::charset_of;
 
 /// The charsets that have all characters.
 const COMPLETE: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
 
-impl Rewrite<'_> {
+impl ValueCheck<'_> {
     /// Conditions that find such texts.
     pub(super) fn kept_by_substitute(&self, old: &Column, new: &Column) -> Vec<String> {
-        let (from, to) = (self.column_collation(self.before, old), self.column_collation(self.after, new));
-        let Some(to) = to.filter(|_| !self.is_strict() && TypeClass::of(new) == TypeClass::Text) else {
+        let (from, to) = (self.ddl.collation_before(old), self.ddl.collation_after(new));
+        let Some(to) = to.filter(|_| !self.ddl.is_strict() && TypeClass::of(new) == TypeClass::Text) else {
             return Vec::new();
         };
         let keeps_charset = from.as_deref().map(charset_of) == Some(charset_of(&to));
@@ -30,14 +32,14 @@ impl Rewrite<'_> {
         let n_chars =
             new.data_type.declared_length().map(u64::from).or(new.data_type.max_text_bytes().map(|n| n / width))?;
         let always_fits = old.data_type.declared_length().is_some_and(|old| u64::from(old) <= n_chars);
-        (!always_fits && self.type_in_target(self.after, new) != new.data_type)
+        (!always_fits && self.ddl.mapping.type_in_target(self.ddl.after, new) != new.data_type)
             .then(|| format!("CHAR_LENGTH({}) > {n_chars}", quote_identifier(&old.name)))
     }
 
     /// `from` and `to` are the collations in the source.
     fn has_lost_character(&self, old: &Column, from: &str, to: &str) -> Option<String> {
         let (name, charset) = (quote_identifier(&old.name), charset_of(to));
-        if charset_of(&self.in_target(to, Some(from))) == charset
+        if charset_of(&self.ddl.mapping.in_target(to, Some(from))) == charset
             || COMPLETE.contains(&charset)
             || charset_of(from) == "ascii"
         {
@@ -51,7 +53,7 @@ impl Rewrite<'_> {
                 let special: Vec<String> = LATIN1_FROM_0X80.chars().map(|it| hex(&it.to_string())).collect();
                 format!("{text} NOT REGEXP '^([0-7].|C2[AB].|C3..|{})*$'", special.join("|"))
             }
-            "gbk" if self.servers.target.charsets.contains_key(charset) => {
+            "gbk" if self.ddl.servers.target.charsets.contains_key(charset) => {
                 format!("{text} <> {}", utf8_hex(&format!("CONVERT({name} USING gbk)")))
             }
             _ => format!("{text} REGEXP '^(..)*[89A-F]'"),

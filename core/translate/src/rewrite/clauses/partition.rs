@@ -5,30 +5,33 @@
 
 use std::ops::Range;
 
-use super::doubt::{Doubt, StopsIf};
-use super::expression::{mentions, text_before};
-use super::refusal::{Refusal, Unsupported};
-use super::{Product, rewrite::Rewrite};
-use crate::SqlMode;
-use crate::alter::PartitionChange;
-use crate::table::{Column, IndexOn, Table, plain_words};
+use dm_ddl::SqlMode;
+use dm_ddl::alter::PartitionChange;
+use dm_ddl::table::{Column, IndexOn, Table, plain_words};
 
-impl Rewrite<'_> {
+use super::ClauseRewrite;
+use crate::capabilities::Product;
+use crate::check::doubt::{Doubt, StopsIf};
+use crate::expression::{mentions, text_before};
+use crate::refusal::{Refusal, Unsupported};
+
+impl ClauseRewrite<'_> {
     pub(super) fn partitions(&mut self, change: &PartitionChange, run: Range<usize>) -> Result<(), Refusal> {
-        self.partition_options(run.clone());
-        if let Some(table) = self.before.filter(|_| change.removes_rows() && !self.editor.is(run.end - 1, &["ALL"]))
+        self.rewrite.partition_options(run.clone());
+        if let Some(table) =
+            self.ddl.before.filter(|_| change.removes_rows() && !self.rewrite.editor.is(run.end - 1, &["ALL"]))
             && let Some(kind) = self.places_rows_otherwise(table, change)
         {
             let what = format!("tell which rows the source has in a partition by {kind}");
             let reason =
-                Unsupported::cannot(self.servers.target.product, &what, "partitioned-table/#partitioning-types");
+                Unsupported::cannot(self.ddl.servers.target.product, &what, "partitioned-table/#partitioning-types");
             if matches!(change, PartitionChange::Exchange { .. }) {
                 return Err(Refusal::Unsupported(reason));
             }
             self.doubts.push(Doubt { reason, stops_if: StopsIf::HasRows });
         }
-        if self.servers.is_to_tidb()
-            && self.editor.is(run.start, &["REBUILD", "OPTIMIZE", "REPAIR", "CHECK", "ANALYZE"])
+        if self.ddl.servers.is_to_tidb()
+            && self.rewrite.editor.is(run.start, &["REBUILD", "OPTIMIZE", "REPAIR", "CHECK", "ANALYZE"])
         {
             self.leave_out_clause(run);
         }
@@ -39,10 +42,10 @@ impl Rewrite<'_> {
     fn places_rows_otherwise(&self, table: &Table, change: &PartitionChange) -> Option<&'static str> {
         // TiDB has no subpartitions, and refuses their names.
         let text = table.partitioning();
-        let text = if self.servers.is_to_tidb() { text_before(&text, "subpartition") } else { &text };
+        let text = if self.ddl.servers.is_to_tidb() { text_before(&text, "subpartition") } else { &text };
         // Only partitions by RANGE or LIST can be dropped, and their subpartitions go with them.
         let is_hashed = |word| mentions(text, word) && !matches!(change, PartitionChange::Drop { .. });
-        if self.servers.is_to_tidb() && (is_hashed("key") || is_hashed("linear")) {
+        if self.ddl.servers.is_to_tidb() && (is_hashed("key") || is_hashed("linear")) {
             return Some("KEY or LINEAR HASH");
         }
         let mut columns: Vec<&Column> = table.columns.iter().filter(|it| mentions(text, &it.name)).collect();
@@ -57,15 +60,16 @@ impl Rewrite<'_> {
         // With a binary collation the target takes only the listed values. MariaDB may have a partition for all others.
         let takes_only_listed = |it: &Column| {
             let is_list = plain_words(text, SqlMode::default()).get(2).is_some_and(|word| word == "list");
-            let collation = self.column_collation(Some(table), it).map(|own| self.in_target(&own, None));
+            let collation =
+                self.ddl.mapping.column_collation(Some(table), it).map(|own| self.ddl.mapping.in_target(&own, None));
             is_list
                 && !is_hashed("key")
-                && self.servers.source.product == Product::MySql
+                && self.ddl.servers.source.product == Product::MySql
                 && collation.is_some_and(|name| name.ends_with("_bin"))
         };
         let has_substitute = |it: &&Column| {
-            (self.compares_otherwise(table, it) && !takes_only_listed(it))
-                || self.type_in_target(Some(table), it) != it.data_type
+            (self.ddl.mapping.compares_otherwise(table, it) && !takes_only_listed(it))
+                || self.ddl.mapping.type_in_target(Some(table), it) != it.data_type
         };
         columns.iter().any(has_substitute).then_some("a column that has another collation or type in the target")
     }

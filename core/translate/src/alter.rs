@@ -1,0 +1,138 @@
+//! Plans the statements that the target executes for an ALTER TABLE. The clauses stay one statement, with others before
+//! and after it where necessary; TiDB also gets single steps as a fallback.
+
+pub(crate) mod added_columns;
+pub(crate) mod correction;
+mod multi_change;
+pub(crate) mod steps;
+
+use std::collections::BTreeSet;
+
+use dm_ddl::alter::Change;
+use dm_ddl::statement::Body;
+use dm_ddl::table::Column;
+use dm_model::TableName;
+
+use self::correction::Corrector;
+use self::steps::StepPlan;
+use crate::check::doubt::Doubt;
+use crate::check::duplicates::Duplicates;
+use crate::implicit_keys::ImplicitKeys;
+use crate::index::has;
+use crate::refusal::Refusal;
+use crate::rewrite::clauses::{Clauses, redefine, translate_clauses};
+use crate::source_ddl::SourceDdl;
+use crate::text::{joined, table_of, text_of_clauses};
+
+/// Assembles translated clauses into statements.
+pub(crate) struct AlterPlanner<'a> {
+    ddl: SourceDdl<'a>,
+    keys: &'a ImplicitKeys,
+    warnings: &'a mut BTreeSet<String>,
+    doubts: &'a mut Vec<Doubt>,
+}
+
+impl<'a> AlterPlanner<'a> {
+    /// `doubts` receives the checks for clauses that remove rows without logging them, even if planning then fails.
+    pub(crate) fn new(
+        ddl: SourceDdl<'a>,
+        keys: &'a ImplicitKeys,
+        warnings: &'a mut BTreeSet<String>,
+        doubts: &'a mut Vec<Doubt>,
+    ) -> Self {
+        Self { ddl, keys, warnings, doubts }
+    }
+
+    /// The statements for the target, each with its [`n_fallbacks`](crate::Step::n_fallbacks). `target`: the table's name
+    /// there, if it has another one. `first`: clauses that each run as a statement before the others.
+    pub(crate) fn alter_table(
+        &mut self,
+        target: Option<&TableName>,
+        first: Vec<String>,
+    ) -> Result<Vec<(String, u32)>, Refusal> {
+        let Body::AlterTable(alter) = &self.ddl.piece.statement().body else { return Ok(Vec::new()) };
+        let table = table_of(self.ddl.piece);
+        let mut statements = Vec::new();
+        let keeps_ignore = self.ddl.keeps_ignore();
+        if alter.ignore && !keeps_ignore {
+            self.warnings.insert("ALTER IGNORE runs as ALTER without strict mode".to_owned());
+            let delete = Duplicates::new(self.ddl).delete_duplicates(target.unwrap_or(&table), self.doubts);
+            statements.extend(delete.map(|text| (text, 0)));
+        }
+        let ignore = if keeps_ignore { "IGNORE " } else { "" };
+        let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
+        let head = format!("ALTER {ignore}TABLE {guard}{table}");
+
+        let Clauses { mut earlier, mut main, mut later, last } =
+            translate_clauses(self.ddl, self.warnings, self.doubts)?;
+        let new_name = self.ddl.piece.renamed_to().filter(|_| last.is_empty());
+        let later_head = format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
+        for (old_name, column) in self.ddl.columns_that_join_keys() {
+            // No two clauses of a statement may change one column.
+            let sets =
+                |it: &Change| matches!(it, Change::SetDefault { column, .. } if column.eq_ignore_ascii_case(old_name));
+            let is_changed = old_name != column.name || self.ddl.piece.alter_changes().any(sets);
+            // TiDB adds no key on a column that the same statement changes.
+            let has_key = self.ddl.before.iter().flat_map(|it| &it.indexes).any(|key| has(key, old_name));
+            let clauses = match (is_changed, self.ddl.servers.is_to_tidb() && !has_key) {
+                (true, _) => &mut later,
+                (false, true) => &mut earlier,
+                (false, false) => &mut main,
+            };
+            clauses.insert(0, redefine(self.ddl, self.warnings, &column.name, column)?);
+        }
+        let plain = |text| (text, 0);
+        let mut texts: Vec<_> =
+            first.into_iter().chain(self.remove_auto_increment()?).chain(earlier).map(plain).collect();
+        let mut corrections = Vec::new();
+        match joined(&main) {
+            text if text.is_empty() => {}
+            text if self.ddl.servers.is_to_tidb() => {
+                let whole = self.ddl.piece.sibling(&format!("{head} {text}"))?;
+                let whole = self.keys.with_foreign_keys(self.ddl, self.warnings, &whole, target)?.unwrap_or(whole);
+                let corrected = Corrector::new(self.ddl, &whole, self.warnings).corrected(self.keys)?;
+                let changes = StepPlan::new(self.ddl, self.keys, self.warnings).whole_or_steps(&corrected)?;
+                texts.extend(corrected.earlier.into_iter().map(plain).chain(changes));
+                corrections = corrected.later;
+            }
+            text => {
+                texts.extend(self.with_implicit_effects(&head, &text, target)?.map(|first| (first, 1)));
+                texts.push((text, 0));
+            }
+        }
+        statements.extend(texts.into_iter().map(|(text, n_fallbacks)| (format!("{head} {text}"), n_fallbacks)));
+        let later = corrections.into_iter().chain(later.into_iter().chain(last).map(plain));
+        statements.extend(later.map(|(text, n_fallbacks)| (format!("{later_head} {text}"), n_fallbacks)));
+        Ok(statements)
+    }
+
+    /// For MySQL and MariaDB: the clauses with what the source has done by itself, if they need that. The clauses as they
+    /// are remain the fallback: a table that the user has created may lack a key, or another table may have the name.
+    fn with_implicit_effects(
+        &mut self,
+        head: &str,
+        clauses: &str,
+        target: Option<&TableName>,
+    ) -> Result<Option<String>, Refusal> {
+        let named = self.keys.with_foreign_keys(
+            self.ddl,
+            self.warnings,
+            &self.ddl.piece.sibling(&format!("{head} {clauses}"))?,
+            target,
+        )?;
+        let mut all = self.keys.drops_of_replaced_keys();
+        let is_same = all.is_empty() && named.is_none();
+        all.push(named.map_or_else(|| clauses.to_owned(), |piece| text_of_clauses(&piece)));
+        Ok((!is_same).then(|| joined(&all)))
+    }
+
+    /// The clause that takes AUTO_INCREMENT from a column before a generated column begins to use it.
+    fn remove_auto_increment(&mut self) -> Result<Option<String>, Refusal> {
+        let loses = |it: &&Column| {
+            self.ddl.mapping.loses_auto_increment(self.ddl.after, it)
+                && !self.ddl.mapping.loses_auto_increment(self.ddl.before, it)
+        };
+        let column = self.ddl.before.and_then(|table| table.columns.iter().find(loses));
+        column.map(|column| redefine(self.ddl, self.warnings, &column.name, column)).transpose()
+    }
+}

@@ -1,0 +1,9 @@
+//! Builds the queries that run before an ALTER and stop it if the target's rows could end up different from the source's.
+
+pub(crate) mod conversion;
+pub(crate) mod doubt;
+pub(crate) mod duplicates;
+pub(crate) mod numbering;
+pub(crate) mod own_results;
+mod type_class;
+pub(crate) mod value_check;

@@ -1,0 +1,54 @@
+//! Translates a DDL of the source into statements that the target accepts. The precheck, the full copy and replication
+//! all use it, for every kind of target (docs/operations/translation.md).
+//!
+//! A translation may change how a table compares, indexes or stores its values, and then has a warning. It never changes
+//! the values. The result depends only on the statement, the source's structure and the [`Capabilities`] of the
+//! servers, so a worker that takes over in the middle of the steps computes the same steps.
+//!
+//! [`Translator`] is the entry point. Its stages share a read-only description of the statement (`source_ddl`) and of the
+//! target's substitute types and collations (`mapping`):
+//!
+//! 1. `rewrite` edits the definitions and clauses in the statement's text.
+//! 2. `alter` assembles the clauses into statements, and adds single steps in case TiDB rejects the whole ALTER.
+//! 3. `check` builds the queries that stop an ALTER if the target could compute different rows.
+//! 4. `advice` writes the commands that an error offers to the operator.
+//!
+//! ```
+//! use dm_translate::{Capabilities, CollationPolicy, Product, Servers, Translator};
+//!
+//! let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::TiDb) };
+//! let translator = Translator { servers, policy: CollationPolicy::Loose };
+//!
+//! // TiDB has no UUID type.
+//! let (create, warnings) = translator.translate_create("CREATE TABLE orders (id UUID)", "shop")?;
+//! assert!(create.text().to_uppercase().contains("CHAR(36)"));
+//! assert_eq!(warnings.len(), 1);
+//! # Ok::<(), dm_translate::Refusal>(())
+//! ```
+
+mod advice;
+mod alter;
+mod capabilities;
+mod check;
+mod collation;
+mod expression;
+#[cfg(test)]
+mod hostile_tests;
+mod implicit_keys;
+mod index;
+mod mapping;
+mod refusal;
+mod rewrite;
+mod source_ddl;
+mod text;
+mod translator;
+
+pub use advice::rebuild::{fills_rebuild_table, is_rebuild_table};
+pub use capabilities::{Capabilities, Feature, Product, Servers};
+pub use check::numbering::NewNumbers;
+pub use collation::CollationPolicy;
+pub use refusal::{Refusal, Unsupported, VALUE_FOUND};
+pub use source_ddl::Subject;
+pub use translator::check_names::without_check_names;
+pub use translator::renamed_tables::RenamedTable;
+pub use translator::{Step, Translation, Translator};

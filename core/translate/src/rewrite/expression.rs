@@ -1,0 +1,48 @@
+//! Translates the charsets, collations and operators in an expression.
+
+use std::ops::Range;
+
+use dm_ddl::lexer::TokenKind;
+use dm_ddl::table::standard_name;
+
+use super::Rewrite;
+use crate::refusal::Refusal;
+
+impl Rewrite<'_> {
+    pub(super) fn expression(&mut self, run: Range<usize>) -> Result<(), Refusal> {
+        for at in run {
+            let next = standard_name(&self.editor.word(at + 1));
+            let introducer = self.editor.raw(at).strip_prefix('_').map(standard_name);
+            if self.editor.is(at, &["COLLATE"]) {
+                if let Some(collation) = self.collation_to_write((None, Some(&next)), None)? {
+                    self.editor.replace(at + 1..at + 2, collation);
+                }
+            } else if self.editor.is(at, &["CHARSET", "SET", "USING"]) && self.lacks_charset(&next) {
+                self.editor.replace(at + 1..at + 2, "utf8mb4");
+            } else if let (Some(charset), Some(TokenKind::Text)) = (introducer, self.editor.kind(at + 1)) {
+                // MySQL prints the charset of the client that has created the table before every string.
+                if self.lacks_charset(&charset) || (self.ddl.servers.is_to_tidb() && charset.starts_with("gb")) {
+                    self.editor.remove(at..at + 1);
+                }
+            } else if self.ddl.servers.is_to_mariadb()
+                && self.editor.is(at + 1, &["-"])
+                && self.editor.is(at + 2, &[">"])
+            {
+                self.json_arrow(at);
+            }
+        }
+        Ok(())
+    }
+
+    fn lacks_charset(&self, name: &str) -> bool {
+        self.ddl.servers.source.charsets.contains_key(name) && !self.ddl.servers.target.charsets.contains_key(name)
+    }
+
+    /// MariaDB has `column->'path'` and `column->>'path'` only as functions.
+    fn json_arrow(&mut self, column: usize) {
+        let unquotes = self.editor.is(column + 3, &[">"]);
+        let path = column + 3 + usize::from(unquotes);
+        let call = format!("JSON_EXTRACT({}, {})", self.editor.raw(column), self.editor.raw(path));
+        self.editor.replace(column..path + 1, if unquotes { format!("JSON_UNQUOTE({call})") } else { call });
+    }
+}
