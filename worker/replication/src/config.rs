@@ -1,0 +1,235 @@
+//! The configuration of an engine. Everything is compiled and checked before.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_checkpoint::replay::Replay;
+use dm_ddl::{Timestamps, table::SchemaDefaults, translate::Translator};
+use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
+use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
+use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
+use dm_rules::{
+    OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
+};
+use dm_schema::{StoredStructure, history, views::Views};
+use dm_snapshot::{overlap_filter::Copied, timeline::SnapshotPosition};
+
+use crate::{
+    apply::safe_mode::SafeModeReason,
+    source::{binlog_operator::Operator, xa::Xid},
+    table_stream::TableStream,
+};
+
+/// The rules of a subtask.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub source: SourceId,
+    pub flavor: Flavor,
+    /// The source's version as in version comments (`80036`, `101118`); `None` when unknown.
+    pub source_version: Option<u32>,
+    /// The rule for TIMESTAMP columns in the source, for statements whose event does not say it.
+    pub timestamps: Timestamps,
+    /// The source's global `default_storage_engine`. `None`: it has no engine that ignores foreign keys.
+    pub default_engine: Option<String>,
+    pub charsets: SourceCharsets,
+    pub views: Views,
+    /// The source distinguishes `T` and `t` (`lower_case_table_names` is 0).
+    pub case_sensitive: bool,
+    pub block_allow: BlockAllowList,
+    pub router: Router,
+    pub event_filter: EventFilter,
+    pub expression_filters: ExpressionFilters,
+    /// The task's `where` leaves rows out of every copy.
+    pub has_condition: bool,
+    /// The target's dialect.
+    pub dialect: Dialect,
+    /// Translates DDL for the target.
+    pub translator: Arc<Translator>,
+    /// The target checks foreign keys.
+    pub parent_keys: bool,
+    /// Neither does the source log what foreign keys change, nor does the target do it.
+    pub cascades: bool,
+    /// How rows are written outside safe mode.
+    pub mode: WriteMode,
+    pub safe_mode: Vec<SafeModeReason>,
+    /// Changes that DM may have written before the task came here.
+    pub replay: Option<Replay>,
+    /// Must equal the value in the progress rows (`Resume::slicing`); otherwise the driver changes them first.
+    pub slicing: Slicing,
+    pub limits: Limits,
+    /// `None`: `online-ddl: false`, and ghost tables are treated like any other.
+    pub online_ddl: Option<OnlineDdl>,
+    pub merges: Merges,
+    pub operators: Vec<Operator>,
+}
+
+impl Config {
+    /// What the schema history needs to know about the task.
+    pub fn history_settings(&self) -> history::Settings<'_> {
+        history::Settings {
+            flavor: self.flavor,
+            servers: &self.translator.servers,
+            collations: &self.charsets.collations,
+            may_keep_dropped: self.merges.is_sharded || !self.event_filter.is_empty(),
+        }
+    }
+
+    /// Whether a rule may leave out rows of the table, or changes of them.
+    pub(crate) fn filters_rows_of(&self, table: &TableName) -> bool {
+        use dm_rules::{EventName, event_filter::FilterDecision};
+        let is_left_out = |event| self.event_filter.judge_dml(table, event) != FilterDecision::Keep;
+        self.has_condition
+            || self.expression_filters_of(table).next().is_some()
+            || [EventName::Insert, EventName::Update, EventName::Delete].into_iter().any(is_left_out)
+    }
+
+    pub(crate) fn expression_filters_of(&self, table: &TableName) -> impl Iterator<Item = &dm_expression::Filter> {
+        self.expression_filters.filters.iter().filter(move |filter| filter.is_about(table, self.case_sensitive))
+    }
+}
+
+/// What the source takes for granted where a statement names no charset or no collation.
+#[derive(Debug, Clone, Default)]
+pub struct SourceCharsets {
+    /// Names of collations by the numbers that events have.
+    pub collations: BTreeMap<u16, String>,
+    /// What `CHARACTER SET utf8mb4` means; an event may say otherwise.
+    pub utf8mb4: Option<String>,
+    /// What schemas give to tables that name no charset, when the run began. The binlog may be older or newer.
+    pub schemas: Vec<(String, SchemaDefaults)>,
+}
+
+/// Sizes and times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// `batch`: about this many rows share a target transaction.
+    pub batch_rows: usize,
+    /// A batch is also full when its rendered rows have this many bytes.
+    pub batch_bytes: usize,
+    /// `worker-count`: the maximum number of appliers.
+    pub n_appliers: u16,
+    /// The maximum of rendered rows that may wait or be in flight; then reading the stream pauses. The transaction that
+    /// is being read may exceed it when nothing else is in flight. An applier holds its rows a second time, as
+    /// statements.
+    pub memory_bytes: usize,
+    /// A source transaction is also cut after this many bytes of row images ([`Limits::SLICE_BYTES`] except in tests).
+    pub slice_bytes: u64,
+    /// A progress row is updated when it has been behind for this long.
+    pub idle_progress_ms: i64,
+    /// The minimum time between two `Report`s.
+    pub report_ms: i64,
+}
+
+impl Limits {
+    /// Determines, together with [`Slicing`], how a stream is numbered, so it can only change while all committed-above
+    /// sets are empty. A transaction up to this size reaches the target as a whole. It also limits the memory that one
+    /// transaction needs in the worker and in the target (TiDB accepts 100 MB in a transaction).
+    pub const SLICE_BYTES: u64 = 32 << 20;
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            batch_rows: 100,
+            batch_bytes: 8 << 20,
+            n_appliers: 16,
+            memory_bytes: 48 << 20,
+            slice_bytes: Self::SLICE_BYTES,
+            idle_progress_ms: 5_000,
+            report_ms: 1_000,
+        }
+    }
+}
+
+/// Which target tables have several source tables. The structure of such a target must match all of them, so a DDL on
+/// one shard needs the shard-DDL lock.
+#[derive(Debug, Clone, Default)]
+pub struct Merges {
+    /// Targets of several tables of this source, when the subtask started. With a list and without a lock, no DDL
+    /// depends on it.
+    pub targets: BTreeSet<TableName>,
+    /// Replicated tables that the source had when the subtask started, and that had no stored structure. Spelled as in the binlog.
+    pub unseen: Vec<TableName>,
+    /// The stored structures name every replicated table ([`table_list`](crate::tables::table_list)). So one of `unseen` that they
+    /// do not name is created later.
+    pub is_listed: bool,
+    /// Where tables of the task's other sources can go.
+    pub others: OtherSources,
+    /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.
+    pub is_sharded: bool,
+}
+
+/// The state that takeover found, from which a run starts.
+#[derive(Debug)]
+pub struct Start {
+    /// With the location filled in: for a fresh subtask its start (task `meta`, or the snapshot's oldest position).
+    pub resume: Resume,
+    /// All progress rows, for the GTIDs that go with their committed-above sets.
+    pub rows: Vec<ProgressRow>,
+    /// All of `dm_table_structure`, in any order.
+    pub structures: Vec<StoredStructure>,
+    pub copied: Copied,
+    /// The source's tables that have foreign keys now.
+    pub children: Vec<TableName>,
+    /// XA transactions that were prepared and are not decided yet, with their events.
+    pub prepared: Vec<(Xid, Vec<u8>)>,
+    pub role: StreamRole,
+}
+
+impl Start {
+    /// GTIDs that may be after the location, and that the source must have: those of committed transactions, and those of
+    /// the snapshots that the stream has to find.
+    pub fn gtids_ahead(&self) -> Vec<GtidSet> {
+        let copy = self.copied.timeline.newest().filter(|_| !self.copied.filters.is_empty());
+        let snapshots = copy.into_iter().chain(self.role.before_copy.as_ref().map(|it| &it.snapshot));
+        let positions = snapshots.filter_map(|it| it.location.gtid.as_ref().map(GtidSet::to_position));
+        self.resume.committed_above_gtid.iter().cloned().chain(positions).collect()
+    }
+}
+
+/// Which tables an engine applies. By default it is the main stream, and has all.
+#[derive(Debug, Clone, Default)]
+pub struct StreamRole {
+    pub stream: StreamId,
+    /// All of `dm_table_stream`.
+    pub tables: Vec<TableStream>,
+    /// Everything that can be read goes into one batch, so that an insert and the later delete of its row cancel out.
+    pub combines: bool,
+    pub before_copy: Option<BeforeCopy>,
+    /// Transactions with a statement that an earlier stream has sent, and that the target may still execute.
+    pub sent_ddls: BTreeSet<SequenceNumber>,
+    /// The DDLs of which an earlier stream has sent or finished a statement, with their GTIDs.
+    pub begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
+    pub to_check: crate::table_check::TablesToCheck,
+}
+
+/// A stream that reads up to the snapshot of a table's copy. It executes no DDL, and of its tables only the keys count.
+#[derive(Debug, Clone)]
+pub struct BeforeCopy {
+    pub snapshot: SnapshotPosition,
+    /// The main stream has committed everything up to here.
+    pub main_watermark: SequenceNumber,
+}
+
+impl BeforeCopy {
+    /// Whether a stream that has read up to here has read exactly the snapshot's transactions.
+    pub fn is_at(&self, server: &str, read: &Location) -> bool {
+        let SnapshotPosition { server: own, location } = &self.snapshot;
+        (own == server && read.position == location.position)
+            || (read.gtid.as_ref().is_some_and(|set| !set.is_empty()) && read.gtid == location.gtid)
+    }
+
+    /// Whether it has read at least these.
+    pub(crate) fn is_reached(&self, server: &str, read: &Location) -> bool {
+        let SnapshotPosition { server: own, location } = &self.snapshot;
+        let has_all = || {
+            read.gtid
+                .as_ref()
+                .zip(location.gtid.as_ref())
+                .is_some_and(|(read, all)| !all.is_empty() && read.contains_set(&all.to_position()))
+        };
+        self.is_at(server, read) || if own == server { read.position > location.position } else { has_all() }
+    }
+}

@@ -1,0 +1,231 @@
+//! Decides which stream of a subtask applies which table (internals/shard-merge.md, "Streams").
+//!
+//! It knows what is committed in the target's meta tables. Its methods return the rows that have to be written; the
+//! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's
+//! row may be written here while streams run: the row of any other table belongs to its stream.
+
+mod catch_up;
+mod check;
+mod copy;
+mod lock;
+mod long_ddls;
+mod meeting;
+mod refusal;
+mod refused_execution;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::table::Table;
+use dm_fence::{Resume, SequenceNumber, StreamId, TableProgress};
+use dm_model::{TableName, UnixMillis};
+use dm_schema::StoredStructure;
+use dm_shard::MergedTable;
+
+pub use self::{
+    catch_up::{CatchUp, CatchUpPlanner},
+    check::{CheckResult, CheckStep, Comparison, SourceAnswer},
+    copy::{CopyPlanner, CopyStep, CopyWait},
+    lock::{FIRST_EXECUTION_NUMBER, LockChanges, execution_number},
+    long_ddls::{DdlWait, LONG_DDL, MAX_MERGED_DDLS, has_room_for_merged_ddl},
+    refusal::{Reaction, RefusalKind, StreamFailure},
+};
+use self::{check::Check, copy::Attempts, refusal::Retries};
+use crate::{
+    apply::batch::Metadata,
+    engine::{Config, Input, Reached, Status},
+    name_case::Spelling,
+    table_stream::{TableState, TableStream},
+    tables::{catalog::target_of, family::Families, table_list::History},
+};
+
+/// See the module.
+#[derive(Debug)]
+pub struct Coordinator {
+    config: Arc<Config>,
+    rows: BTreeMap<TableName, TableStream>,
+    /// The newest stored row of each table.
+    structures: BTreeMap<TableName, StoredStructure>,
+    /// Which of them existed when. Catch-up streams get it.
+    history: Arc<History>,
+    merged: BTreeMap<TableName, MergedTable>,
+    /// The targets that have refused their execution in this run. A refusal of an earlier run is tried again.
+    refused_targets: BTreeSet<TableName>,
+    /// Of merged targets, as the leader has last told them.
+    versions: BTreeMap<TableName, u64>,
+    /// What the lock says that tables wait for.
+    waits: BTreeMap<TableName, String>,
+    /// Running DDLs, each with its statement and the tables that wait for its end.
+    ddl_waits: BTreeMap<SequenceNumber, (String, BTreeSet<TableName>)>,
+    retries: BTreeMap<TableName, Retries>,
+    copies: BTreeMap<TableName, Attempts>,
+    checks: BTreeMap<TableName, Check>,
+    /// Counts the commits that it was told.
+    revision: u64,
+}
+
+impl Coordinator {
+    pub fn new(config: Arc<Config>, stored: Metadata, merged: Vec<MergedTable>) -> Self {
+        let mut coordinator = Self {
+            config,
+            rows: BTreeMap::new(),
+            structures: BTreeMap::new(),
+            history: Arc::default(),
+            versions: merged.iter().map(|it| (it.target.clone(), 0)).collect(),
+            merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
+            refused_targets: BTreeSet::new(),
+            waits: BTreeMap::new(),
+            ddl_waits: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            checks: BTreeMap::new(),
+            revision: 0,
+        };
+        coordinator.committed(stored);
+        coordinator
+    }
+
+    /// Takes what was committed. Rows must come in the order of their commits; structures may come in any.
+    pub fn committed(&mut self, metadata: Metadata) {
+        self.revision += 1;
+        for entry in metadata.structures.into_iter().filter(|entry| !entry.table.table.is_empty()) {
+            let table = Spelling::new(&self.config).of_table(&entry.table);
+            Arc::make_mut(&mut self.history).note(table.clone(), entry.from_sequence_number, entry.existence);
+            if entry.needs_check {
+                self.add_checks([(entry.table.clone(), entry.from_sequence_number)]);
+            }
+            if self.structures.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
+            {
+                self.structures.insert(table, entry);
+            }
+        }
+        for row in metadata.suspended {
+            self.waits.remove(&row.table);
+            if !row.is_away() {
+                self.retries.remove(&row.table);
+            }
+            if !row.is_to_copy() {
+                self.copies.remove(&row.table);
+            }
+            self.rows.insert(row.table.clone(), row);
+        }
+    }
+
+    /// Another number after every commit.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = &TableStream> {
+        self.rows.values()
+    }
+
+    pub fn row(&self, table: &TableName) -> Option<&TableStream> {
+        self.rows.get(table)
+    }
+
+    /// `None` while the table is suspended.
+    pub fn stream_of(&self, table: &TableName) -> Option<StreamId> {
+        self.rows.get(table).map_or(Some(StreamId::MAIN), TableStream::stream)
+    }
+
+    /// The rows that name this stream.
+    pub fn tables_of(&self, stream: StreamId) -> impl Iterator<Item = &TableStream> {
+        self.rows().filter(move |row| row.stream() == Some(stream))
+    }
+
+    /// For a catch-up stream that waits for the main stream. All commits up to `reached` must have been told here.
+    pub fn main_watermark(&self, reached: Reached) -> Input {
+        Input::MainWatermark { reached, tables: self.rows().cloned().collect(), history: Arc::clone(&self.history) }
+    }
+
+    /// What a catch-up stream has to know besides the main stream's watermark. Only tasks with shards need it.
+    pub fn behind(&self, main: &Status) -> Option<Input> {
+        let tables = self.rows().filter_map(|row| Some((row.table.clone(), row.next_transaction()?)));
+        (self.config.merges.is_sharded && main.has_foreign_keys).then(|| Input::Behind(tables.collect()))
+    }
+
+    /// `None` when the table is not replicated.
+    pub fn target_of(&self, table: &TableName) -> Option<TableName> {
+        target_of(&self.config, table)
+    }
+
+    fn existing(&self) -> impl Iterator<Item = (&TableName, &Table)> {
+        self.structures.iter().filter_map(|(table, row)| Some((table, row.structure.as_deref()?)))
+    }
+
+    /// These tables and all that foreign keys keep in one stream with them.
+    pub fn family(&self, tables: &[TableName]) -> BTreeSet<TableName> {
+        self.families().of(tables)
+    }
+
+    fn families(&self) -> Families {
+        let (config, merged) = (&self.config, self.merged_targets());
+        // Cascades are only applied to shards whose rows have extracted columns.
+        let is_connected = |(table, _): &(&TableName, &Table)| {
+            let routed = config.router.route_table(table, config.source.as_str());
+            config.parent_keys || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
+        };
+        Families::by_foreign_keys(config, self.existing().filter(is_connected))
+    }
+
+    /// The rows that take these tables and their families out of their streams, ready to go on. Tables that are suspended
+    /// keep their rows. `closed` has what each of these streams has committed; none may commit any more.
+    pub fn suspended(
+        &self,
+        tables: &[TableName],
+        closed: &BTreeMap<StreamId, Resume>,
+        now: UnixMillis,
+    ) -> Vec<TableStream> {
+        let families = self.families();
+        let suspend = |table: TableName| {
+            let old = self.rows.get(&table);
+            let Some(stream) = self.stream_of(&table) else { return old.cloned() };
+            let mut progress = TableProgress::of_stream(closed.get(&stream)?);
+            if let Some(old) = old {
+                progress = progress.union(&old.progress);
+            }
+            let since = old.filter(|old| old.is_away()).map_or(now, |old| old.reason.since);
+            let mut row = TableStream::new(table, progress, TableState::Ready, since);
+            row.reason.partners = families.neighbours(&row.table).to_vec();
+            Some(row)
+        };
+        families.of(tables).into_iter().filter_map(suspend).collect()
+    }
+
+    fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
+        self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
+    }
+
+    fn is_away(&self, table: &TableName) -> bool {
+        self.rows.get(table).is_some_and(TableStream::is_away)
+    }
+
+    /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.
+    pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
+        let n_before = self.rows.len();
+        self.rows.retain(|_, row| row.is_away() || row.progress.last() > main_watermark);
+        if self.rows.is_empty() && self.history.has_old_entries() {
+            Arc::make_mut(&mut self.history).forget_up_to(main_watermark);
+        }
+        self.rows.len() < n_before
+    }
+
+    /// The row after `table resume`.
+    pub fn resumed(&mut self, table: &TableName) -> Option<TableStream> {
+        self.retries.remove(table);
+        if let Some(target) = self.target_of(table) {
+            self.refused_targets.remove(&target);
+        }
+        let mut row = self.rows.get(table).filter(|row| row.stream().is_none())?.clone();
+        row.reason.is_paused = false;
+        if matches!(row.reason.state, TableState::Refused(_)) {
+            row.reason.state = TableState::Ready;
+        }
+        Some(row)
+    }
+}

@@ -1,0 +1,283 @@
+//! Gives work to appliers: batches, DDL pieces, idle progress. Also opens more appliers, and reports progress.
+
+use dm_fence::SequenceNumber;
+use dm_model::UnixMillis;
+use dm_row::{literal::Dialect, sqlgen::WriteMode};
+
+use super::{Command, Committer};
+use crate::{
+    apply::{
+        appliers::{ApplierWork, SentBatch},
+        batch::{Batch, DdlCommand, Limit, Run, SkipDdl},
+    },
+    transaction::Transaction,
+};
+
+/// When a progress row is updated although no rows are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::engine) enum IdleProgress {
+    /// Every few seconds.
+    EveryFewSeconds,
+    /// As soon as nothing is in flight any more.
+    WhenSettled,
+}
+
+impl Committer {
+    /// How long ready rows wait for a busy applier before another one is opened.
+    const LINGER_MS: i64 = 50;
+    /// A piece of a DDL is slow after this time.
+    const SLOW_DDL_MS: i64 = 250;
+
+    pub(in crate::engine) fn dispatch(&mut self, now: UnixMillis, idle: IdleProgress) {
+        self.clock.dispatch_at = now;
+        self.note_slow_pieces(now);
+        if self.appliers.n_open() == 0 && !self.appliers.is_opening() {
+            self.open_applier();
+        }
+        while self.start_ddl(now) || self.start_batch(now) {}
+        self.open_applier_if_it_pays(now);
+        self.keep_rows_up_to_date(now, idle);
+        self.report(now);
+    }
+
+    /// Other appliers store the structures that a slow piece would only store at its end.
+    fn note_slow_pieces(&mut self, now: UnixMillis) {
+        self.fresh_pieces.retain(|_, (since, structures)| {
+            let is_slow = ms_since(*since, now) >= Self::SLOW_DDL_MS;
+            if is_slow {
+                self.unsaved.splice(..0, std::mem::take(structures));
+            }
+            !is_slow
+        });
+    }
+
+    fn has_structures_beside_slow_piece(&self) -> bool {
+        !self.unsaved.is_empty() && self.appliers.n_with_ddls() > self.fresh_pieces.len()
+    }
+
+    /// A successor must compute the same steps for a DDL, so the structure that they come from is stored before the first one.
+    fn steps_wait_for_structures(&self) -> bool {
+        let is_soon_done = |applier: &u16| {
+            self.fresh_pieces.contains_key(applier)
+                || !matches!(self.appliers.work(*applier), Some(ApplierWork::Ddl { .. }))
+        };
+        let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, structure)| structure);
+        self.graph.has_ready_solo()
+            && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
+            && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
+    }
+
+    /// MySQL and MariaDB gain nothing from several short DDLs at a time. There a DDL only passes slow ones.
+    fn may_start_ddl(&self) -> bool {
+        self.graph.has_ready_solo()
+            && self.appliers.has_room_for_ddl()
+            && (self.config.dialect == Dialect::TiDb || self.fresh_pieces.is_empty())
+    }
+
+    fn start_ddl(&mut self, now: UnixMillis) -> bool {
+        if !self.may_start_ddl() || self.steps_wait_for_structures() {
+            return false;
+        }
+        let Some(applier) = self.appliers.free() else { return false };
+        let Some(transaction) = self.graph.take_solo() else { return false };
+        self.clock.progress_at = Some(now);
+        self.start_piece(applier, transaction, 0);
+        true
+    }
+
+    /// Sends a piece of a DDL to its applier. The last piece contains the transaction's number and the structures.
+    pub(super) fn start_piece(&mut self, applier: u16, transaction: SequenceNumber, piece: u32) {
+        let Some(ddl) = self.ddls.get(&transaction) else { return };
+        let n_pieces = ddl.pieces.len() as u32;
+        let is_last = piece + 1 >= n_pieces;
+        let transactions = if is_last { vec![(transaction, ddl.gtid.clone())] } else { Vec::new() };
+        let work = ApplierWork::Ddl { transaction, piece };
+        let done = self.appliers.start(applier, work, transactions, ddl.src_ts, &self.watermark);
+        let mut structures = std::mem::take(&mut self.unsaved);
+        self.fresh_pieces.insert(applier, (self.clock.dispatch_at, structures.clone()));
+        if is_last {
+            structures.extend(ddl.structures.iter().cloned());
+        }
+        let obsolete = self.take_obsolete(done.low_watermark);
+        self.stored.send(applier, &structures);
+        let Some(ddl) = self.ddls.get(&transaction) else { return };
+        let warnings = if piece == 0 { ddl.warnings.clone() } else { Vec::new() };
+        let command = match ddl.pieces.get(piece as usize) {
+            Some(part) => Command::Ddl(Box::new(DdlCommand {
+                applier,
+                transaction,
+                piece,
+                n_pieces,
+                sql: part.sql.clone(),
+                origin_sql: ddl.origin_sql.clone(),
+                session: ddl.session.clone(),
+                zone_use: part.zone_use,
+                targets: part.targets.clone(),
+                target_schemas: part.target_schemas.clone(),
+                effect: part.effect,
+                ignorable: part.ignorable,
+                if_unsupported: part.if_unsupported.clone(),
+                has_fallback: part.n_fallbacks > 0,
+                converts_charset: part.converts_charset,
+                warnings,
+                done,
+                structures,
+                obsolete,
+                start: ddl.span.start.position.clone(),
+                end: ddl.span.end.position.clone(),
+                gtid: ddl.gtid.clone(),
+                src_ts: ddl.src_ts,
+            })),
+            None => Command::SkipDdl(Box::new(SkipDdl {
+                applier,
+                transaction,
+                piece,
+                origin_sql: ddl.origin_sql.clone(),
+                warnings,
+                done,
+                structures,
+                obsolete,
+            })),
+        };
+        self.commands.push_back(command);
+    }
+
+    /// The first applier takes whatever is ready. Others only take a full batch, or rows that have waited.
+    fn start_batch(&mut self, now: UnixMillis) -> bool {
+        let Some(applier) = self.appliers.free() else { return false };
+        let limits = &self.config.limits;
+        let worth = if self.appliers.n_with_batches() == 0 || self.has_waited(now) {
+            1
+        } else {
+            (limits.batch_rows / 4).max(1)
+        };
+        if self.graph.n_ready_rows() < worth {
+            return false;
+        }
+        let limit = Limit { n_rows: limits.batch_rows.max(1), n_bytes: limits.batch_bytes };
+        let numbers = self.graph.batch(limit);
+        if numbers.is_empty() {
+            return false;
+        }
+        self.clock.progress_at = Some(now);
+        self.send_batch(applier, numbers);
+        true
+    }
+
+    fn send_batch(&mut self, applier: u16, numbers: Vec<SequenceNumber>) {
+        let mut transactions: Vec<(SequenceNumber, Transaction)> = Vec::with_capacity(numbers.len());
+        for number in numbers {
+            transactions.extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
+        }
+        let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last()) else { return };
+        let (start, end, src_ts) = (first.start.clone(), last.end.clone(), last.src_ts);
+        let marks = transactions.iter().map(|(number, transaction)| (*number, transaction.gtid.clone())).collect();
+        let id = self.appliers.batch();
+        let batch = SentBatch {
+            batch: id,
+            transactions: transactions.iter().map(|(number, _)| *number).collect(),
+            n_rows: transactions.iter().map(|(_, transaction)| transaction.changes.len()).sum(),
+            n_bytes: transactions.iter().map(|(_, transaction)| transaction.n_bytes).sum(),
+            start: start.clone(),
+            end: end.clone(),
+        };
+        let (n_rows, n_bytes) = (batch.n_rows, batch.n_bytes);
+        let progress = self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
+        let mut runs: Vec<Run> = Vec::new();
+        let (mut xa, mut archived, mut suspended) = (Vec::new(), Vec::new(), Vec::new());
+        for (_, transaction) in transactions {
+            archived.extend(transaction.archived.map(|events| *events));
+            if let Some(metadata) = transaction.metadata {
+                self.unsaved.extend(metadata.structures);
+                suspended.extend(metadata.suspended);
+            }
+            if let Some(stored) = transaction.xa {
+                crate::source::xa::follow(&mut xa, stored);
+            }
+            if transaction.changes.is_empty() {
+                continue;
+            }
+            let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
+            // The target's foreign keys change rows that no conflict key tells of, so no change may pass another.
+            let mode = if self.config.parent_keys { WriteMode { safe: mode.safe, ..WriteMode::SINGLE } } else { mode };
+            match runs.last_mut() {
+                Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
+                Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
+            }
+        }
+        let structures = std::mem::take(&mut self.unsaved);
+        self.stored.send(applier, &structures);
+        self.suspending.insert(applier, suspended.clone());
+        let batch = Batch { id, progress, structures, xa, archived, suspended, runs, n_rows, n_bytes, start, end };
+        self.commands.push_back(Command::Run { applier, batch });
+    }
+
+    /// No applier got work for a while, so all of them are busy with something long.
+    fn has_waited(&self, now: UnixMillis) -> bool {
+        self.clock.progress_at.is_some_and(|last| ms_since(last, now) >= Self::LINGER_MS)
+    }
+
+    /// Opens another applier when a full batch waits that no open applier can take, or when the open ones are busy for
+    /// long.
+    fn open_applier_if_it_pays(&mut self, now: UnixMillis) {
+        if self.appliers.free().is_some() || self.appliers.is_opening() {
+            return;
+        }
+        let n_waiting = self.graph.n_ready_rows();
+        let is_kept_waiting = n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
+        let has_other_work = self.may_start_ddl() || self.has_structures_beside_slow_piece();
+        if is_kept_waiting || has_other_work || n_waiting >= self.config.limits.batch_rows.max(1) {
+            self.open_applier();
+        }
+    }
+
+    fn open_applier(&mut self) {
+        if let Some(applier) = self.appliers.open() {
+            self.commands.push_back(Command::OpenApplier { applier });
+        }
+    }
+
+    /// Idle progress: no progress row contains the current watermark, and none that is being written will. It is
+    /// written at once when no row has a location at all.
+    fn keep_rows_up_to_date(&mut self, now: UnixMillis, idle: IdleProgress) {
+        let last = *self.clock.progress_at.get_or_insert(now);
+        let is_wanted = idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
+        let is_due = ms_since(last, now) >= self.config.limits.idle_progress_ms
+            || self.has_structures_beside_slow_piece()
+            || (!self.unsaved.is_empty() && self.steps_wait_for_structures());
+        if !is_wanted && !is_due && self.appliers.has_row() {
+            return;
+        }
+        if !self.appliers.is_behind(&self.watermark) && self.unsaved.is_empty() {
+            return;
+        }
+        let Some(applier) = self.appliers.free() else { return };
+        let batch = self.appliers.batch();
+        let progress = self.appliers.start(applier, ApplierWork::Idle { batch }, Vec::new(), None, &self.watermark);
+        let structures = std::mem::take(&mut self.unsaved);
+        let obsolete = self.take_obsolete(progress.low_watermark);
+        self.stored.send(applier, &structures);
+        self.clock.progress_at = Some(now);
+        self.commands.push_back(Command::IdleProgress { applier, batch, progress, structures, obsolete });
+    }
+
+    /// The run ends: the last report.
+    pub(in crate::engine) fn report_last(&mut self) {
+        self.commands.push_back(Command::Report(self.appliers.reached().clone()));
+    }
+
+    fn report(&mut self, now: UnixMillis) {
+        let is_due = self.clock.report_at.is_none_or(|last| ms_since(last, now) >= self.config.limits.report_ms);
+        if is_due && self.clock.reported.as_ref() != Some(self.appliers.reached()) {
+            let reached = self.appliers.reached().clone();
+            self.clock.report_at = Some(now);
+            self.clock.reported = Some(reached.clone());
+            self.commands.push_back(Command::Report(reached));
+        }
+    }
+}
+
+/// If the clock was set back, everything is due at once, and counting starts again from the new time.
+fn ms_since(last: UnixMillis, now: UnixMillis) -> i64 {
+    if now < last { i64::MAX } else { now.0 - last.0 }
+}

@@ -1,0 +1,360 @@
+//! How a source table's rows are written to the target: which columns are written, how each is rendered, how a row is
+//! found again, and what it conflicts with. It is compiled once per pair of structures and used for every row.
+//!
+//! It is an error if the structures do not match each other, or if a row does not match its structure; operators see
+//! both as 36027.
+
+mod error;
+mod non_strict;
+mod plan;
+mod room;
+mod shard;
+
+use std::{borrow::Cow, ops::Range, sync::Arc};
+
+use dm_binlog::Value;
+use dm_ddl::table::DataType;
+use dm_model::{TableName, name::quote_identifier};
+
+pub use self::error::{Error, USE_DATETIME};
+use self::non_strict::Strictness;
+pub(crate) use self::non_strict::from_verb;
+pub use crate::mapping_spec::Spec;
+pub use crate::mapping_spec::index_columns;
+use crate::{
+    keys::RowKeys,
+    literal::{
+        Dialect, LiteralPlan,
+        charset::{Charset, CharsetName},
+        text::push_quoted,
+    },
+    literal_row::{Edit, Identity, LiteralRow, RowKey},
+};
+
+/// A column that is written.
+#[derive(Debug, Clone)]
+pub struct MappedColumn {
+    /// Its name in the target, quoted.
+    pub(crate) quoted: String,
+    pub from: ValueOrigin,
+    pub(crate) equality: ColumnComparison,
+}
+
+/// How a value is compared when a row is found by all its columns.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ColumnComparison {
+    Plain,
+    /// Text that the target does not compare by its bytes. These are compared in the given charset.
+    Collated(CharsetName),
+    /// The literal needs a cast.
+    Json,
+    /// JSON that MariaDB holds as text, in which `1` may stand for `1.0`.
+    JsonText,
+}
+
+impl ColumnComparison {
+    fn of(spec: &Spec<'_>, source: Option<&DataType>, target: &dm_ddl::table::Column) -> Self {
+        let is_mariadb = spec.dialect == Dialect::MariaDb;
+        if target.data_type == DataType::Json && !is_mariadb {
+            Self::Json
+        } else if source == Some(&DataType::Json) && is_mariadb && spec.rewrites_json_doubles {
+            Self::JsonText
+        } else if plan::is_collated(spec.target_structure, target, spec.dialect) {
+            Self::Collated(Charset::of_column(spec.target_structure, target, spec.dialect).for_comparison())
+        } else {
+            Self::Plain
+        }
+    }
+}
+
+/// Where a value comes from.
+#[derive(Debug, Clone)]
+pub enum ValueOrigin {
+    Row { column: usize, plan: LiteralPlan },
+    Constant { literal: Vec<u8> },
+}
+
+/// A unique key of the target whose columns are all written.
+#[derive(Debug, Clone)]
+pub struct UniqueKey {
+    /// Indexes into the written columns, in the key's order.
+    pub columns: Vec<usize>,
+    /// No column of it can be NULL.
+    pub not_null: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Mapping {
+    source: TableName,
+    target: TableName,
+    dialect: Dialect,
+    source_columns: Vec<String>,
+    /// Source columns whose values are not used: the source computes them, and so does the target, or has none.
+    spare: Vec<bool>,
+    columns: Vec<MappedColumn>,
+    unique_keys: Vec<UniqueKey>,
+    keys: RowKeys,
+    /// Source columns whose change also changes some unique key; `None` when this is not known.
+    key_columns: Option<Vec<usize>>,
+    upsertable: bool,
+    replaceable: bool,
+    strictness: Strictness,
+    /// The last so many columns are only written because the target needs a value.
+    n_filled: usize,
+    /// Other source tables may write to the same target.
+    is_shard: bool,
+}
+
+impl Mapping {
+    pub fn build(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
+        if spec.source_structure.is_system_versioned() {
+            return Err(Error::SystemVersioned { table: spec.source.clone() });
+        }
+        let mut columns = Vec::new();
+        for (index, source) in spec.source_structure.columns.iter().enumerate() {
+            let Some((_, target)) = spec.target_structure.column(&source.name) else {
+                if source.generated.is_some() || source.left_out || source.is_generated_invisible_key() {
+                    continue;
+                }
+                return Err(Error::ColumnMissing {
+                    column: source.name.clone(),
+                    source_table: spec.source.clone(),
+                    target: spec.target.clone(),
+                });
+            };
+            if target.generated.is_some() {
+                continue;
+            }
+            let plan = LiteralPlan::new(spec.source_structure, source, target, spec.dialect);
+            let plan = if spec.ends_in_2038 { plan.ending_in_2038() } else { plan };
+            columns.push(MappedColumn {
+                quoted: quote_identifier(&target.name),
+                from: ValueOrigin::Row { column: index, plan },
+                equality: ColumnComparison::of(spec, Some(&source.data_type), target),
+            });
+        }
+        for (name, text) in spec.extracted {
+            let target = spec.target_structure.column(name).map(|(_, column)| column);
+            let Some(target) = target.filter(|column| column.generated.is_none()) else {
+                return Err(Error::ExtractedMissing { column: name.clone(), target: spec.target.clone() });
+            };
+            let mut literal = Vec::new();
+            push_quoted(&mut literal, text);
+            columns.push(MappedColumn {
+                quoted: quote_identifier(&target.name),
+                from: ValueOrigin::Constant { literal },
+                equality: ColumnComparison::of(spec, None, target),
+            });
+        }
+        if columns.is_empty() {
+            return Err(Error::NothingToWrite { source_table: spec.source.clone(), target: spec.target.clone() });
+        }
+        let unique_keys = plan::unique_keys(spec.target_structure, &columns);
+        let keys = RowKeys::new(spec);
+        let upsertable = plan::upsertable(spec.target_structure, &columns, &unique_keys, spec.dialect);
+        Ok(Arc::new(Self {
+            source: spec.source.clone(),
+            target: spec.target.clone(),
+            dialect: spec.dialect,
+            source_columns: spec.source_structure.columns.iter().map(|column| column.name.clone()).collect(),
+            spare: spec.source_structure.columns.iter().map(|column| is_spare(spec, column)).collect(),
+            key_columns: plan::key_columns(spec),
+            replaceable: upsertable && !spec.parent_keys && plan::writes_all(spec.target_structure, &columns),
+            strictness: Strictness::of(spec, &columns),
+            n_filled: 0,
+            is_shard: false,
+            upsertable,
+            columns,
+            unique_keys,
+            keys,
+        }))
+    }
+
+    /// For a target that lacks some rows on purpose: an update of such a row must not insert it.
+    pub fn without_upserts(self: Arc<Self>) -> Arc<Self> {
+        let built = Arc::into_inner(self).expect("invariant: a mapping that was just built is not shared");
+        Arc::new(Self { upsertable: false, replaceable: false, ..built })
+    }
+
+    pub fn source(&self) -> &TableName {
+        &self.source
+    }
+
+    pub fn target(&self) -> &TableName {
+        &self.target
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// The beginning of a statement that writes rows, such as `INSERT`, with the options that its values need.
+    pub fn verb(&self, verb: &'static str) -> Cow<'static, str> {
+        self.strictness.verb(verb)
+    }
+
+    /// Makes a statement strict again if the target might cut this literal of the written column `at`. `sql` begins
+    /// with [`verb`](Self::verb); the literal is a part of it.
+    pub fn guard_literal(&self, sql: &mut [u8], at: usize, literal: Range<usize>) {
+        if !self.strictness.allows(at, &sql[literal]) {
+            self.strictness.make_strict(sql);
+        }
+    }
+
+    /// The same for all literals of a row.
+    pub(crate) fn guard_row(&self, sql: &mut [u8], row: &LiteralRow) {
+        if self.strictness != Strictness::Strict
+            && !row.iter().enumerate().all(|(at, literal)| self.strictness.allows(at, literal))
+        {
+            self.strictness.make_strict(sql);
+        }
+    }
+
+    /// How many values a row of the source has.
+    pub fn n_source_columns(&self) -> usize {
+        self.source_columns.len()
+    }
+
+    /// Whether an image may lack this column of the source. Behind the known ones stand MariaDB's hashes of long keys.
+    pub fn can_do_without(&self, column: usize) -> bool {
+        self.spare.get(column).copied().unwrap_or(true)
+    }
+
+    /// Names of the written columns, quoted, in the order of a change's literals.
+    pub fn columns(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|column| column.quoted.as_str())
+    }
+
+    pub fn column(&self, index: usize) -> Option<&MappedColumn> {
+        self.columns.get(index)
+    }
+
+    /// Unique keys that can name a row: those without NULL first, the primary key before all.
+    pub fn unique_keys(&self) -> &[UniqueKey] {
+        &self.unique_keys
+    }
+
+    pub(crate) fn unique_key(&self, identity: Identity) -> Option<&UniqueKey> {
+        match identity {
+            Identity::Key(index) => self.unique_keys.get(usize::from(index)),
+            Identity::AllColumns => None,
+        }
+    }
+
+    /// True when `INSERT … ON DUPLICATE KEY UPDATE` of an existing row can only find that row: there is one unique key,
+    /// and no column that an INSERT needs and this mapping does not write.
+    pub(crate) fn upsertable(&self) -> bool {
+        self.upsertable
+    }
+
+    /// True when deleting a row and inserting one with its key has the same result as an upsert of the new row:
+    /// [`upsertable`](Self::upsertable), no column of the target gets its default, and no foreign key acts on a delete.
+    pub(crate) fn replaceable(&self) -> bool {
+        self.replaceable
+    }
+
+    /// True when rows are always found by a NOT NULL key.
+    pub fn has_row_key(&self) -> bool {
+        self.unique_keys.first().is_some_and(|key| key.not_null)
+    }
+
+    /// What happens to the row, and the hashes of everything that conflicts on, sorted, without doubles.
+    pub fn edit(&self, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>) -> Result<(Edit, Vec<u64>), Error> {
+        let mut keys = Vec::with_capacity(4);
+        let mut scratch = Vec::new();
+        for row in [before, after].into_iter().flatten() {
+            if row.len() != self.source_columns.len() {
+                return Err(Error::ColumnCount {
+                    table: self.source.clone(),
+                    n_values: row.len(),
+                    n_columns: self.source_columns.len(),
+                });
+            }
+            let keyless = self.identity(row) == Identity::AllColumns;
+            self.keys
+                .hash(row, keyless, &mut scratch, &mut keys)
+                .map_err(|(column, error)| self.value_error(column, error))?;
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        let edit = match (before, after) {
+            (None, Some(after)) => Edit::Insert { after: self.render(after)? },
+            (Some(before), None) => Edit::Delete { before: self.row_key(before)? },
+            (Some(before), Some(after)) => Edit::Update {
+                moves_key: self.moves_key(before, after),
+                before: self.row_key(before)?,
+                after: self.render(after)?,
+            },
+            (None, None) => return Err(Error::NoImage { table: self.source.clone() }),
+        };
+        Ok((edit, keys))
+    }
+
+    fn moves_key(&self, before: &[Value<'_>], after: &[Value<'_>]) -> bool {
+        match &self.key_columns {
+            Some(columns) => columns.iter().any(|column| before.get(*column) != after.get(*column)),
+            None => before != after,
+        }
+    }
+
+    fn identity(&self, row: &[Value<'_>]) -> Identity {
+        let has_value = |column: &usize| match self.columns.get(*column).map(|column| &column.from) {
+            Some(ValueOrigin::Row { column, .. }) => row.get(*column).is_some_and(|value| *value != Value::Null),
+            Some(ValueOrigin::Constant { .. }) => true,
+            None => false,
+        };
+        let found = self.unique_keys.iter().position(|key| key.columns.iter().all(has_value));
+        match found.map(u16::try_from) {
+            Some(Ok(index)) => Identity::Key(index),
+            Some(Err(_)) | None => Identity::AllColumns,
+        }
+    }
+
+    fn row_key(&self, row: &[Value<'_>]) -> Result<RowKey, Error> {
+        let identity = self.identity(row);
+        let literals = match self.unique_key(identity) {
+            Some(key) => self.render_columns(row, key.columns.iter().copied())?,
+            None => self.render_columns(row, 0..self.columns.len() - self.n_filled)?,
+        };
+        Ok(RowKey { identity, literals })
+    }
+
+    fn render(&self, row: &[Value<'_>]) -> Result<LiteralRow, Error> {
+        self.render_columns(row, 0..self.columns.len())
+    }
+
+    fn render_columns(
+        &self,
+        row: &[Value<'_>],
+        columns: impl ExactSizeIterator<Item = usize>,
+    ) -> Result<LiteralRow, Error> {
+        let mut literals = LiteralRow::with_capacity(columns.len(), columns.len() * 12);
+        for column in columns.filter_map(|column| self.columns.get(column)) {
+            match &column.from {
+                ValueOrigin::Row { column, plan } => {
+                    let value = row.get(*column).unwrap_or(&Value::Null);
+                    literals.push(|out| plan.write(value, out)).map_err(|error| self.value_error(*column, error))?;
+                }
+                ValueOrigin::Constant { literal, .. } => literals.push_literal(literal),
+            }
+        }
+        literals.trim();
+        Ok(literals)
+    }
+
+    fn value_error(&self, column: usize, error: crate::literal::Error) -> Error {
+        let column = self.source_columns.get(column).cloned().unwrap_or_default();
+        Error::Value { table: self.source.clone(), column, cause: error }
+    }
+}
+
+fn is_spare(spec: &Spec<'_>, source: &dm_ddl::table::Column) -> bool {
+    let target = spec.target_structure.column(&source.name);
+    !spec.logs_generated && source.generated.is_some() && target.is_none_or(|(_, target)| target.generated.is_some())
+}
+
+#[cfg(test)]
+pub(crate) mod sample;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,449 @@
+//! Which structure the rows of a place in the source's binlog have, when only the newest one can be read.
+//!
+//! The newest structure counts for older rows if no DDL in between changed their columns. Otherwise the target's may be the older one: it
+//! is, if the DDL in between leads from it to what the source has now. Some DDL can also be undone. A candidate that may be the result of a DDL
+//! tells nothing of what that DDL has replaced (`MODIFY a INT AFTER b`, when `a` is there already); only the table map of the rows can.
+//! Where nothing decides, the run stops: values in wrong columns would be worse.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::{
+    Piece, StatementKind,
+    alter::{Change, PartitionChange},
+    effects::Removed,
+    statement::TableRole,
+    table::{Column, DataType, Table},
+    tracker::{Tracked, Tracker},
+    translate::{Servers, standard_name},
+};
+use dm_model::{BinlogPosition, Flavor, TableName};
+
+use self::{applied::converts, lineage::Lineage};
+use crate::{
+    changed_tables::changed_tables,
+    table_map_check::{fits, misfit},
+};
+
+mod applied;
+mod checks;
+pub mod foreign_keys;
+mod from_target;
+pub mod keys;
+pub mod lineage;
+mod redefined;
+mod substitutes;
+#[cfg(test)]
+mod tests;
+mod undone;
+
+/// The part of a task's configuration that is needed to derive an earlier structure.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings<'a> {
+    /// The flavor of the source.
+    pub flavor: Flavor,
+    pub servers: &'a Servers,
+    /// The source's collations by ID.
+    pub collations: &'a BTreeMap<u16, String>,
+    /// The task may filter out a DROP of a table or column, which the target then keeps.
+    pub may_keep_dropped: bool,
+}
+
+/// A statement in the source's binlog that may have changed tables. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct LaterStatement {
+    /// Where it ends.
+    pub end: BinlogPosition,
+    pub sql: Arc<str>,
+    /// `None`: it cannot be read.
+    pub pieces: Option<Arc<[Piece]>>,
+    /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
+    pub is_guarded: bool,
+    /// The definitions that it removes. A statement about a view or a stored program has no pieces.
+    pub removed: Arc<[Removed]>,
+    /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.
+    pub renamed_table: Option<Arc<Table>>,
+}
+
+impl LaterStatement {
+    /// Parses a statement of a session with default settings, in the given default schema. It has no binlog position.
+    pub fn parse(sql: &str, schema: &str) -> Self {
+        let statement = dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).ok();
+        Self {
+            end: BinlogPosition::default(),
+            sql: sql.into(),
+            pieces: statement.as_ref().and_then(|it| dm_ddl::split(it, schema).ok()).map(Into::into),
+            removed: statement.iter().flat_map(|it| it.removed(schema)).collect(),
+            is_guarded: statement.is_some_and(|it| it.is_guarded()),
+            renamed_table: None,
+        }
+    }
+
+    /// A statement of a session in the schema `d`.
+    #[cfg(test)]
+    pub(crate) fn of_sql(sql: &str) -> Self {
+        Self::parse(sql, "d")
+    }
+}
+
+/// Where later statements take a table. While it stays the same, the table has not changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Whereabouts {
+    /// Its name after all of them.
+    pub name: TableName,
+    n_changes: usize,
+}
+
+impl Whereabouts {
+    pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
+        let lineage = Lineage::of(table, None, later);
+        let names = BTreeSet::from([table.clone(), lineage.last_name.clone()]);
+        let changes = |piece: &&Piece| piece.kind() != StatementKind::TruncateTable && concerns(piece, &names);
+        Self { name: lineage.last_name, n_changes: foreign_keys::pieces(later).filter(changes).count() }
+    }
+}
+
+/// What happened to a table since some place in the binlog.
+#[derive(Debug)]
+pub enum Since {
+    /// Its rows have the same columns.
+    Unchanged,
+    /// These pieces may have changed its columns, or made it anew; the text of the first one.
+    Changed(Vec<Piece>, String),
+    /// A statement that cannot be read names it.
+    Unclear(String),
+}
+
+/// A table, and what is known of it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TableFacts<'a> {
+    pub(crate) table: &'a TableName,
+    /// The table map of the rows, and the kind of server that wrote it. `None` at a DDL.
+    pub(crate) rows: Option<(&'a dm_binlog::MappedTable, Flavor)>,
+    pub(crate) lineage: &'a Lineage,
+    /// What the source has now.
+    pub(crate) now: Option<&'a Table>,
+    pub(crate) target: Option<&'a Table>,
+    pub(crate) servers: &'a Servers,
+    /// The source's collations by their numbers.
+    pub(crate) collations: &'a BTreeMap<u16, String>,
+    /// The task may leave out a DROP of the table or of a column, so that the target keeps the values.
+    pub(crate) may_keep_dropped: bool,
+}
+
+impl<'a> TableFacts<'a> {
+    fn map(&self) -> Option<&'a dm_binlog::MappedTable> {
+        self.rows.map(|(map, _)| map)
+    }
+
+    fn logged_columns(&self) -> &'a [dm_binlog::table_map::ColumnType] {
+        self.map().map_or(&[], |map| &map.columns[..])
+    }
+
+    /// Without rows nothing is ruled out.
+    fn fits(&self, structure: &Table) -> bool {
+        self.rows.is_none_or(|(map, flavor)| fits(structure, map, flavor))
+    }
+
+    /// Whether the rows go with their table later, whatever they are read as.
+    fn drops_rows(&self) -> bool {
+        self.lineage.is_dropped && !self.may_keep_dropped
+    }
+
+    /// The target's table with the source's types and charsets.
+    fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
+        let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
+        let mut table = self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?;
+        for (column, logged) in table.columns.iter_mut().zip(self.logged_columns()) {
+            if let Some(own) = substitutes::type_behind(&column.data_type, *logged, self.servers)
+                && self.lineage.kept(column).is_none()
+            {
+                if !own.has_charset() {
+                    (column.charset, column.collation) = (None, None);
+                }
+                column.data_type = own;
+            }
+        }
+        Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
+    }
+
+    /// Today's structure has another default charset than later columns have got.
+    fn needs_older_default(&self) -> bool {
+        self.lineage.with_same_default().is_none() && self.lineage.uses_default()
+    }
+}
+
+/// Name, members of an ENUM or SET, and charset of a column.
+type ColumnLayout<'a> = (String, Option<&'a [String]>, Option<String>);
+
+/// Name, type, UNSIGNED, NULL, charset and default of a column.
+type ColumnTraits = (String, DataType, bool, bool, Option<String>, Option<String>);
+
+/// What the changes say about a structure that may be the one before them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// None of them changed anything.
+    Same,
+    /// They change it, and lead to what the source has now.
+    Older,
+    /// Another table has taken its name since. That one tells nothing of it.
+    Replaced,
+    /// The table was dropped with all its rows. Whatever they are read as goes with them.
+    Dropped,
+    Unsure,
+}
+
+impl Since {
+    pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
+        // Tools that change a table by a copy alter the copy and rename it.
+        let mut related = BTreeSet::from([table.clone()]);
+        let mut changes = Vec::new();
+        let mut first = None;
+        for statement in later.iter().rev() {
+            let Some(pieces) = &statement.pieces else {
+                if has_word(&statement.sql, &table.table) {
+                    return Self::Unclear(statement.sql.to_string());
+                }
+                continue;
+            };
+            for piece in pieces.iter().rev() {
+                // A new default charset matters to the columns that are defined after it.
+                let matters = !changes.is_empty() && piece.alter_changes().any(lineage::sets_default);
+                if !concerns(piece, &related) || !(matters || changes_columns(piece)) {
+                    continue;
+                }
+                let names = piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent);
+                related.extend(names.map(|(_, name)| name));
+                changes.push(piece.clone());
+                first = Some(&statement.sql);
+            }
+        }
+        changes.reverse();
+        match first {
+            None => Self::Unchanged,
+            Some(first) => Self::Changed(changes, first.to_string()),
+        }
+    }
+
+    /// The structure that the rows had. The error says why nothing tells it.
+    pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
+        let table = self.with_redefined_columns(self.columns(known)?, known)?;
+        let indexes = known.lineage.keys(&table, known.target);
+        Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
+    }
+
+    /// The columns in their order. Their signs and charsets may still be those of today or of the target.
+    fn columns(&self, known: TableFacts<'_>) -> Result<Table, String> {
+        if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
+            return Ok(same.clone());
+        }
+        let now = known.now.filter(|it| known.fits(it));
+        // The column names in the binlog tell everything but charsets.
+        let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
+        let pieces = self.before_drop(known);
+        let is_told = |now: &&Table| known.check_columns(now, pieces).is_ok();
+        let of_now = now.filter(is_told).map_or(Evidence::Unsure, |now| self.judge(now, known));
+        // Without rows, only the target can show what a column was before it got a new definition.
+        let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
+        // It also shows the default charset before a conversion.
+        let is_converted = pieces.iter().any(converts);
+        // And the name that a column had, where today's table passes a guard that the older one has not passed.
+        let may_rename = pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
+        if let Some(now) = now.filter(|_| !known.needs_older_default())
+            && (is_named || matches!(self, Self::Unchanged) || (is_same && !is_converted && !may_rename))
+        {
+            return Ok(now.clone());
+        }
+        // A merged target may have a column before this table has it.
+        if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
+            return Ok(undone);
+        }
+        let target = known.target_in_source_terms().and_then(|target| match target {
+            Some(target) if is_named => Ok(Some(self.as_its_copy_shows(target, known))),
+            Some(target) => self.if_older(self.as_its_copy_shows(target, known), known),
+            None => Ok(None),
+        });
+        if let Ok(Some(target)) = target {
+            return Ok(target);
+        }
+        let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && known.drops_rows();
+        if let Some(now) = now.filter(|now| is_dropped || (is_same && has_plain_members(now))) {
+            return Ok(now.clone());
+        }
+        self.undone(known).ok_or_else(|| target.err().unwrap_or_else(|| self.why(known)))
+    }
+
+    /// The target's table, if the later statements lead from it to today's. The error says that it may be newer all the same.
+    fn if_older(&self, target: Table, known: TableFacts<'_>) -> Result<Option<Table>, String> {
+        if self.judge(&target, known) == Evidence::Unsure {
+            return Ok(None);
+        }
+        known.check_columns(&target, self.maybe_applied(known)).map(|()| Some(target))
+    }
+
+    /// The structure at a DDL; `None` when there was no such table.
+    pub(crate) fn structure_with_keys(&self, known: TableFacts<'_>) -> Result<Option<Table>, String> {
+        if known.lineage.is_created_later || (matches!(self, Self::Unchanged) && known.now.is_none()) {
+            return Ok(None);
+        }
+        self.structure(known).map(Some)
+    }
+
+    fn why(&self, known: TableFacts<'_>) -> String {
+        match (self, known.now) {
+            (Self::Changed(_, sql), _) => format!("the source changed the table later ({})", shorten(sql)),
+            (Self::Unclear(sql), _) => format!("a later statement cannot be read ({})", shorten(sql)),
+            (Self::Unchanged, Some(now)) => {
+                known.rows.and_then(|(map, flavor)| misfit(now, map, flavor)).unwrap_or_default()
+            }
+            (Self::Unchanged, None) => "the source has no such table now".to_owned(),
+        }
+    }
+
+    fn keeps_charsets(&self) -> bool {
+        match self {
+            Self::Unchanged => true,
+            Self::Changed(pieces, _) => !pieces.iter().any(Piece::may_change_charsets),
+            Self::Unclear(_) => false,
+        }
+    }
+
+    fn judge(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
+        let Self::Changed(pieces, _) = self else { return Evidence::Unsure };
+        let mut tracker = Tracker::new(true);
+        tracker.put(known.table.clone(), then.clone());
+        let mut is_older = false;
+        for piece in pieces {
+            let subject = piece.target().unwrap_or_else(|| known.table.clone());
+            tracker.apply(piece);
+            match tracker.get(known.table) {
+                // An unknown table takes the name, and the source still has the old one to compare with.
+                Tracked::Stale
+                    if subject != *known.table
+                        && known.lineage.last_name != *known.table
+                        && known.lineage.last.is_some() =>
+                {
+                    return Evidence::Replaced;
+                }
+                Tracked::Stale => return Evidence::Unsure,
+                Tracked::Unknown if !is_older && drops(piece) => return Evidence::Dropped,
+                Tracked::Unknown => continue,
+                Tracked::Known(after) => is_older = is_older || traits(after) != traits(then),
+            }
+        }
+        let leads_to_now = match (tracker.table(known.table), known.now) {
+            // It was renamed, and is still there under its old name: it is older.
+            (None, None) => return Evidence::Older,
+            (_, Some(_)) if !is_kept(pieces, known.table, then) => return Evidence::Replaced,
+            (Some(after), Some(now)) => self.layout(after) == self.layout(now),
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        match (leads_to_now, is_older) {
+            (false, _) => Evidence::Unsure,
+            (true, true) => Evidence::Older,
+            (true, false) => Evidence::Same,
+        }
+    }
+
+    /// What the table map does not tell of columns.
+    fn layout<'a>(&self, table: &'a Table) -> Vec<ColumnLayout<'a>> {
+        let has_same_charsets = self.keeps_charsets();
+        let column = |(idx, column): (usize, &'a Column)| {
+            let members = match &column.data_type {
+                DataType::Enum { members } | DataType::Set { members } => Some(members.as_slice()),
+                _ => None,
+            };
+            // MariaDB shows JSON as a LONGTEXT in this charset.
+            let charset = if column.data_type == DataType::Json { Some("utf8mb4") } else { table.column_charset(idx) };
+            let charset = charset.filter(|_| !has_same_charsets).map(standard_name);
+            (column.name.to_lowercase(), members, charset)
+        };
+        table.columns.iter().enumerate().map(column).collect()
+    }
+}
+
+/// Whether the table that has the name after the pieces comes from the one that had it before: a column more would still be there.
+fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
+    const MARK: &str = "dm's mark";
+    let mut marked = then.clone();
+    let Some(mark) = marked.columns.first().cloned() else { return false };
+    marked.columns.push(Column { name: MARK.to_owned(), ..mark });
+    let mut tracker = Tracker::new(true);
+    tracker.put(name.clone(), marked);
+    for piece in pieces {
+        tracker.apply(piece);
+    }
+    tracker.table(name).is_some_and(|after| after.column(MARK).is_some())
+}
+
+pub fn has_word(sql: &str, name: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || name.contains(c);
+    sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
+}
+
+fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
+    match piece.database() {
+        Some(schema) => {
+            piece.kind() == StatementKind::DropDatabase && tables.iter().any(|table| table.schema == schema)
+        }
+        None => changed_tables(piece).iter().any(|table| tables.contains(table)),
+    }
+}
+
+/// EXCHANGE PARTITION works with tables of the same columns only.
+fn changes_columns(piece: &Piece) -> bool {
+    !piece.keeps_columns() && !exchanges(piece)
+}
+
+/// That clause stands alone in its statement.
+fn exchanges(piece: &Piece) -> bool {
+    piece.alter_changes().any(|change| matches!(change, Change::Partition(PartitionChange::Exchange { .. })))
+}
+
+fn drops(piece: &Piece) -> bool {
+    matches!(piece.kind(), StatementKind::DropTable | StatementKind::DropDatabase)
+}
+
+/// What an ALTER shows to have changed. Defaults are written in many ways.
+fn traits(table: &Table) -> Vec<ColumnTraits> {
+    let column = |(idx, column): (usize, &Column)| {
+        let default = column.default.as_deref().map(|text| text.trim_matches(['\'', '(', ')']).to_lowercase());
+        (
+            column.name.to_lowercase(),
+            column.data_type.clone(),
+            column.unsigned,
+            column.nullable,
+            table.column_charset(idx).map(standard_name),
+            default.filter(|text| text != "null").map(|text| text.replace("()", "")),
+        )
+    };
+    table.columns.iter().enumerate().map(column).collect()
+}
+
+fn is_integer(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
+}
+
+fn has_members(column: &Column) -> bool {
+    matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. })
+}
+
+/// CONVERT TO damages other members in some servers.
+fn has_plain_members(table: &Table) -> bool {
+    table.columns.iter().all(|column| match &column.data_type {
+        DataType::Enum { members } | DataType::Set { members } => members.iter().all(|member| member.is_ascii()),
+        _ => true,
+    })
+}
+
+/// Enough to find the statement by.
+fn shorten(sql: &str) -> String {
+    const N_CHARS: usize = 200;
+    let mut text: String = sql.chars().take(N_CHARS).collect();
+    if text.len() < sql.len() {
+        text.push('…');
+    }
+    text
+}

@@ -1,0 +1,260 @@
+//! Whether a structure matches a table map.
+//!
+//! A row event contains types, and sometimes names, but no structure. If rows were decoded with a wrong structure,
+//! values would end up in wrong columns. So every structure is compared with the table map before it is used. A match
+//! is necessary but not sufficient: if names are not logged, columns of the same type that changed places cannot be
+//! detected.
+//!
+//! MariaDB has hidden columns: a unique key that is too long for an index (a whole TEXT, or `USING HASH`) is an index
+//! on a hash of its columns, and these hashes follow the other values in rows. Alibaba Cloud RDS appends a hidden row id
+//! to tables without a key.
+
+use dm_binlog::table_map::{ColumnType, OptionalMetadata};
+use dm_ddl::table::{Column, DataType, IndexKind, Table};
+use dm_model::Flavor;
+
+/// True when number, types, signs and names of columns agree, as far as the map contains them. Rows may have more
+/// values than the structure has columns; these are ignored.
+pub fn fits(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
+    misfit(structure, map, flavor).is_none()
+}
+
+/// The first difference, for a message; `None` when the structure matches.
+pub fn misfit(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> Option<String> {
+    let n_hidden = match flavor {
+        Flavor::MariaDb => n_hashes(structure, map),
+        Flavor::MySql => usize::from(map.metadata.names.is_some() && may_end_with_row_id(structure, map)),
+    };
+    misfit_with_hidden(structure, map, n_hidden)
+}
+
+/// Whether the structure matches if the map's last column is the row id of Alibaba Cloud RDS. Without column names in
+/// the map it may be an ordinary BIGINT, so the caller needs other evidence that the structure is complete.
+pub fn fits_with_row_id(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
+    flavor == Flavor::MySql && may_end_with_row_id(structure, map) && misfit_with_hidden(structure, map, 1).is_none()
+}
+
+fn may_end_with_row_id(structure: &Table, map: &dm_binlog::MappedTable) -> bool {
+    let name = map.metadata.names.as_ref().and_then(|names| names.last());
+    matches!(map.columns.get(structure.columns.len()..), Some([ColumnType::Int { width: 8 }]))
+        && name.map_or_else(|| structure.identity().is_none(), |name| name == "__#alibaba_rds_row_id#__")
+}
+
+fn misfit_with_hidden(structure: &Table, map: &dm_binlog::MappedTable, n_hidden: usize) -> Option<String> {
+    if let Some(column) = structure.columns.iter().find(|column| column.charset_guessed) {
+        return Some(format!("the charset of column `{}` is a guess", column.name));
+    }
+    if structure.columns.len() + n_hidden != map.columns.len() {
+        return Some(format!("{} columns, {} in the binlog", structure.columns.len(), map.columns.len()));
+    }
+    let (idx, column) = structure
+        .columns
+        .iter()
+        .enumerate()
+        .find(|(idx, column)| !column_fits(*idx, column, map.columns[*idx], &map.metadata))?;
+    Some(format!(
+        "column {} `{}` is {:?}, in the binlog {:?}",
+        idx + 1,
+        column.name,
+        column.data_type,
+        map.columns[idx]
+    ))
+}
+
+/// How many columns at the map's end can only be hashes of unique keys: at most one for each key. Whether a key is
+/// hashed depends on the server's limits and cannot be seen in the text of a DDL.
+fn n_hashes(structure: &Table, map: &dm_binlog::MappedTable) -> usize {
+    let n_keys = structure.indexes.iter().filter(|index| index.kind == IndexKind::Unique).count();
+    let n_more = map.columns.len().saturating_sub(structure.columns.len());
+    let is_hash = |idx: usize| {
+        let sign = map.metadata.unsigned.as_ref().and_then(|signs| signs.get(idx).copied().flatten());
+        let name = map.metadata.names.as_ref().and_then(|names| names.get(idx));
+        map.columns[idx] == ColumnType::Int { width: 8 }
+            && sign != Some(false)
+            && name.is_none_or(|name| name.starts_with("DB_ROW_HASH_"))
+    };
+    if n_more <= n_keys && (structure.columns.len()..map.columns.len()).all(is_hash) { n_more } else { 0 }
+}
+
+fn column_fits(idx: usize, column: &Column, logged: ColumnType, metadata: &OptionalMetadata) -> bool {
+    let sign = metadata.unsigned.as_ref().and_then(|signs| signs.get(idx).copied().flatten());
+    let name = metadata.names.as_ref().and_then(|names| names.get(idx));
+    type_fits(column, logged)
+        && sign.is_none_or(|unsigned| unsigned == (column.unsigned || column.zerofill))
+        && name.is_none_or(|name| name.eq_ignore_ascii_case(&column.name) || !name.is_ascii())
+        && metadata.members.as_ref().and_then(|members| members.get(idx)?.as_ref()).is_none_or(|logged| {
+            match &column.data_type {
+                DataType::Enum { members } | DataType::Set { members } => are_members(members, logged),
+                _ => true,
+            }
+        })
+}
+
+/// Members are logged in the column's charset: only plain ones can be compared.
+fn are_members(members: &[String], logged: &[Vec<u8>]) -> bool {
+    let is_same =
+        |(own, logged): (&String, &Vec<u8>)| own.as_bytes() == logged || !own.is_ascii() || !logged.is_ascii();
+    members.len() == logged.len() && members.iter().zip(logged).all(is_same)
+}
+
+fn type_fits(column: &Column, logged: ColumnType) -> bool {
+    let member_width = |n_members: usize| if n_members < 256 { 1 } else { 2 };
+    match (&column.data_type, logged) {
+        // The type's name is not known here; its values are refused when they are rendered, if at all.
+        (DataType::Other { .. }, _) => true,
+        (DataType::TinyInt, ColumnType::Int { width }) => width == 1,
+        (DataType::SmallInt, ColumnType::Int { width }) => width == 2,
+        (DataType::MediumInt, ColumnType::Int { width }) => width == 3,
+        (DataType::Int, ColumnType::Int { width }) => width == 4,
+        (DataType::BigInt, ColumnType::Int { width }) => width == 8,
+        (DataType::Float, ColumnType::Float)
+        | (DataType::Double, ColumnType::Double)
+        | (DataType::Year, ColumnType::Year)
+        | (DataType::Date, ColumnType::Date)
+        | (DataType::Json, ColumnType::Json { .. })
+        | (DataType::Geometry { .. }, ColumnType::Geometry { .. })
+        | (DataType::Vector { .. }, ColumnType::Vector { .. } | ColumnType::Varchar { .. } | ColumnType::Blob { .. }) => {
+            true
+        }
+        (DataType::Decimal { precision, scale }, ColumnType::Decimal { precision: p, scale: s }) => {
+            *precision == p && *scale == s
+        }
+        (DataType::Bit { n_bits }, ColumnType::Bit { bits }) => u16::from(*n_bits) == bits,
+        (DataType::Time { fsp }, ColumnType::Time { fsp: logged })
+        | (DataType::DateTime { fsp }, ColumnType::DateTime { fsp: logged })
+        | (DataType::Timestamp { fsp }, ColumnType::Timestamp { fsp: logged }) => *fsp == logged,
+        (DataType::Time { .. }, ColumnType::OldTime)
+        | (DataType::DateTime { .. }, ColumnType::OldDateTime)
+        | (DataType::Timestamp { .. }, ColumnType::OldTimestamp) => true,
+        (DataType::Enum { members }, ColumnType::Enum { width }) => width == member_width(members.len()),
+        (DataType::Set { members }, ColumnType::Set { width }) => usize::from(width) >= members.len().div_ceil(8),
+        (
+            DataType::Char { .. } | DataType::Binary { .. } | DataType::Uuid | DataType::Inet4 | DataType::Inet6,
+            ColumnType::String { .. },
+        )
+        | (
+            DataType::VarChar { .. } | DataType::VarBinary { .. },
+            ColumnType::Varchar { .. } | ColumnType::CompressedVarchar { .. },
+        ) => true,
+        (
+            DataType::TinyText | DataType::TinyBlob,
+            ColumnType::Blob { prefix } | ColumnType::CompressedBlob { prefix },
+        ) => prefix == 1,
+        (DataType::Text | DataType::Blob, ColumnType::Blob { prefix } | ColumnType::CompressedBlob { prefix }) => {
+            prefix == 2
+        }
+        (
+            DataType::MediumText | DataType::MediumBlob,
+            ColumnType::Blob { prefix } | ColumnType::CompressedBlob { prefix },
+        ) => prefix == 3,
+        // MariaDB's JSON is a LONGTEXT.
+        (
+            DataType::LongText | DataType::LongBlob | DataType::Json,
+            ColumnType::Blob { prefix } | ColumnType::CompressedBlob { prefix },
+        ) => prefix == 4,
+        (_, _) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_binlog::{Body, Decoder, EventType, Header, Tables, frame};
+    use dm_ddl::{SqlMode, table::parse_create};
+
+    use super::*;
+
+    /// The table maps of a binlog that a real server wrote.
+    fn table_maps(flavor: Flavor, file: &[u8]) -> Vec<std::sync::Arc<dm_binlog::MappedTable>> {
+        let mut rest = &file[frame::FILE_MAGIC.len()..];
+        let (mut decoder, mut tables, mut maps) = (Decoder::new(flavor), Tables::new(), Vec::new());
+        while let Some(len) = frame::event_len(rest).unwrap() {
+            if rest.len() < len {
+                break;
+            }
+            let (raw, tail) = rest.split_at(len);
+            rest = tail;
+            if let Body::TableMap(map) = decoder.decode(raw).unwrap().body {
+                maps.push(tables.learn(&map).unwrap());
+            }
+        }
+        maps
+    }
+
+    /// What MariaDB 10.11 logs of `h (id INT PRIMARY KEY, url TEXT UNIQUE, w VARCHAR(3000) NOT NULL UNIQUE)`.
+    fn hashed(metadata: &[u8]) -> std::sync::Arc<dm_binlog::MappedTable> {
+        const MAP: &[u8] = b"\x1d\0\0\0\0\0\x01\0\x01s\0\x01h\0\x05\x03\xfc\x0f\x08\x08\x03\x02\xe0\x2e\x0a";
+        let event_size = (Header::BYTES + MAP.len() + metadata.len()) as u32;
+        let header =
+            Header { timestamp: 1, event_type: EventType::TABLE_MAP, server_id: 1, event_size, log_pos: 99, flags: 0 };
+        let raw = [&header.to_bytes()[..], MAP, metadata].concat();
+        let Body::TableMap(map) = Decoder::new(Flavor::MariaDb).decode(&raw).unwrap().body else { panic!() };
+        Tables::new().learn(&map).unwrap()
+    }
+
+    #[test]
+    fn hashes_of_long_unique_keys_are_no_columns() {
+        const SIGNS: &[u8] = b"\x01\x01\x60\x02\x01\x2d";
+        const NAMES: &[u8] = b"\x04\x25\x02id\x03url\x01w\x0dDB_ROW_HASH_1\x0dDB_ROW_HASH_2\x08\x01\x00";
+        let full = [SIGNS, NAMES].concat();
+        let parse = |columns: &str| parse_create(&format!("CREATE TABLE h ({columns})"), SqlMode::default()).unwrap().2;
+        let own = "id INT PRIMARY KEY, url TEXT UNIQUE, w VARCHAR(3000) NOT NULL UNIQUE";
+        let one_key = "id INT PRIMARY KEY, url TEXT UNIQUE, w VARCHAR(3000) NOT NULL";
+        let spelled_out = format!("{own}, x BIGINT UNSIGNED, y BIGINT UNSIGNED");
+        for metadata in [&[][..], SIGNS, &full] {
+            let map = hashed(metadata);
+            assert_eq!(misfit(&parse(own), &map, Flavor::MariaDb), None);
+            assert_eq!(misfit(&parse(own), &map, Flavor::MySql).as_deref(), Some("3 columns, 5 in the binlog"));
+            assert!(!fits(&parse(one_key), &map, Flavor::MariaDb));
+            assert_eq!(fits(&parse(&spelled_out), &map, Flavor::MariaDb), metadata.len() < full.len());
+        }
+        // the same columns, but signed, or with other names
+        assert!(!fits(&parse(own), &hashed(b"\x01\x01\x00"), Flavor::MariaDb));
+        let mut named = full.clone();
+        let at = named.windows(2).position(|bytes| bytes == b"DB").unwrap();
+        named[at] = b'd';
+        assert!(!fits(&parse(own), &hashed(&named), Flavor::MariaDb));
+    }
+
+    /// The CREATE TABLE of `t` in a script.
+    fn structure(script: &str) -> Table {
+        let start = script.find("CREATE TABLE t (").unwrap();
+        let len = script[start..].find(";\n").unwrap();
+        parse_create(&script[start..start + len], SqlMode::default()).unwrap().2
+    }
+
+    #[test]
+    fn structures_of_real_servers_fit_what_they_log() {
+        for (flavor, file, script) in [
+            (
+                Flavor::MySql,
+                include_bytes!("../../binlog/testdata/types-mysql.binlog").as_slice(),
+                include_str!("../../binlog/testdata/types-mysql.sql"),
+            ),
+            (
+                Flavor::MariaDb,
+                include_bytes!("../../binlog/testdata/types-mariadb.binlog").as_slice(),
+                include_str!("../../binlog/testdata/types-mariadb.sql"),
+            ),
+        ] {
+            let structure = structure(script);
+            let maps = table_maps(flavor, file);
+            let of_t: Vec<_> = maps.iter().filter(|map| map.name == "t").collect();
+            assert!(!of_t.is_empty(), "{flavor}: no table map of `t`");
+            for map in of_t {
+                assert_eq!(structure.columns.len(), map.columns.len(), "{flavor}");
+                let misfits: Vec<_> = structure
+                    .columns
+                    .iter()
+                    .zip(&map.columns)
+                    .enumerate()
+                    .filter(|(idx, (column, logged))| !column_fits(*idx, column, **logged, &map.metadata))
+                    .map(|(idx, (column, logged))| {
+                        let signs = map.metadata.unsigned.as_ref().map(|signs| signs[idx]);
+                        format!("{} {:?}: {logged:?}, unsigned {signs:?}", column.name, column.data_type)
+                    })
+                    .collect();
+                assert!(misfits.is_empty(), "{flavor}: {misfits:#?}");
+            }
+        }
+    }
+}

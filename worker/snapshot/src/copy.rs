@@ -1,0 +1,177 @@
+//! Copies a chunk: which columns are selected, and how a row of the text protocol becomes a row of literals.
+//!
+//! The session that reads has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: texts arrive in UTF-8, bytes unchanged,
+//! numbers as digits. A text that is not valid for its column is an error.
+
+use std::sync::Arc;
+
+use dm_ddl::table::Table;
+use dm_row::{
+    literal::{text::push_binary, write_to},
+    mapping::{Mapping, Spec, ValueOrigin},
+};
+
+use super::{
+    Chunk, ChunkKey, Error,
+    bound::Bound,
+    select,
+    text_protocol::{TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_text},
+};
+
+/// How one table is copied; compiled once.
+#[derive(Debug)]
+pub struct Copy {
+    mapping: Arc<Mapping>,
+    structure: Table,
+    key: Option<ChunkKey>,
+    select_list: String,
+    columns: Vec<TextColumn>,
+    key_columns: Vec<TextColumn>,
+    n_selected: usize,
+}
+
+/// What happens to rows that already exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verb {
+    /// They are an error.
+    Insert,
+    /// They are kept.
+    InsertIgnore,
+    /// They are replaced.
+    Replace,
+}
+
+impl Copy {
+    pub fn build(spec: &Spec<'_>) -> Result<Self, Error> {
+        Ok(Self::with_mapping(spec, Mapping::build(spec)?))
+    }
+
+    /// `mapping` was built from `spec`.
+    pub fn with_mapping(spec: &Spec<'_>, mapping: Arc<Mapping>) -> Self {
+        let key = ChunkKey::of(spec.source_structure);
+        let mut select_list = Vec::new();
+        let mut columns = Vec::new();
+        for column in (0..).map_while(|index| mapping.column(index)) {
+            columns.push(match &column.from {
+                ValueOrigin::Row { column, plan } => {
+                    let Some(source) = spec.source_structure.columns.get(*column) else { continue };
+                    let kind = TextKind::of(source, spec.source_structure, spec.dialect);
+                    select_list.push(selected_value(spec.source_structure, source, kind));
+                    TextColumn::Selected { kind, plan: plan.clone() }
+                }
+                ValueOrigin::Constant { literal, .. } => TextColumn::Constant(literal.clone()),
+            });
+        }
+        let key_columns = key.as_ref().map(|key| key_plans(spec.source_structure, key)).unwrap_or_default();
+        select_list.extend(key.iter().flat_map(|key| key_list(spec.source_structure, key)));
+        Self {
+            mapping,
+            structure: spec.source_structure.clone(),
+            key,
+            n_selected: select_list.len(),
+            select_list: select_list.join(","),
+            columns,
+            key_columns,
+        }
+    }
+
+    /// The mapping of the rows.
+    pub fn mapping(&self) -> &Arc<Mapping> {
+        &self.mapping
+    }
+
+    /// The key the table is split by.
+    pub fn key(&self) -> Option<&ChunkKey> {
+        self.key.as_ref()
+    }
+
+    /// The SELECT that reads a chunk through the text protocol. `ordered` when the position within the chunk will be
+    /// stored.
+    pub fn select(&self, chunk: &Chunk, filter: Option<&str>, ordered: bool) -> Vec<u8> {
+        let name = self.mapping.source();
+        select::chunk(name, &self.structure, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
+    }
+
+    /// The beginning of a statement that writes rows: everything before the first `(…)`.
+    pub fn insert(&self, verb: Verb) -> Vec<u8> {
+        let (verb, ignore) = match verb {
+            Verb::Insert => ("INSERT", ""),
+            Verb::InsertIgnore => ("INSERT", " IGNORE"),
+            Verb::Replace => ("REPLACE", ""),
+        };
+        let mut sql = Vec::with_capacity(256);
+        write_to(&mut sql, format_args!("{}{ignore} INTO {} (", self.mapping.verb(verb), self.mapping.target()));
+        for (index, column) in self.mapping.columns().enumerate() {
+            sql.extend_from_slice(if index == 0 { b"" } else { b"," });
+            sql.extend_from_slice(column.as_bytes());
+        }
+        sql.extend_from_slice(b") VALUES ");
+        sql
+    }
+
+    /// Appends a row of [`select`](Self::select)'s result as `(…)` to a statement that begins with
+    /// [`insert`](Self::insert). After an error, the end of `sql` is incomplete.
+    pub fn row(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {
+        if values.len() != self.n_selected {
+            return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
+        }
+        let mut values = values.iter();
+        let mut separator = b'(';
+        for (at, column) in self.columns.iter().enumerate() {
+            sql.push(std::mem::replace(&mut separator, b','));
+            let start = sql.len();
+            write_column(column, values.next().copied().flatten(), sql)?;
+            let literal = start..sql.len();
+            self.mapping.guard_literal(sql, at, literal);
+        }
+        sql.push(b')');
+        Ok(())
+    }
+
+    /// Extends a condition, which is empty at first, so that it also finds this row in the target. It stays empty if the
+    /// target has no unique key without NULL.
+    pub fn add_to_condition(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {
+        let Some(key) = self.mapping.unique_keys().first().filter(|key| key.not_null) else { return Ok(()) };
+        let is_first = sql.pop().is_none();
+        for (nth, at) in key.columns.iter().enumerate() {
+            let name = self.mapping.columns().nth(*at).unwrap_or_default();
+            // All servers use the index for OR; for rows in IN, MariaDB does not.
+            match (key.columns.len(), nth, is_first) {
+                (1, _, true) => write_to(sql, format_args!("{name} IN (")),
+                (1, _, false) => sql.push(b','),
+                (_, 0, true) => write_to(sql, format_args!("({name}=")),
+                (_, 0, false) => write_to(sql, format_args!(") OR ({name}=")),
+                _ => write_to(sql, format_args!(" AND {name}=")),
+            }
+            // Selected columns come before constant ones.
+            write_column(&self.columns[*at], values.get(*at).copied().flatten(), sql)?;
+        }
+        sql.push(b')');
+        Ok(())
+    }
+
+    /// The key of a row of the result: the position within the chunk after the row was written. `None` for a table
+    /// without a key.
+    pub fn key_of(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        if self.key_columns.is_empty() {
+            return Ok(None);
+        }
+        if values.len() != self.n_selected {
+            return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
+        }
+        let start = values.len() - self.key_columns.len();
+        key_bound(&self.key_columns, values.get(start..).unwrap_or_default()).map(Some)
+    }
+}
+
+fn write_column(column: &TextColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), Error> {
+    match column {
+        TextColumn::Selected { kind, plan } => match (*kind, value) {
+            // Only the bounds of chunks have to be hexadecimal, which takes twice the space.
+            (TextKind::Binary { pad_to }, Some(bytes)) => push_binary(sql, bytes, pad_to),
+            (kind, value) => write_text(kind, plan, value, sql)?,
+        },
+        TextColumn::Constant(literal) => sql.extend_from_slice(literal),
+    }
+    Ok(())
+}
