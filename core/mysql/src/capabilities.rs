@@ -1,7 +1,8 @@
 //! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs no privilege.
 
 use dm_config::task::Collation;
-use dm_ddl::translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator, standard_name};
+use dm_ddl::table::standard_name;
+use dm_translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-pub use dm_ddl::translate::Product;
 use dm_fence::ServerRun;
 use dm_model::Flavor;
+pub use dm_translate::Product;
 use mysql_async::Conn;
 
 use crate::{Error, Result, typed};

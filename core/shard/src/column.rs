@@ -3,8 +3,8 @@
 //! A type is wider than another one only if it returns each of the other's values unchanged.
 
 use dm_ddl::SqlMode;
+use dm_ddl::table::standard_name;
 use dm_ddl::table::{Column, DataType, DefaultValue, max_bytes_per_char, plain_words, print};
-use dm_ddl::translate::standard_name;
 
 /// Collations are not compared: they change no value, and servers differ in their defaults.
 pub(crate) fn is_same(one: &Column, other: &Column) -> bool {

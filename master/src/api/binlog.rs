@@ -137,7 +137,7 @@ fn statements(request: &pb::HandleErrorRequest) -> Result<Vec<String>, String> {
 fn is_qualified_ddl(sql: &str) -> bool {
     dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).is_ok_and(|statement| {
         let is_allowed =
-            statement.treatment() == dm_ddl::Treatment::Ddl || dm_ddl::translate::fills_rebuild_table(&statement);
+            statement.treatment() == dm_ddl::Treatment::Ddl || dm_translate::fills_rebuild_table(&statement);
         is_allowed && statement.tables.iter().all(|table| table.schema.is_some())
     })
 }

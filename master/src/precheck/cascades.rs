@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
-use dm_ddl::{
-    table::{DataType, ForeignKey, IndexOn, ReferentialAction, Table, is_no_pad},
-    translate::Translator,
-};
+use dm_ddl::table::{DataType, ForeignKey, IndexOn, ReferentialAction, Table, is_no_pad};
 use dm_model::TableName;
 use dm_mysql::capabilities;
 use dm_rules::{
@@ -14,6 +11,7 @@ use dm_rules::{
     route::Router,
     shard_marks::{OtherWriters, ShardMarks},
 };
+use dm_translate::Translator;
 
 use super::gather::{Both, SourceTable};
 
@@ -176,15 +174,12 @@ fn has_index(table: &Table, key: &ForeignKey, extracted: &[(String, String)]) ->
 
 #[cfg(test)]
 mod tests {
-    use dm_ddl::{
-        SqlMode,
-        table::parse_create,
-        translate::{Capabilities, Product},
-    };
+    use dm_ddl::{SqlMode, table::parse_create};
     use dm_rules::{
         CaseSensitivity,
         route::{ExtractSchema, Rule},
     };
+    use dm_translate::{Capabilities, Product};
 
     use super::*;
 

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::{SubtaskConfig, task::TaskMode};
-use dm_ddl::{Piece, translate::Refusal};
+use dm_ddl::Piece;
 use dm_model::TableName;
 use dm_mysql::{
     Connector, Error, Purpose, capabilities,
     scratch_schema::{CreateAnswer, Scratch},
 };
+use dm_translate::Refusal;
 
 use super::{gather::Both, progress::Steps};
 

@@ -8,9 +8,8 @@ use std::{
 
 use dm_config::SubtaskConfig;
 use dm_ddl::{
-    sql_mode::SqlMode,
+    SqlMode,
     table::{Table, parse_create},
-    translate::Capabilities,
 };
 use dm_model::{ClusterId, Epoch, TableName, error::Chain};
 use dm_mysql::{
@@ -19,6 +18,7 @@ use dm_mysql::{
     privileges::{Grants, grants},
     schema, xa,
 };
+use dm_translate::Capabilities;
 use tokio::time::timeout;
 
 use super::progress::Steps;

@@ -1,13 +1,10 @@
 //! An ALTER that changes a column's type gives the target the values of the source, or stops the task.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_ddl::{
-    ParseContext, SqlMode,
-    table::parse_create,
-    translate::{Subject, Translator},
-};
+use dm_ddl::{ParseContext, SqlMode, table::parse_create};
 use dm_model::TableName;
 use dm_tests::{Pair, Version, contents};
+use dm_translate::{Subject, Translator};
 use dm_worker::assignment::{Operator, OperatorKind, TableAction};
 use mysql_async::prelude::Queryable;
 

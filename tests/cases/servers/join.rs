@@ -6,12 +6,12 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_config::task::Collation;
 use dm_ddl::table::{DataType, Table, parse_create};
-use dm_ddl::translate::{Product, Subject, Translator};
 use dm_ddl::{ParseContext, SqlMode, pieces};
 use dm_model::{Epoch, SourceId, TableName, UnixMillis};
 use dm_mysql::{capabilities, facts};
 use dm_shard::{Announcement, Locks, Member, MemberState, MergedTable, Mode, ShardReport, Verdict, join};
 use dm_tests::{Server, ServerOptions, Version};
+use dm_translate::{Product, Subject, Translator};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 

@@ -15,9 +15,9 @@ use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_config::task::Collation;
-use dm_ddl::translate::Translator;
 use dm_mysql::{capabilities, facts};
 use dm_tests::{Pair, Server, ServerOptions, Version, contents, subtask::Run};
+use dm_translate::Translator;
 use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::prelude::Queryable;
 

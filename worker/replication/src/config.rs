@@ -6,7 +6,7 @@ use std::{
 };
 
 use dm_checkpoint::replay::Replay;
-use dm_ddl::{Timestamps, table::SchemaDefaults, translate::Translator};
+use dm_ddl::{Timestamps, table::SchemaDefaults};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
 use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
@@ -15,6 +15,7 @@ use dm_rules::{
 };
 use dm_schema::{StoredStructure, history, views::Views};
 use dm_snapshot::{overlap_filter::Copied, timeline::SnapshotPosition};
+use dm_translate::Translator;
 
 use crate::{
     apply::safe_mode::SafeModeReason,

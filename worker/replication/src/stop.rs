@@ -2,13 +2,13 @@
 //!
 //! Defines the engine's errors and the format of their messages. Every data error contains its location in the source.
 
-use dm_ddl::translate::Refusal;
 use dm_fence::SequenceNumber;
 use dm_model::{
     BinlogPosition, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_row::{literal, mapping};
+use dm_translate::Refusal;
 
 use crate::source::xa::Xid;
 

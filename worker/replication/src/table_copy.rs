@@ -11,7 +11,7 @@ mod tests;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_ddl::{table::Table, translate::Feature};
+use dm_ddl::table::Table;
 use dm_model::{TableName, name::quote_identifier};
 use dm_row::{
     literal::text::push_quoted,
@@ -23,6 +23,7 @@ use dm_rules::{
     route::{Reachability, RouteTarget},
     shard_marks::{OtherWriters, ShardMarks},
 };
+use dm_translate::Feature;
 
 pub use self::{empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
 use crate::{

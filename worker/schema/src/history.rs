@@ -15,11 +15,11 @@ use dm_ddl::{
     alter::{Change, PartitionChange},
     effects::Removed,
     statement::TableRole,
-    table::{Column, DataType, Table},
+    table::{Column, DataType, Table, standard_name},
     tracker::{Tracked, Tracker},
-    translate::{Servers, standard_name},
 };
 use dm_model::{BinlogPosition, Flavor, TableName};
+use dm_translate::Servers;
 
 use self::{applied::converts, lineage::Lineage};
 use crate::{

@@ -167,7 +167,7 @@ pub fn filters<P: Clone + Ord>(
 
 #[cfg(test)]
 mod tests {
-    use dm_ddl::{sql_mode::SqlMode, table::parse_create};
+    use dm_ddl::{SqlMode, table::parse_create};
 
     use super::*;
 

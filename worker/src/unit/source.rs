@@ -38,7 +38,7 @@ pub struct Source {
     /// The configured flavor, else the server's.
     pub flavor: Flavor,
     pub charsets: SourceCharsets,
-    pub capabilities: dm_ddl::translate::Capabilities,
+    pub capabilities: dm_translate::Capabilities,
     /// The task reads by GTID set if there is one, else by file and offset.
     by_gtid: bool,
     server_id: u32,

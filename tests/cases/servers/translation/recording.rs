@@ -4,13 +4,9 @@
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_ddl::{
-    CharsetDefaults, ParseContext, Treatment, pieces,
-    table::SchemaDefaults,
-    tracker::Tracker,
-    translate::{CollationPolicy, Servers, Subject, Translation, Translator},
-};
+use dm_ddl::{CharsetDefaults, ParseContext, Treatment, pieces, table::SchemaDefaults, tracker::Tracker};
 use dm_tests::Version;
+use dm_translate::{CollationPolicy, Servers, Subject, Translation, Translator};
 
 use super::forms::{self, Form};
 

@@ -9,15 +9,12 @@ use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_ddl::{
-    ParseContext, Piece, SqlMode, StatementKind,
-    alter::Change,
-    create_table::TableOption,
-    index::Constraint,
+    ParseContext, Piece, SqlMode, StatementKind, alter::Change, create_table::TableOption, index::Constraint,
     table::parse_create,
-    translate::{CollationPolicy, Step, Subject, Translator},
 };
 use dm_mysql::error_number::{self, FailureKind};
 use dm_tests::{Pair, Version};
+use dm_translate::{CollationPolicy, Step, Subject, Translator};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::task::JoinSet;
 

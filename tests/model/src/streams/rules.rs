@@ -2,7 +2,6 @@
 
 use std::{cell::RefCell, collections::HashMap, sync::Arc};
 
-use dm_ddl::translate::{Capabilities, CollationPolicy, Product, Servers, Translator};
 use dm_fence::{CommittedAbove, ReadPoint, Resume, SequenceNumber, Slicing, StreamId, TableProgress};
 use dm_model::{Flavor, Location, SourceId, TableName, UnixMillis};
 use dm_replication::{
@@ -12,6 +11,7 @@ use dm_replication::{
     table_stream::{Owner, TableState, TableStream},
 };
 use dm_row::{literal::Dialect, sqlgen::WriteMode};
+use dm_translate::{Capabilities, CollationPolicy, Product, Servers, Translator};
 
 pub(super) const N_TABLES: usize = 3;
 const NAMES: [&str; N_TABLES] = ["a", "b", "c"];

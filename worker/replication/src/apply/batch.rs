@@ -139,7 +139,7 @@ pub struct DdlCommand {
     /// Server error numbers that mean that the piece already had its effect.
     pub ignorable: &'static [u16],
     /// What to report if the target answers that it does not support the piece.
-    pub if_unsupported: Option<dm_ddl::translate::Unsupported>,
+    pub if_unsupported: Option<dm_translate::Unsupported>,
     /// The next pieces do the same in steps, if the answer is [`FallBack`](crate::engine::DdlOutcome::FallBack).
     pub has_fallback: bool,
     /// It has the clause CONVERT TO.

@@ -162,8 +162,8 @@ pub(super) struct Part {
     pub(super) effect: DdlEffect,
     pub(super) zone_use: ZoneUse,
     pub(super) ignorable: &'static [u16],
-    pub(super) if_unsupported: Option<dm_ddl::translate::Unsupported>,
-    /// As in [`Step`](dm_ddl::translate::Step).
+    pub(super) if_unsupported: Option<dm_translate::Unsupported>,
+    /// As in [`Step`](dm_translate::Step).
     pub(super) n_fallbacks: u32,
     pub(super) converts_charset: bool,
 }

@@ -315,8 +315,8 @@ pub(crate) fn structure(create: &str) -> Table {
 }
 
 /// For a MySQL that has every feature.
-fn translator(shape: Shape) -> dm_ddl::translate::Translator {
-    use dm_ddl::translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
+fn translator(shape: Shape) -> dm_translate::Translator {
+    use dm_translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
     let source = Capabilities::new(if shape.flavor() == Flavor::MariaDb { Product::MariaDb } else { Product::MySql });
     let features = Feature::PROBES.map(|(feature, _)| feature).into();
     let target = Capabilities { features, ..Capabilities::new(Product::MySql) };

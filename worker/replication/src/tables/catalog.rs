@@ -11,11 +11,12 @@ use std::{
     sync::Arc,
 };
 
-use dm_ddl::{table::Table, translate::Feature};
+use dm_ddl::table::Table;
 use dm_model::{Flavor, TableName};
 use dm_row::mapping::{Mapping, Spec};
 use dm_rules::online_ddl::TableKind;
 use dm_schema::{changed_tables::FreedNames, is_schema};
+use dm_translate::Feature;
 
 use crate::{
     apply::{ddl_scope::DdlSubject, graph::Resource},

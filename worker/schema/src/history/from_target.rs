@@ -10,9 +10,9 @@ use dm_ddl::{
     create_table::Element,
     index::Constraint,
     statement::Body,
-    table::{Column, DataType, Index, IndexKind, IndexOn, Table},
-    translate::{Servers, standard_name},
+    table::{Column, DataType, Index, IndexKind, IndexOn, Table, standard_name},
 };
+use dm_translate::Servers;
 
 use super::lineage::{ColumnFate, Lineage};
 

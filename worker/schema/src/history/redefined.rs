@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
     Piece,
-    table::{Column, DataType, Table, max_bytes_per_char, of_collation},
+    table::{Column, DataType, Table, max_bytes_per_char, of_collation, standard_name},
     tracker::Tracker,
-    translate::{Product, standard_name},
 };
+use dm_translate::Product;
 
 use super::{
     Since, TableFacts,

@@ -4,10 +4,8 @@
 //! translation and no dump explains it. In doubt, these rules say that a column may be the other's copy.
 
 use dm_binlog::table_map::ColumnType;
-use dm_ddl::{
-    table::{Column, DataType, Table, of_collation},
-    translate::{Capabilities, Feature, Product, Servers, standard_name},
-};
+use dm_ddl::table::{Column, DataType, Table, of_collation, standard_name};
+use dm_translate::{Capabilities, Feature, Product, Servers};
 
 use super::{TableFacts, from_target::is_same, has_members, is_integer};
 

@@ -1,11 +1,8 @@
 use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, EventType, Header, Tables};
-use dm_ddl::{
-    SqlMode,
-    table::parse_create,
-    translate::{Capabilities, CollationPolicy, Product, Translator},
-};
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_translate::{Capabilities, CollationPolicy, Product, Translator};
 
 use super::*;
 

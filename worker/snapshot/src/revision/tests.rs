@@ -1,4 +1,4 @@
-use dm_ddl::{sql_mode::SqlMode, table::parse_create};
+use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::{ChunkRow, ChunkState};
 use dm_model::{BinlogPosition, Location};
 

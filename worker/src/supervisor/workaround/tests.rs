@@ -12,12 +12,13 @@ use dm_model::error::{Class, Code, Level, Scope};
 use super::*;
 
 /// The crates that run inside a subtask.
-const FOLDERS: [&str; 11] = [
+const FOLDERS: [&str; 12] = [
     "core/config/src",
     "core/ddl/src",
     "core/fence/src",
     "core/mysql/src",
     "core/rules/src",
+    "core/translate/src",
     "worker/src",
     "worker/binlog/src",
     "worker/row/src",

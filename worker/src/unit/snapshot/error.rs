@@ -89,7 +89,7 @@ pub enum Error {
     Translate {
         table: TableName,
         #[source]
-        source: dm_ddl::translate::Refusal,
+        source: dm_translate::Refusal,
     },
     #[error(transparent)]
     Route(#[from] dm_rules::Error),

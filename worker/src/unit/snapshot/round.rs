@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_config::task::OnDuplicate;
-use dm_ddl::{table::Table, translate::Feature};
+use dm_ddl::table::Table;
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -22,6 +22,7 @@ use dm_snapshot::{
     revision,
     snapshot_positions::{self, PartiallyCopied},
 };
+use dm_translate::Feature;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;
 use tracing::info;

@@ -90,7 +90,7 @@ pub(super) async fn ensure_table(
         let to_name = |name: &TableName| if name == table { target.table.clone() } else { target_of(ownership, name) };
         let create = translated(ownership, create_sql, table)?;
         let failed = |source| Error::CreateTable { table: table.clone(), target: target.table.clone(), source };
-        match (run(to, &create.rename(&to_name)).await, create.without_check_names()) {
+        match (run(to, &create.rename(&to_name)).await, dm_translate::without_check_names(&create)) {
             (Err(dm_mysql::Error::Execute { source: mysql_async::Error::Server(error), .. }), Some(unnamed))
                 if error.code == CHECK_NAME_IN_USE =>
             {

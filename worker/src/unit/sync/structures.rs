@@ -6,8 +6,8 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_ddl::{
+    SqlMode,
     effects::Effect,
-    sql_mode::SqlMode,
     table::{Table, parse_create},
 };
 use dm_model::{

@@ -5,16 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{
-    ParseContext, Piece, SqlMode, StatementKind, ZoneUse,
-    tracker::Tracker,
-    translate::{Subject, is_rebuild_table},
-};
+use dm_ddl::{ParseContext, Piece, SqlMode, StatementKind, ZoneUse, tracker::Tracker};
 use dm_fence::DdlEffect;
 use dm_model::TableName;
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_schema::changed_tables::changed_tables;
 use dm_shard::Execution;
+use dm_translate::{Subject, is_rebuild_table};
 
 use super::{
     Part,
@@ -46,7 +43,7 @@ pub struct MergedStep {
     pub effect: DdlEffect,
     pub zone_use: ZoneUse,
     pub ignorable: &'static [u16],
-    /// As in [`Step`](dm_ddl::translate::Step).
+    /// As in [`Step`](dm_translate::Step).
     pub n_fallbacks: u32,
     pub converts_charset: bool,
 }

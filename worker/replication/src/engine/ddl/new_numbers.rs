@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::{Piece, translate::NewNumbers};
+use dm_ddl::Piece;
 use dm_fence::Existence;
 use dm_model::TableName;
 use dm_schema::StoredStructure;
+use dm_translate::NewNumbers;
 
 use super::{DdlEvent, Reader, decision::Decision};
 use crate::tables::catalog::is_replicated;

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{
-    Piece, renames_together,
-    translate::{Product, RenamedTable, Step},
-};
+use dm_ddl::{Piece, renames_together};
 use dm_fence::DdlEffect;
 use dm_model::TableName;
+use dm_translate::{Product, RenamedTable, Step};
 
 use super::{Part, decision::Judge};
 use crate::engine::Error;

@@ -6,12 +6,12 @@ use dm_ddl::{
     index::Constraint,
     statement::{Body, TableRole},
     table::{Column, IndexKind},
-    translate::is_rebuild_table,
 };
 use dm_fence::DdlEffect;
 use dm_model::TableName;
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 use dm_schema::changed_tables::changed_tables;
+use dm_translate::is_rebuild_table;
 
 use super::{Part, decision::Judge};
 use crate::engine::Error;

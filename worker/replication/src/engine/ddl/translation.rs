@@ -1,13 +1,9 @@
 //! Translates a piece that the rules have kept into what the target executes.
 
-use dm_ddl::{
-    Piece, SqlMode,
-    alter::Change,
-    statement::Body,
-    translate::{Step, Subject},
-};
+use dm_ddl::{Piece, SqlMode, alter::Change, statement::Body};
 use dm_model::TableName;
 use dm_schema::ddl_findings::Doubt;
+use dm_translate::{Step, Subject};
 
 use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
 use crate::{apply::batch::DdlSession, engine::Error};

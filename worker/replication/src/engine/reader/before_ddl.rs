@@ -11,7 +11,6 @@ use dm_ddl::{
     statement::{Body, TableRole},
     table::Table,
     tracker::Tracker,
-    translate::{Product, Translator},
 };
 use dm_fence::{Existence, StreamId};
 use dm_model::{Flavor, Location, TableName};
@@ -23,6 +22,7 @@ use dm_schema::{
     },
     structures::{FOREIGN_KEYS_CHANGED, SourceStructure},
 };
+use dm_translate::{Product, Translator};
 
 use super::{Blocked, Command, DdlEvent, Need, Reader};
 use crate::tables::catalog::Route;

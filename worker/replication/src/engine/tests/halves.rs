@@ -12,7 +12,7 @@ use crate::engine::{
 
 fn into_tidb() -> Config {
     let mut config = Config { dialect: Dialect::TiDb, ..config(Shape::MariaDb) };
-    std::sync::Arc::make_mut(&mut config.translator).servers.target.product = dm_ddl::translate::Product::TiDb;
+    std::sync::Arc::make_mut(&mut config.translator).servers.target.product = dm_translate::Product::TiDb;
     config
 }
 

@@ -58,7 +58,7 @@ fn inserts_keep_all_appliers_busy_with_one_statement_each_whatever_the_key() {
 
 #[test]
 fn steps_follow_a_whole_alter_only_if_the_target_refuses_it() {
-    use dm_ddl::translate::Product;
+    use dm_translate::Product;
     for (outcome, wanted) in [(DdlOutcome::Committed, &[][..]), (DdlOutcome::FallBack, &[1, 2, 3])] {
         let mut config = config(Shape::MariaDb);
         std::sync::Arc::make_mut(&mut config.translator).servers.target.product = Product::TiDb;

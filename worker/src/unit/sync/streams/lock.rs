@@ -143,7 +143,7 @@ impl Streams {
                 self.lock.executing.remove(&execution.target);
                 let refusal = match outcome {
                     Ok(()) => None,
-                    Err(WriteRefusal::Data { number: dm_ddl::translate::VALUE_FOUND, .. }) => Some(
+                    Err(WriteRefusal::Data { number: dm_translate::VALUE_FOUND, .. }) => Some(
                         "the target may convert existing values differently from the sources: alter the table by hand, \
                          skip the DDL, and run `table copy` for each shard"
                             .to_owned(),
