@@ -1,0 +1,160 @@
+//! Chooses a storage engine with transactions for tables in the target, whatever the source uses.
+//!
+//! Rows are written in transactions that may be interrupted and repeated. A table without transactions would keep a
+//! part of them. So MyISAM, Aria, MEMORY and similar engines become InnoDB, and options that only they have are
+//! removed.
+
+use dm_model::name::quote_identifier;
+
+use crate::syntax::lexer::{Span, Token, TokenKind};
+use crate::syntax::parser::TokenizedText;
+use crate::syntax::statement::{Statement, StatementKind};
+use crate::table::{Index, IndexOn, parse_create};
+
+/// Engines that store rows themselves and cannot roll back.
+const REPLACED: [&str; 6] = ["MYISAM", "ARIA", "MEMORY", "HEAP", "CSV", "ARCHIVE"];
+/// An option that is accepted everywhere, any number of times, and has no effect.
+const NOTHING: &str = "ROW_FORMAT=DEFAULT";
+
+/// What to change in the text so that the table can roll back; in text order, empty for most statements.
+pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
+    if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
+        return Vec::new();
+    }
+    let (mut edits, mut depth, mut is_partitioned) = (Vec::new(), 0_u32, false);
+    let source = &statement.source;
+    let tokens = &source.lexed.tokens;
+    let mut is_replaced = false;
+    for (at, token) in tokens.iter().enumerate() {
+        match token.kind {
+            TokenKind::Symbol('(') => depth += 1,
+            TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        is_partitioned |= depth == 0 && is_word(source, token, "PARTITION");
+        // In parentheses it is a column's name, or the engine of a partition.
+        if depth > 0 && !is_partitioned {
+            continue;
+        }
+        let Some(value) = option_value(tokens, at) else { continue };
+        let text = word(source, value);
+        if is_word(source, token, "ENGINE") && REPLACED.contains(&text.as_str()) {
+            edits.push((value.span, "InnoDB".to_owned()));
+            is_replaced = true;
+        }
+        let is_theirs = match word(source, token).as_str() {
+            "ROW_FORMAT" => matches!(text.as_str(), "FIXED" | "PAGE"),
+            "PAGE_CHECKSUM" | "TRANSACTIONAL" => true,
+            _ => false,
+        };
+        if depth == 0 && is_theirs {
+            edits.push((Span { start: token.span.start, end: value.span.end }, NOTHING.to_owned()));
+        }
+    }
+    if !is_replaced {
+        return Vec::new();
+    }
+    edits.extend(key_of_automatic_column(source));
+    edits.sort_by_key(|(span, _)| span.start);
+    edits
+}
+
+/// MyISAM counts in the second column of a key; InnoDB wants a key that begins with the AUTO_INCREMENT column.
+fn key_of_automatic_column(source: &TokenizedText) -> Option<(Span, String)> {
+    let (_, _, table) = parse_create(&source.text, source.context.sql_mode).ok()?;
+    let column = table.columns.iter().find(|column| column.auto_increment)?;
+    let is_first = |index: &Index| match index.parts.first().map(|part| &part.on) {
+        Some(IndexOn::Column(name)) => name.eq_ignore_ascii_case(&column.name),
+        Some(IndexOn::Expression(_)) | None => false,
+    };
+    if table.indexes.iter().any(is_first) {
+        return None;
+    }
+    let end = end_of_definitions(source)?;
+    Some((Span { start: end, end }, format!(", KEY ({})", quote_identifier(&column.name))))
+}
+
+/// Where the parenthesis around the columns closes.
+fn end_of_definitions(source: &TokenizedText) -> Option<usize> {
+    let mut depth = 0_u32;
+    for token in &source.lexed.tokens {
+        match token.kind {
+            TokenKind::Symbol('(') => depth += 1,
+            TokenKind::Symbol(')') if depth == 1 => return Some(token.span.start),
+            TokenKind::Symbol(')') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    None
+}
+
+fn is_word(source: &TokenizedText, token: &Token, keyword: &str) -> bool {
+    token.kind == TokenKind::Word && word(source, token) == keyword
+}
+
+/// A token's text in capitals, without quotes.
+fn word(source: &TokenizedText, token: &Token) -> String {
+    let text = source.text.get(token.span.start..token.span.end).unwrap_or_default();
+    text.trim_matches(['`', '\'', '"']).to_ascii_uppercase()
+}
+
+/// The value of `name [=] value` whose name stands at `at`.
+fn option_value(tokens: &[Token], at: usize) -> Option<&Token> {
+    let is_name = tokens.get(at)?.kind == TokenKind::Word;
+    let next = tokens.get(at + 1).filter(|_| is_name)?;
+    let value = if next.kind == TokenKind::Symbol('=') { tokens.get(at + 2)? } else { next };
+    (!matches!(value.kind, TokenKind::Symbol(_))).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::pieces;
+    use crate::syntax::lexer::ParseContext;
+
+    fn in_target(sql: &str) -> String {
+        let pieces = pieces(sql, &ParseContext::default(), "s").expect("a statement");
+        let texts: Vec<String> = pieces.iter().map(|piece| piece.rename(&Clone::clone)).collect();
+        texts.join("; ").replace("IF NOT EXISTS ", "")
+    }
+
+    #[test]
+    fn tables_that_cannot_roll_back_become_innodb() {
+        for (there, here) in [
+            ("CREATE TABLE s.t (a INT) ENGINE=MyISAM", "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB"),
+            ("CREATE TABLE s.t (a INT) engine memory", "CREATE TABLE `s`.`t` (a INT) engine InnoDB"),
+            (
+                "CREATE TABLE s.t (a INT) ENGINE='Aria' ROW_FORMAT=PAGE COMMENT='ENGINE=MyISAM' PAGE_CHECKSUM=1",
+                "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB ROW_FORMAT=DEFAULT COMMENT='ENGINE=MyISAM' ROW_FORMAT=DEFAULT",
+            ),
+            (
+                "CREATE TABLE s.t (a INT) ENGINE=MyISAM PARTITION BY HASH (a) (PARTITION p0 ENGINE = MyISAM)",
+                "CREATE TABLE `s`.`t` (a INT) ENGINE=InnoDB PARTITION BY HASH (a) (PARTITION p0 ENGINE = InnoDB)",
+            ),
+            ("ALTER TABLE s.t ENGINE=MyISAM", "ALTER TABLE `s`.`t` ENGINE=InnoDB"),
+            (
+                "CREATE TABLE s.t (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n)) ENGINE=MyISAM COMMENT 'x'",
+                "CREATE TABLE `s`.`t` (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (`n`)) ENGINE=InnoDB COMMENT 'x'",
+            ),
+            (
+                "CREATE TABLE s.t (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (n)) ENGINE=MyISAM",
+                "CREATE TABLE `s`.`t` (a INT, n INT AUTO_INCREMENT, PRIMARY KEY (a, n), KEY (n)) ENGINE=InnoDB",
+            ),
+        ] {
+            assert_eq!(in_target(there), here);
+        }
+    }
+
+    #[test]
+    fn other_texts_stay_as_they_are() {
+        for options in [
+            "(engine INT, memory INT, CHECK (engine = memory)) ENGINE=InnoDB ROW_FORMAT=COMPRESSED",
+            "(a INT) COMMENT='ENGINE=MyISAM'",
+            "(a INT) ENGINE=RocksDB TRANSACTIONAL=1",
+        ] {
+            assert_eq!(
+                in_target(&format!("CREATE TABLE `s`.`t` {options}")),
+                format!("CREATE TABLE `s`.`t` {options}")
+            );
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! One statement per table: for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays whole,
+//! because its clauses may depend on each other; `dm-translate` splits it for TiDB. Only
+//! MariaDB's own clauses about partitions become several statements. Where the
+//! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name gets its schema. A statement that is no
+//! DDL stays one piece with its own text.
+
+use std::ops::Range;
+
+use dm_model::TableName;
+use dm_model::name::quote_identifier;
+
+use crate::error::Error;
+use crate::event_kind::{EventKind, kinds_of_clauses};
+use crate::piece::Piece;
+use crate::syntax::alter::{AlterClause, AlterTable, Change};
+use crate::syntax::create_table::CreateTable;
+use crate::syntax::lexer::{ParseContext, Span};
+use crate::syntax::statement::{Body, Database, Statement, StatementKind, TableRef, TableRole, Treatment, parse};
+use crate::table::Table;
+
+mod names;
+mod oracle_types;
+mod partitions;
+#[cfg(test)]
+mod tests;
+
+/// Parses a text and splits it, as all users of a query event need it.
+///
+/// # Errors
+/// As [`parse`] and [`split`].
+pub fn pieces(sql: &str, context: &ParseContext, default_schema: &str) -> Result<Vec<Piece>, Error> {
+    split(&parse(sql, context)?, default_schema)
+}
+
+/// Splits and normalises (spec 6.7.2). `default_schema` is the session's database, empty when none was selected.
+///
+/// # Errors
+/// [`Error::NoSchema`] when a name without schema meets no default.
+pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, Error> {
+    if statement.treatment() != Treatment::Ddl {
+        return Ok(vec![Piece { statement: statement.clone() }]);
+    }
+    let names = qualify(statement, default_schema)?;
+    let split = Split { statement, names, default_schema };
+    let texts = match &statement.body {
+        Body::Database(database) => split.database(database, default_schema)?,
+        Body::CreateTable(create) => split.create_table(create),
+        Body::AlterTable(alter) => {
+            split.partitions_in_steps(alter).unwrap_or_else(|| split.alter_table(alter).into_iter().collect())
+        }
+        Body::DropTable { .. } => split.names.iter().map(|name| format!("DROP TABLE IF EXISTS {name}")).collect(),
+        Body::RenameTable { if_exists } => split
+            .names
+            .chunks_exact(2)
+            .map(|pair| format!("RENAME TABLE {}{} TO {}", guard(*if_exists), pair[0], pair[1]))
+            .collect(),
+        Body::TruncateTable => split.names.iter().map(|name| format!("TRUNCATE TABLE {name}")).collect(),
+        Body::DropIndex { name, .. } => split.drop_index(name),
+        Body::CreateIndex { .. } | Body::Head => vec![split.whole(&[])],
+    };
+    texts.iter().map(|text| Ok(Piece { statement: parse(text, &statement.source.context)? })).collect()
+}
+
+/// A statement that an operator gave. It stays as it is, except that names get their schema.
+///
+/// # Errors
+/// As [`split`].
+pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Error> {
+    let names = qualify(statement, default_schema)?;
+    let split = Split { statement, names, default_schema };
+    let text = split.whole(&[]);
+    Ok(Piece { statement: parse(&text, &statement.source.context)? })
+}
+
+/// Statements that [`split`] made of one RENAME TABLE, routed or not, as one again. `None` for others.
+pub fn renames_together(texts: &[&str]) -> Option<String> {
+    const RENAME: &str = "RENAME TABLE ";
+    let (first, others) = texts.split_first()?;
+    first.strip_prefix(RENAME)?;
+    let mut all = (*first).to_owned();
+    for text in others {
+        let pair = text.strip_prefix(RENAME)?;
+        all.push_str(", ");
+        all.push_str(pair.strip_prefix(guard(true)).unwrap_or(pair));
+    }
+    Some(all)
+}
+
+/// MariaDB's `IF EXISTS` where TiDB and MySQL do not have one: a comment for them.
+fn guard(if_exists: bool) -> &'static str {
+    if if_exists { "/*M! IF EXISTS */ " } else { "" }
+}
+
+fn qualify(statement: &Statement, default_schema: &str) -> Result<Vec<TableName>, Error> {
+    let own = |t: &TableRef| t.schema.clone().filter(|s| !s.is_empty());
+    // The parent of a foreign key without a schema is in the child's schema.
+    let child = statement.tables.first().and_then(own);
+    statement
+        .tables
+        .iter()
+        .map(|t| {
+            let beside_child = if t.role == TableRole::ForeignKeyParent { child.clone() } else { None };
+            let schema = own(t).or(beside_child).unwrap_or_else(|| default_schema.to_owned());
+            if schema.is_empty() {
+                return Err(Error::NoSchema { name: t.table.clone() });
+            }
+            Ok(TableName::new(schema, t.table.clone()))
+        })
+        .collect()
+}
+
+/// The clauses that say what to change. A statement that changes nothing has only clauses that say how.
+fn what(alter: &AlterTable) -> Vec<&AlterClause> {
+    let only_hints = alter.clauses.iter().all(|c| c.change == Change::Hint);
+    alter.clauses.iter().filter(|c| only_hints || c.change != Change::Hint).collect()
+}
+
+/// Everything before the clauses.
+fn head(alter: &AlterTable, subject: &TableName) -> String {
+    let ignore = if alter.ignore { "IGNORE " } else { "" };
+    format!("ALTER {ignore}TABLE {}{subject}", guard(alter.if_exists))
+}
+
+impl Piece {
+    /// What a filter leaves of the piece. The filter is asked once for each run of clauses that cannot be separated;
+    /// the clauses that it keeps stay one statement. `None`: nothing is left.
+    ///
+    /// # Errors
+    /// Those of the filter, and as [`parse`].
+    pub fn filtered<E: From<Error>>(
+        &self,
+        before: Option<&Table>,
+        mut keeps: impl FnMut(&[EventKind]) -> Result<bool, E>,
+    ) -> Result<Option<Self>, E> {
+        let Body::AlterTable(alter) = &self.statement.body else {
+            return Ok(keeps(&self.event_kinds(before))?.then(|| self.clone()));
+        };
+        let clauses = what(alter);
+        let mut kept: Vec<&AlterClause> = Vec::new();
+        for run in names::runs(&clauses) {
+            if keeps(&kinds_of_clauses(run, before))? {
+                kept.extend(run);
+            }
+        }
+        if kept.len() == clauses.len() {
+            return Ok(Some(self.clone()));
+        }
+        Ok(self.with_clauses(&kept)?)
+    }
+
+    /// The ALTER with some of its own clauses only; `None` without any.
+    ///
+    /// # Errors
+    /// As [`parse`]; it does not fail for clauses of this statement.
+    pub fn with_clauses(&self, kept: &[&AlterClause]) -> Result<Option<Self>, Error> {
+        let Body::AlterTable(alter) = &self.statement.body else { return Ok(None) };
+        let split = Split { statement: &self.statement, names: qualify(&self.statement, "")?, default_schema: "" };
+        let Some(text) = split.alter_table_with(alter, kept) else { return Ok(None) };
+        Ok(Some(Self { statement: parse(&text, &self.statement.source.context)? }))
+    }
+}
+
+struct Split<'a> {
+    statement: &'a Statement,
+    /// The statement's tables, qualified, in the same order.
+    names: Vec<TableName>,
+    default_schema: &'a str,
+}
+
+impl Split<'_> {
+    /// Replacements of all table names, and others, in text order.
+    fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
+        let mut edits: Vec<(Span, String)> = more.to_vec();
+        edits.extend(oracle_types::edits(self.statement));
+        // A text that was printed from a table definition has no session.
+        let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
+        let schema = own_schema.map_or(self.default_schema, |table| &table.schema);
+        edits.extend(self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())));
+        for (place, name) in self.statement.tables.iter().zip(&self.names) {
+            if !more.iter().any(|(span, _)| *span == place.span) {
+                edits.push((place.span, name.to_string()));
+            }
+        }
+        edits.sort_by_key(|(span, _)| (span.start, span.end));
+        edits
+    }
+
+    fn whole(&self, more: &[(Span, String)]) -> String {
+        let source = &self.statement.source;
+        let n_tokens = source.lexed.tokens.iter().rev().skip_while(|t| source.raw(t) == ";").count();
+        let first = source.lexed.tokens.iter().take_while(|t| source.raw(t) == ";").count();
+        source.slice_with(first..n_tokens, &self.edits(more))
+    }
+
+    /// Removes OR REPLACE, which only MariaDB supports for tables and databases.
+    fn or_replace(&self) -> Option<(Span, String)> {
+        let source = &self.statement.source;
+        let or = source.lexed.tokens.iter().position(|t| source.raw(t).eq_ignore_ascii_case("OR"))?;
+        match source.lexed.tokens.get(or..or + 2) {
+            Some([or, replace]) => Some((Span { start: or.span.start, end: replace.span.end }, String::new())),
+            _ => None,
+        }
+    }
+
+    fn slice(&self, run: &Range<usize>) -> String {
+        self.statement.source.slice_with(run.clone(), &self.edits(&[]))
+    }
+
+    fn database(&self, database: &Database, default_schema: &str) -> Result<Vec<String>, Error> {
+        let name = database.name.clone().unwrap_or_else(|| default_schema.to_owned());
+        if name.is_empty() {
+            return Err(Error::NoSchema { name: "DATABASE".to_owned() });
+        }
+        let quoted = quote_identifier(&name);
+        let space = if database.name.is_none() { " " } else { "" };
+        Ok(match self.statement.kind {
+            StatementKind::DropDatabase => vec![format!("DROP DATABASE IF EXISTS {quoted}")],
+            StatementKind::CreateDatabase if database.or_replace => {
+                let mut edits = vec![(database.name_span, format!("IF NOT EXISTS {quoted}"))];
+                edits.extend(self.or_replace());
+                vec![format!("DROP DATABASE IF EXISTS {quoted}"), self.whole(&edits)]
+            }
+            StatementKind::CreateDatabase if !database.guarded => {
+                vec![self.whole(&[(database.name_span, format!("IF NOT EXISTS {quoted}"))])]
+            }
+            _ => vec![self.whole(&[(database.name_span, format!("{quoted}{space}"))])],
+        })
+    }
+
+    fn create_table(&self, create: &CreateTable) -> Vec<String> {
+        let mut edits = Vec::new();
+        if let (Some(place), Some(name)) = (self.statement.tables.first(), self.names.first())
+            && !create.if_not_exists
+        {
+            edits.push((place.span, format!("IF NOT EXISTS {name}")));
+        }
+        let tokens = &self.statement.source.lexed.tokens;
+        if let Some([first, .., last]) = create.start_transaction.clone().and_then(|run| tokens.get(run)) {
+            edits.push((Span { start: first.span.start, end: last.span.end }, String::new()));
+        }
+        if create.or_replace {
+            edits.extend(self.or_replace());
+        }
+        let text = self.whole(&edits).trim_end().to_owned();
+        match self.names.first() {
+            Some(name) if create.or_replace => {
+                vec![format!("DROP TABLE IF EXISTS {name}"), text]
+            }
+            _ => vec![text],
+        }
+    }
+
+    fn drop_index(&self, name: &str) -> Vec<String> {
+        // MySQL has no IF EXISTS here; TiDB reads the comment.
+        let index = quote_identifier(name);
+        self.names.iter().map(|table| format!("DROP INDEX /*T! IF EXISTS */ {index} ON {table}")).collect()
+    }
+
+    /// The whole ALTER without ALGORITHM and LOCK: the target chooses how to execute it. `ALGORITHM=COPY` stays if the
+    /// session is not strict, because the copy may then change values.
+    fn alter_table(&self, alter: &AlterTable) -> Option<String> {
+        let is_strict = self.statement.source.context.sql_mode.is_strict();
+        let mut clauses = what(alter);
+        if !is_strict {
+            clauses.extend(alter.clauses.iter().filter(|it| it.change == Change::Hint && self.says_copy(it)));
+            clauses.sort_by_key(|clause| clause.run.start);
+            clauses.dedup();
+        }
+        // Servers accept an ALTER without clauses and do nothing.
+        self.alter_table_with(alter, &clauses)
+    }
+
+    fn says_copy(&self, hint: &AlterClause) -> bool {
+        self.statement.source.slice(hint.run.end - 1..hint.run.end).trim_matches('`').eq_ignore_ascii_case("COPY")
+    }
+
+    /// The ALTER with these clauses only.
+    fn alter_table_with(&self, alter: &AlterTable, clauses: &[&AlterClause]) -> Option<String> {
+        let subject = self.names.first()?;
+        clauses.first()?;
+        let (mut text, edits) = (head(alter, subject), self.edits(&[]));
+        for (at, clause) in clauses.iter().enumerate() {
+            text.push_str(if at == 0 { " " } else { self.separator(clause) });
+            text.push_str(&self.whole_clause(clause, &edits));
+        }
+        Some(text)
+    }
+
+    /// Partitioning stands behind the other clauses without a comma.
+    fn separator(&self, clause: &AlterClause) -> &'static str {
+        let source = &self.statement.source;
+        let before = clause.run.start.checked_sub(1).and_then(|at| source.lexed.tokens.get(at));
+        if before.is_some_and(|token| source.raw(token) == ",") { ", " } else { " " }
+    }
+
+    fn whole_clause(&self, clause: &AlterClause, edits: &[(Span, String)]) -> String {
+        match &clause.change {
+            Change::RenameTable { to } => {
+                self.names.get(*to).map(|name| format!("RENAME TO {name}")).unwrap_or_default()
+            }
+            _ => self.statement.source.slice_with(clause.run.clone(), edits),
+        }
+    }
+}

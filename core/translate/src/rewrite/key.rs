@@ -1,0 +1,131 @@
+//! Translates keys, foreign keys and checks. One that the target cannot have is left out: the source has enforced it.
+
+use std::ops::Range;
+
+use dm_ddl::alter::Change;
+use dm_ddl::index::{Constraint, IMPLICIT};
+use dm_ddl::table::{Index, IndexKind, print};
+use dm_model::Flavor;
+use dm_model::name::quote_identifier;
+
+use super::Rewrite;
+use crate::capabilities::Feature;
+use crate::refusal::Refusal;
+
+/// Older ones take a CHECK and forget it, so their rows need not pass it.
+const FIRST_MYSQL_WITH_CHECKS: u32 = 80_016;
+
+impl<'a> Rewrite<'a> {
+    pub(super) fn constraint(&mut self, constraint: &Constraint, run: Range<usize>) -> Result<(), Refusal> {
+        match constraint {
+            Constraint::Index(def) => return self.key(&def.index, run),
+            Constraint::Check { .. } => return self.check(run),
+            Constraint::ForeignKey(_) => {}
+            Constraint::Other => {
+                let lacks_vectors = self.ddl.servers.leaves_mariadb() || self.ddl.servers.target_lacks(Feature::Vector);
+                if self.editor.is(run.start, &["VECTOR"]) && lacks_vectors {
+                    self.warn("VECTOR keys are left out");
+                    self.editor.remove(run);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check(&mut self, run: Range<usize>) -> Result<(), Refusal> {
+        let has_enforced = self.ddl.servers.is_to_mariadb() && self.editor.is(run.end - 1, &["ENFORCED"]);
+        let context = self.ddl.piece.statement().context();
+        if context.flavor == Flavor::MySql && context.version.is_some_and(|version| version < FIRST_MYSQL_WITH_CHECKS) {
+            self.warn("CHECK constraints are left out, because the source has ignored them");
+            self.editor.remove(run);
+        } else if self.ddl.servers.target_lacks(Feature::Check) {
+            let setting = if self.ddl.servers.is_to_tidb() { " (`tidb_enable_check_constraint` is off)" } else { "" };
+            self.warn(format!("CHECK constraints are left out, because the target ignores them{setting}"));
+            self.editor.remove(run);
+        } else if has_enforced && self.editor.is(run.end - 2, &["NOT"]) {
+            self.warn("CHECK constraints that are NOT ENFORCED are left out");
+            self.editor.remove(run);
+        } else {
+            self.editor.remove(run.end - usize::from(has_enforced)..run.end);
+            self.expression(run)?;
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, index: &Index, run: Range<usize>) -> Result<(), Refusal> {
+        let name = self.name_in_source(index);
+        if let Some(kind) = self.ddl.mapping.missing_kind(index) {
+            self.warn(format!("{kind} are left out"));
+            self.editor.remove(run);
+            return Ok(());
+        }
+        let Some(open) = self.editor.find(run.clone(), &["("]) else { return Ok(()) };
+        let options = self.editor.group_end(open);
+        if let Some(parts) = self.ddl.after.and_then(|table| self.ddl.mapping.shortened(table, index)) {
+            let name = name.unwrap_or(&index.name).to_owned();
+            let loss = if index.kind == IndexKind::Unique { ", and is not unique there" } else { "" };
+            self.warn(format!("key `{name}` is too long for the target: it covers prefixes of its columns{loss}"));
+            let shortened = Index { name, kind: IndexKind::Key, parts, invisible: false, ..index.clone() };
+            self.editor.replace(run, print::index(&shortened));
+            return Ok(());
+        }
+        // Later statements use the name that the source has chosen, and the target might choose another one.
+        let is_one_missing =
+            self.ddl.after.iter().flat_map(|it| &it.indexes).any(|it| self.ddl.mapping.missing_kind(it).is_some());
+        if let Some(name) = name.filter(|_| self.ddl.servers.is_to_tidb() || is_one_missing) {
+            let place = self.editor.find(run.start..open, &["USING"]).unwrap_or(open);
+            self.editor.append(place - 1, &quote_identifier(name));
+        }
+        self.key_options(options..run.end);
+        self.expression(open..options)
+    }
+
+    fn key_options(&mut self, run: Range<usize>) {
+        for at in run {
+            if self.editor.is(at, &["VISIBLE", "INVISIBLE", "IGNORED"]) {
+                let start = at - usize::from(self.editor.is(at - 1, &["NOT"]));
+                let is_visible = start < at || self.editor.is(at, &["VISIBLE"]);
+                let word = if is_visible { None } else { self.visibility_words().map(|(_, invisible)| invisible) };
+                self.editor.replace(start..at + 1, word.unwrap_or_default());
+            } else if self.editor.is(at, &[IMPLICIT]) {
+                self.editor.remove(at..at + 1);
+            } else if self.editor.is(at, &["PARSER"])
+                && self.ddl.servers.source.product != self.ddl.servers.target.product
+            {
+                self.leave_out_option("WITH PARSER", at - 1..at + 2);
+            } else if self.editor.is(at, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"]) {
+                self.leave_out_option(&self.editor.word(at), at..self.editor.value_end(at + 1));
+            }
+        }
+    }
+
+    /// The target's words for a visible and an invisible key. `None`, with a warning, if it has none.
+    pub(super) fn visibility_words(&mut self) -> Option<(&'static str, &'static str)> {
+        if !self.ddl.servers.target_lacks(Feature::IgnoredKey) {
+            return Some(("NOT IGNORED", "IGNORED"));
+        }
+        if !self.ddl.servers.target_lacks(Feature::InvisibleKey) {
+            return Some(("VISIBLE", "INVISIBLE"));
+        }
+        self.warn("invisible keys are visible");
+        None
+    }
+
+    /// The name that the source has given to a key without one.
+    fn name_in_source(&mut self, index: &Index) -> Option<&'a str> {
+        let is_same = |other: &&Index| {
+            other.kind == index.kind && other.parts.iter().map(|it| &it.on).eq(index.parts.iter().map(|it| &it.on))
+        };
+        let is_new = |name: &&str| {
+            self.ddl.before.is_none_or(|table| table.index(name).is_none())
+                && !self.given_names.contains(name)
+                && !self.ddl.piece.alter_changes().any(|it| matches!(it, Change::RenameIndex { to, .. } if to == name))
+        };
+        let same: Vec<&str> =
+            self.ddl.after?.indexes.iter().filter(is_same).map(|it| it.name.as_str()).filter(is_new).collect();
+        // Of two equal keys, the other one may have its name in the text.
+        let ([name], true) = (same.as_slice(), index.name.is_empty()) else { return None };
+        self.given_names.insert(name);
+        Some(name)
+    }
+}
