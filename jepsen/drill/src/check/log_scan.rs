@@ -5,7 +5,7 @@
 use super::Finding;
 
 const NAME: &str = "11 logs";
-const WORDS: [&str; 5] = ["panicked at", "stack backtrace", "[FATAL]", "DATA_LOSS", "invariant:"];
+const WORDS: [&str; 5] = ["panicked", "stack backtrace", "[FATAL]", "DATA_LOSS", "invariant:"];
 
 /// `logs`: the name and the text of each log.
 pub fn check<'a>(logs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Finding {
