@@ -6,13 +6,9 @@
 //! rows, tables, DDL or positions is decided here.
 
 mod applier;
-mod cascade;
 mod config;
-mod divergence;
 mod driver;
 mod look_ahead;
-mod meter;
-mod prepare_search;
 mod running_ddls;
 mod sharing;
 mod start;
@@ -22,7 +18,6 @@ mod structures;
 mod table_copy;
 mod table_list;
 mod trailing_copy;
-mod xa_archive;
 
 use dm_model::{Stage, UnitKind};
 use tracing::info;

@@ -4,6 +4,8 @@
 //! deadlock), the applier tries again. If the target has lost commits, the applier ends, and the target
 //! ownership with it.
 
+mod cascade;
+mod divergence;
 mod left_ddl;
 
 use std::{
@@ -39,14 +41,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-pub(super) use self::left_ddl::LeftDdl;
-use super::{
-    cascade,
-    config::BUG,
-    divergence::{self, Diverged},
-    running_ddls::DdlStatuses,
-    structures,
-};
+use self::divergence::Diverged;
+pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
+use super::{config::BUG, running_ddls::DdlStatuses, structures};
 
 /// How often one transaction is tried. With the pauses below that takes about two minutes. Then the subtask pauses, and
 /// the supervisor tries again with its own backoff.

@@ -6,6 +6,9 @@
 //! it is working on, which may take hours for a DDL; a kill ends the wait.
 
 mod handle;
+mod meter;
+mod prepare_search;
+mod xa_archive;
 
 use std::{
     collections::BTreeMap,
@@ -36,18 +39,14 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use self::handle::Request;
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent, TargetWaits};
+use self::{handle::Request, meter::Meter};
 use super::{
-    applier::{ApplierAnswer, ApplierEnd, ApplierJob, ApplierTask, FromApplier, LeftDdl, Shared},
-    divergence::DivergenceLog,
+    applier::{ApplierAnswer, ApplierEnd, ApplierJob, ApplierTask, DivergenceLog, FromApplier, LeftDdl, Shared},
     look_ahead::LogAhead,
-    meter::Meter,
-    prepare_search,
     running_ddls::DdlStatuses,
     sharing,
     structures::{self, StructureQuestion},
-    xa_archive,
 };
 use crate::unit::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},

@@ -13,8 +13,8 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 /// What was found in one target transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Diverged {
-    pub(super) n_rows: u64,
+pub(crate) struct Diverged {
+    pub(crate) n_rows: u64,
     /// The beginning of the source transactions that were in it.
     pub(super) start: BinlogPosition,
     pub(super) end: BinlogPosition,
@@ -28,13 +28,13 @@ pub(super) fn n_rows(expected: &[Affected], found: &[u64]) -> u64 {
 
 /// Limits how much is logged.
 #[derive(Debug, Default)]
-pub(super) struct DivergenceLog {
+pub(crate) struct DivergenceLog {
     told_at: Option<Instant>,
     n_untold: u64,
 }
 
 impl DivergenceLog {
-    pub(super) fn report(&mut self, diverged: &Diverged, now: Instant) {
+    pub(crate) fn report(&mut self, diverged: &Diverged, now: Instant) {
         if let Some(n_rows) = self.due(diverged.n_rows, now) {
             let Diverged { start, end, .. } = diverged;
             warn!(n_rows, %start, %end, "the target has diverged: it did not have the rows that the source changed");

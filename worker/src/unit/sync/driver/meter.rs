@@ -15,8 +15,10 @@ use dm_sync_core::{
 };
 use prometheus_client::metrics::histogram::Histogram;
 
-use super::applier::{ApplierAnswer, ApplierJob, Spent};
-use crate::counters::SubtaskMetrics;
+use crate::{
+    counters::SubtaskMetrics,
+    unit::sync::applier::{ApplierAnswer, ApplierJob, Spent},
+};
 
 /// One for each target ownership. The counters belong to the subtask and continue.
 #[derive(Debug)]
