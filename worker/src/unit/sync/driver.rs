@@ -5,13 +5,15 @@
 //! at once, and then closes all appliers, so that the next owner need not wait for them. An applier first finishes what
 //! it is working on, which may take hours for a DDL; a kill ends the wait.
 
+mod applier_pool;
+mod binlog_connection;
 mod handle;
+mod lookups;
 mod meter;
 mod prepare_search;
 mod xa_archive;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -19,53 +21,43 @@ use std::{
     time::Duration,
 };
 
-use dm_fence::{Intent, ProgressRow, SequenceNumber, StreamId};
+use dm_fence::{Intent, StreamId};
 use dm_model::{
-    BinlogPosition, GtidSet, TableName,
+    TableName,
     error::{Report, Retry},
 };
-use dm_mysql::{Connector, Purpose, fence::Applier, session_setup::foreign_key_checks};
+use dm_mysql::session_setup::foreign_key_checks;
 use dm_runtime::{Tasks, clock};
 use dm_sync_core::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
-    reconnect::{DisconnectCause, ReconnectStep, Reconnects},
-    sharing::TargetObject,
-    xa::{UnknownCommit, Xid},
+    reconnect::DisconnectCause,
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, MissedTickBehavior, interval, sleep_until},
+    time::{MissedTickBehavior, interval},
 };
-use tracing::{info, warn};
 
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent, TargetWaits};
-use self::{handle::Request, meter::Meter};
+use self::{
+    applier_pool::ApplierPool,
+    binlog_connection::{BinlogConnection, ConnectionEvent},
+    handle::Request,
+    lookups::{Answer, Lookup, Lookups},
+    meter::Meter,
+};
 use super::{
-    applier::{ApplierAnswer, ApplierEnd, ApplierJob, ApplierTask, DivergenceLog, FromApplier, LeftDdl, Shared},
-    look_ahead::LogAhead,
+    applier::{ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared},
     running_ddls::DdlStatuses,
-    sharing,
-    structures::{self, StructureQuestion},
 };
 use crate::unit::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::Ownership,
-    source::{
-        Source,
-        log::{self, FromSource},
-        log_error,
-    },
+    source::{log::FromSource, log_error},
 };
 
-/// Events that wait between the reader of the source and the engine; each has about 8 KB.
-const EVENT_QUEUE: usize = 256;
 /// Answers of appliers wait for at most so many events.
 const EVENTS_PER_TURN: usize = 32;
-/// Answers that wait: each applier has only a few.
-const ANSWER_QUEUE: usize = 256;
-/// Jobs that wait for an applier: the engine gives it one at a time.
-const JOB_QUEUE: usize = 2;
 const TICK: Duration = Duration::from_millis(250);
 
 /// What the loop has received.
@@ -73,15 +65,10 @@ enum DriverEvent {
     Kill,
     Drain,
     Applier(FromApplier),
-    Structure(structures::StructureAnswer),
-    Sharing(sharing::SharingAnswer),
-    Xa(Result<Input, Report>),
-    Rollbacks(Result<Input, Report>),
+    Answer(Answer),
     Request(Request),
     Tick,
-    Reopen,
-    Source(FromSource),
-    SourceGone,
+    Binlog(ConnectionEvent),
 }
 
 /// One run of one stream.
@@ -89,33 +76,13 @@ enum DriverEvent {
 pub(super) struct Driver {
     ownership: Arc<Ownership>,
     stream: StreamId,
-    source: Source,
     engine: Engine,
     tasks: Tasks,
-    shared: Arc<Shared>,
-    rows: BTreeMap<u16, ProgressRow>,
-    appliers: BTreeMap<u16, mpsc::Sender<ApplierJob>>,
-    /// Since when appliers work on their batches.
-    batches: BTreeMap<u16, Instant>,
-    applier_answers: (mpsc::Sender<FromApplier>, mpsc::Receiver<FromApplier>),
-    questions: mpsc::UnboundedSender<StructureQuestion>,
-    structure_answers: mpsc::Receiver<structures::StructureAnswer>,
-    sharing_questions: mpsc::UnboundedSender<TargetObject>,
-    sharing_answers: mpsc::Receiver<sharing::SharingAnswer>,
-    events: Option<mpsc::Receiver<FromSource>>,
-    /// When to open the source's stream again. It is a point in time, because the loop may turn many times during the
-    /// pause.
-    reopen_at: Option<Instant>,
-    reconnects: Reconnects,
-    /// See [`Start::gtids_ahead`](dm_sync_core::engine::Start::gtids_ahead).
-    above: Vec<GtidSet>,
+    appliers: ApplierPool,
+    lookups: Lookups,
+    binlog: BinlogConnection,
     /// The engine knows the changes that DM may have written by the positions of the server at the beginning.
     has_replay: bool,
-    archive_questions: mpsc::UnboundedSender<(SequenceNumber, Xid)>,
-    unknown_commits: mpsc::UnboundedSender<UnknownCommit>,
-    xa_answers: mpsc::Receiver<Result<Input, Report>>,
-    rollback_questions: mpsc::UnboundedSender<(BinlogPosition, String)>,
-    rollback_answers: mpsc::Receiver<Result<Input, Report>>,
     requests: mpsc::UnboundedReceiver<Request>,
     told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     last_read: Arc<AtomicU64>,
@@ -150,12 +117,7 @@ impl Driver {
         let Setup { config, start, intents, source_zone, left_ddls } = setup;
         let (tasks, stream) = (Tasks::new(), start.role.stream);
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
-        let above = start.gtids_ahead();
-        let rows = start.rows.iter().map(|row| (row.applier, row.clone())).collect();
         let source = ownership.source.for_stream(stream, &ownership.context.id);
-        let config_ahead = Arc::new(config.clone());
-        let ahead = LogAhead::new(source.clone(), Arc::clone(&config_ahead));
-        let engine = Engine::new(config, start);
         let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
         let shared = Arc::new(Shared {
             target: Arc::new(ownership.target.with_foreign_keys_as_configured()),
@@ -166,48 +128,21 @@ impl Driver {
             kill: stop.kill.clone(),
             left_ddls,
         });
-        let (questions, asked) = mpsc::unbounded_channel();
-        let (answers, structure_answers) = mpsc::channel(ANSWER_QUEUE);
-        let target = Connector::new(&ownership.config.target, Purpose::Check);
-        tasks.spawn("structures", structures::serve(ownership.source.connector.clone(), target, ahead, asked, answers));
-        let (sharing_questions, asked) = mpsc::unbounded_channel();
-        let (answers, sharing_answers) = mpsc::channel(ANSWER_QUEUE);
-        tasks.spawn("sharing", sharing::serve(Arc::clone(&ownership.target), ownership.others.clone(), asked, answers));
-        let (archive_questions, asked) = mpsc::unbounded_channel();
-        let (answers, xa_answers) = mpsc::channel(ANSWER_QUEUE);
-        tasks.spawn("archive", xa_archive::serve(Arc::clone(&ownership.target), asked, answers.clone()));
-        let (unknown_commits, asked) = mpsc::unbounded_channel();
-        tasks.spawn("prepare search", prepare_search::serve(source.clone(), Arc::clone(&config_ahead), asked, answers));
-        let has_replay = config_ahead.replay.is_some();
-        let (rollback_questions, asked) = mpsc::unbounded_channel();
-        let (answers, rollback_answers) = mpsc::channel(ANSWER_QUEUE);
-        tasks.spawn("rollbacks", LogAhead::new(source.clone(), config_ahead).serve_rollbacks(asked, answers));
+        let appliers = ApplierPool::new(stream, &start.rows, shared);
+        let lookups = Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));
+        let binlog = BinlogConnection::new(source, start.gtids_ahead());
+        let has_replay = config.replay.is_some();
+        let engine = Engine::new(config, start);
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let (status, last_read) = (engine.status(), Arc::new(AtomicU64::new(engine.last_read().0)));
         let driver = Self {
             stream,
-            source,
             engine,
             tasks,
-            shared,
-            rows,
-            appliers: BTreeMap::new(),
-            batches: BTreeMap::new(),
-            applier_answers: mpsc::channel(ANSWER_QUEUE),
-            questions,
-            structure_answers,
-            sharing_questions,
-            sharing_answers,
-            events: None,
-            reopen_at: Some(Instant::now()),
-            reconnects: Reconnects::default(),
-            above,
+            appliers,
+            lookups,
+            binlog,
             has_replay,
-            archive_questions,
-            unknown_commits,
-            xa_answers,
-            rollback_questions,
-            rollback_answers,
             requests,
             told,
             last_read: Arc::clone(&last_read),
@@ -250,11 +185,11 @@ impl Driver {
                     self.feed(Input::Drain)?;
                 }
                 DriverEvent::Applier(from) => self.on_applier(from)?,
-                DriverEvent::Structure(answer) => self.on_structure(answer)?,
-                DriverEvent::Sharing(sharing::SharingAnswer { object, is_shared }) => {
-                    self.feed(Input::Sharing { object, is_shared: is_shared.map_err(Failure::new)? })?;
+                DriverEvent::Answer(Answer::Schema(input)) => {
+                    self.meter.told();
+                    self.feed(input?)?;
                 }
-                DriverEvent::Xa(answer) | DriverEvent::Rollbacks(answer) => self.feed(answer?)?,
+                DriverEvent::Answer(Answer::Other(input)) => self.feed(input?)?,
                 DriverEvent::Request(Request::Input(input)) => self.feed(*input)?,
                 DriverEvent::Request(Request::ReadUntil { limit, held }) => {
                     self.wants_held = Some(held);
@@ -264,16 +199,13 @@ impl Driver {
                     self.feed(Input::Tick)?;
                     self.show();
                 }
-                DriverEvent::Reopen => self.open_stream(),
-                DriverEvent::Source(from) => self.on_events(from)?,
-                DriverEvent::SourceGone => self.on_broken(
-                    log_error::failed(
-                        "the reader of the source's stream ended unexpectedly",
-                        "an event's frame may be damaged; see the log".to_owned(),
-                        Retry::Backoff,
-                    ),
-                    DisconnectCause::Contents,
-                )?,
+                DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
+                    self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
+                }
+                DriverEvent::Binlog(ConnectionEvent::Received(from)) => self.on_events(from)?,
+                DriverEvent::Binlog(ConnectionEvent::ReaderGone(report)) => {
+                    self.on_broken(report, DisconnectCause::Contents)?
+                }
             }
             self.execute()?;
             self.tell_if_held();
@@ -284,36 +216,17 @@ impl Driver {
     }
 
     async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> DriverEvent {
-        let wants_events = self.engine.wants_events();
-        let reopen = async {
-            match self.reopen_at {
-                Some(at) => sleep_until(at).await,
-                None => std::future::pending().await,
-            }
-        };
-        let event = async {
-            match &mut self.events {
-                Some(events) if wants_events => events.recv().await,
-                Some(_) | None => std::future::pending().await,
-            }
-        };
+        let wants_binlog = if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
         // every branch is cancel safe: channels, timers and tokens keep what was not taken
         tokio::select! {
             biased;
             () = stop.kill.cancelled() => DriverEvent::Kill,
             () = stop.drain.cancelled(), if !self.ending => DriverEvent::Drain,
-            Some(from) = self.applier_answers.1.recv() => DriverEvent::Applier(from),
-            Some(answer) = self.structure_answers.recv() => DriverEvent::Structure(answer),
-            Some(answer) = self.sharing_answers.recv() => DriverEvent::Sharing(answer),
-            Some(answer) = self.xa_answers.recv() => DriverEvent::Xa(answer),
-            Some(answer) = self.rollback_answers.recv() => DriverEvent::Rollbacks(answer),
+            Some(from) = self.appliers.next() => DriverEvent::Applier(from),
+            Some(answer) = self.lookups.next() => DriverEvent::Answer(answer),
             request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
             _ = ticks.tick() => DriverEvent::Tick,
-            () = reopen, if !self.ending => DriverEvent::Reopen,
-            event = event => match event {
-                Some(from) => DriverEvent::Source(from),
-                None => DriverEvent::SourceGone,
-            },
+            event = self.binlog.next(), if wants_binlog => DriverEvent::Binlog(event),
         }
     }
 
@@ -332,7 +245,6 @@ impl Driver {
 
     fn on_applier(&mut self, from: FromApplier) -> Result<(), EarlyEnd> {
         let applier = from.applier;
-        self.batches.remove(&applier);
         self.meter.answered(applier, &from.answer, &from.spent);
         if let Some(diverged) = &from.spent.diverged {
             self.divergence_log.report(diverged, std::time::Instant::now());
@@ -363,11 +275,6 @@ impl Driver {
         }
     }
 
-    fn on_structure(&mut self, answer: structures::StructureAnswer) -> Result<(), EarlyEnd> {
-        self.meter.told();
-        self.feed(answer.map_err(Failure::new)?)
-    }
-
     fn tell_if_held(&mut self) {
         let Some(waiting) = self.wants_held.take() else { return };
         match self.engine.held() {
@@ -382,8 +289,10 @@ impl Driver {
         self.on_source(first)?;
         for _ in 1..EVENTS_PER_TURN {
             self.execute()?;
-            let events = self.events.as_mut().filter(|_| self.engine.wants_events());
-            let Some(Ok(next)) = events.map(mpsc::Receiver::try_recv) else { break };
+            if !self.engine.wants_events() {
+                break;
+            }
+            let Some(next) = self.binlog.try_next() else { break };
             self.on_source(next)?;
         }
         Ok(())
@@ -393,7 +302,7 @@ impl Driver {
         match from {
             FromSource::Started { location, server_uuid } => {
                 crate::fail_point::pass("stream");
-                if self.has_replay && server_uuid != self.source.facts.server_uuid {
+                if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
                     let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
                     return Err(EarlyEnd::TakeOverAgain(report));
                 }
@@ -414,65 +323,32 @@ impl Driver {
     }
 
     fn on_broken(&mut self, report: Report, cause: DisconnectCause) -> Result<(), EarlyEnd> {
-        let at = self.engine.stream_location();
-        match self.reconnects.broke(clock::monotonic_ms(), at, cause, report.retry) {
-            ReconnectStep::GiveUp => Err(Failure::new(self.with_location(report)).into()),
-            ReconnectStep::OpenAfter(pause) => {
-                warn!(error = %report, "the source's stream broke");
-                self.events = None;
-                self.reopen_at = Some(Instant::now() + pause);
-                Ok(())
-            }
-        }
-    }
-
-    fn with_location(&self, mut report: Report) -> Report {
-        report.message = format!("startLocation: [{}]: {}", self.engine.stream_location(), report.message);
-        report
-    }
-
-    fn open_stream(&mut self) {
-        self.reopen_at = None;
-        self.reconnects.opened(clock::monotonic_ms());
-        let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
-        let from = self.engine.stream_location().clone();
-        let request = self.source.replicate_from(from, self.above.clone());
-        self.tasks.spawn("binlog", log::read(request, events_tx));
-        self.events = Some(events);
+        Ok(self.binlog.on_broken(self.engine.stream_location(), report, cause)?)
     }
 
     /// Executes everything the engine asks for.
     fn execute(&mut self) -> Result<(), EarlyEnd> {
         while let Some(command) = self.engine.poll() {
-            if matches!(
-                command,
-                Command::ReadSource { .. } | Command::ReadTarget { .. } | Command::ReadConsequences { .. }
-            ) {
-                self.meter.asked();
-            }
             match command {
-                Command::OpenApplier { applier } => self.open_applier(applier),
+                Command::OpenApplier { applier } => self.appliers.open(applier, &self.ownership, &self.tasks),
                 Command::Run { applier, batch } => self.give(applier, ApplierJob::Run(batch)),
                 Command::IdleProgress { applier, batch, progress, structures, obsolete } => {
                     self.give(applier, ApplierJob::IdleProgress { batch, progress, structures, obsolete });
                 }
                 Command::Ddl(command) => self.give(command.applier, ApplierJob::Ddl(command)),
                 Command::SkipDdl(skip) => self.give(skip.applier, ApplierJob::SkipDdl(skip)),
-                // the service lives as long as this driver
                 Command::ReadSource { table, from, server_uuid } => {
-                    drop(self.questions.send(StructureQuestion::Source { table, from, server_uuid }));
+                    self.ask(Lookup::SourceTable { table, from, server_uuid });
                 }
                 Command::ReadConsequences { effect, from, server_uuid } => {
-                    drop(self.questions.send(StructureQuestion::Consequences { effect, from, server_uuid }));
+                    self.ask(Lookup::Consequences { effect, from, server_uuid });
                 }
-                Command::ReadTarget { table } => drop(self.questions.send(StructureQuestion::Target { table })),
-                Command::ReadSharing { object } => drop(self.sharing_questions.send(object)),
-                Command::ReadArchived { number, xid } => drop(self.archive_questions.send((number, xid))),
-                Command::ReadRollbacks { start, server_uuid } => {
-                    drop(self.rollback_questions.send((start, server_uuid)))
-                }
+                Command::ReadTarget { table } => self.ask(Lookup::TargetTable { table }),
+                Command::ReadSharing { object } => self.ask(Lookup::Sharing(object)),
+                Command::ReadArchived { number, xid } => self.ask(Lookup::Archived { number, xid }),
+                Command::ReadRollbacks { start, server_uuid } => self.ask(Lookup::Rollbacks { start, server_uuid }),
                 Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
-                Command::FindPrepare(commit) => drop(self.unknown_commits.send(commit)),
+                Command::FindPrepare(commit) => self.ask(Lookup::Prepare(commit)),
                 Command::Report(_) => self.show(),
                 Command::Drained => self.drained = true,
             }
@@ -480,39 +356,22 @@ impl Driver {
         Ok(())
     }
 
-    fn open_applier(&mut self, number: u16) {
-        let resume = &self.ownership.takeover.taken.resume;
-        let row = self.rows.get(&number).cloned().unwrap_or_else(|| {
-            let target = &self.ownership.target;
-            ProgressRow::first(self.stream, number, target.cluster_id.clone(), target.epoch, resume.slicing)
-        });
-        let applier = Applier::new(Arc::clone(&self.shared.target), row.stream, number, &self.ownership.takeover);
-        let (jobs_tx, jobs) = mpsc::channel(JOB_QUEUE);
-        let task = ApplierTask::new(applier, row, Arc::clone(&self.shared), self.applier_answers.0.clone());
-        self.tasks.spawn("applier", task.run(jobs));
-        self.appliers.insert(number, jobs_tx);
+    fn give(&mut self, applier: u16, job: ApplierJob) {
+        self.appliers.give(applier, job, &mut self.meter);
     }
 
-    fn give(&mut self, applier: u16, job: ApplierJob) {
-        let Some(jobs) = self.appliers.get(&applier) else {
-            warn!(applier, "the engine gave work to an applier that is not open");
-            return;
-        };
-        self.meter.given(applier, &job);
-        if matches!(job, ApplierJob::Run(_)) {
-            self.batches.insert(applier, Instant::now());
+    fn ask(&mut self, lookup: Lookup) {
+        if lookup.reads_schema() {
+            self.meter.asked();
         }
-        // an applier that has ended has reported why, and that ends the run
-        if jobs.try_send(job).is_err() {
-            info!(applier, "an applier takes no more work");
-        }
+        self.lookups.ask(lookup, &self.tasks);
     }
 
     fn show(&self) {
         let waits = TargetWaits {
-            running_ddls: self.shared.running_ddls.texts(),
-            long_ddls: self.engine.long_ddls(&self.shared.running_ddls.older_than(LONG_DDL)),
-            has_slow_batch: self.batches.values().any(|since| since.elapsed() >= LONG_DDL),
+            running_ddls: self.appliers.running_ddls().texts(),
+            long_ddls: self.engine.long_ddls(&self.appliers.running_ddls().older_than(LONG_DDL)),
+            has_slow_batch: self.appliers.has_batch_older_than(LONG_DDL),
         };
         self.tell(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
     }

@@ -89,25 +89,8 @@ impl LogAhead {
         Ok(ahead.into_first_events())
     }
 
-    /// Answers `ReadRollbacks` until a channel closes.
-    pub(super) async fn serve_rollbacks(
-        self,
-        mut questions: mpsc::UnboundedReceiver<(BinlogPosition, String)>,
-        answers: mpsc::Sender<Result<Input, Report>>,
-    ) {
-        while let Some((start, server_uuid)) = questions.recv().await {
-            let answer = tokio::select! {
-                biased;
-                () = answers.closed() => return,
-                answer = self.rollbacks(start, server_uuid) => answer,
-            };
-            if answers.send(answer).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn rollbacks(&self, start: BinlogPosition, server_uuid: String) -> Result<Input, Report> {
+    /// Finds the rollbacks inside the transaction that begins at `start`.
+    pub(super) async fn rollbacks(&self, start: BinlogPosition, server_uuid: String) -> Result<Input, Report> {
         let mut search = RollbackSearch::new(Arc::clone(&self.config));
         self.end(&server_uuid).await?;
         let found = self.scan(Location::new(start.clone(), None), |raw| search.read(raw)).await?;

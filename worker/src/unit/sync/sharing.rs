@@ -1,7 +1,7 @@
 //! Whether other sources of the task have tables that go to a place in the target: asked by the engine before a DDL, answered from the
 //! target's meta tables. If that depends on a source that has not begun, the answer waits for it. It is never guessed.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_model::{
     Pauses,
@@ -14,7 +14,6 @@ use dm_mysql::{
 use dm_rules::OtherSources;
 use dm_sync_core::sharing::{OtherTargets, SourceTables, TargetObject};
 use mysql_async::Conn;
-use tokio::sync::mpsc;
 
 /// How often a question is repeated after a lost connection.
 const TRIES: u32 = 5;
@@ -29,35 +28,6 @@ const NOT_STARTED: Code = Code::new(
     Level::Medium,
     "Start the task on that source, too. This subtask then goes on by itself.",
 );
-
-#[derive(Debug)]
-pub(super) struct SharingAnswer {
-    pub(super) object: TargetObject,
-    pub(super) is_shared: Result<bool, Report>,
-}
-
-/// Answers until a channel closes. DDL is rare: the questions of each have a connection of their own.
-pub(super) async fn serve(
-    target: Arc<FenceTarget>,
-    others: OtherSources,
-    mut questions: mpsc::UnboundedReceiver<TargetObject>,
-    answers: mpsc::Sender<SharingAnswer>,
-) {
-    let mut objects = Vec::new();
-    while questions.recv_many(&mut objects, usize::MAX).await > 0 {
-        let found = tokio::select! {
-            biased;
-            () = answers.closed() => return,
-            found = read(&target, &others, &objects) => found,
-        };
-        for (idx, object) in objects.drain(..).enumerate() {
-            let is_shared = found.as_ref().map(|all| all[idx]).map_err(Report::clone);
-            if answers.send(SharingAnswer { object, is_shared }).await.is_err() {
-                return;
-            }
-        }
-    }
-}
 
 /// Where the tables of the other sources go, as of now.
 pub(super) async fn other_targets<'a>(
@@ -83,7 +53,11 @@ pub(super) async fn other_targets<'a>(
 }
 
 /// One answer for each object.
-async fn read(target: &FenceTarget, others: &OtherSources, objects: &[TargetObject]) -> Result<Vec<bool>, Report> {
+pub(super) async fn read(
+    target: &FenceTarget,
+    others: &OtherSources,
+    objects: &[TargetObject],
+) -> Result<Vec<bool>, Report> {
     let (mut tries, mut pauses) = (0, PAUSES);
     loop {
         tries += 1;

@@ -1,6 +1,6 @@
 //! Reads the structures of tables on both sides with SHOW CREATE TABLE, when the engine asks for them.
 //!
-//! One task with one connection for each side, which is opened when it is first needed and again after errors. If the
+//! Each reader has one connection, which is opened when it is first needed and again after errors. If the
 //! text of a table cannot be read, or if a target table cannot roll back, only that question gets an error.
 
 use dm_ddl::{
@@ -26,7 +26,6 @@ use dm_sync_core::{
 use futures::future::BoxFuture;
 use mysql_async::Conn;
 use std::{sync::Arc, time::Duration};
-use tokio::sync::mpsc;
 
 use super::look_ahead::LogAhead;
 use crate::unit::{end::Failure, schema_defaults, target::refuse_engine};
@@ -54,76 +53,21 @@ const UNREADABLE: Code = Code::new(
     "The structure has a form this version does not read: filter the table, or report the statement.",
 );
 
-#[derive(Debug)]
-pub(super) enum StructureQuestion {
-    /// With what the log of this server says of tables from this place on.
-    Source {
-        table: TableName,
-        from: Location,
-        server_uuid: String,
-    },
-    /// With the same part of the log.
-    Consequences {
-        effect: Effect,
-        from: Location,
-        server_uuid: String,
-    },
-    Target {
-        table: TableName,
-    },
-}
-
-pub(super) type StructureAnswer = Result<Input, Report>;
-
-/// Answers questions until a channel closes. When the driver has ended, it does not wait for a server any more.
-pub(super) async fn serve(
-    source: Connector,
-    target: Connector,
-    mut log: LogAhead,
-    mut questions: mpsc::UnboundedReceiver<StructureQuestion>,
-    answers: mpsc::Sender<StructureAnswer>,
-) {
-    let mut source = StructureReader::new(source);
-    let mut target = StructureReader::new(target);
-    while let Some(question) = questions.recv().await {
-        let answer = async {
-            match question {
-                StructureQuestion::Source { table, from, server_uuid } => {
-                    let (structure, later) =
-                        with_later_statements(&mut source, &mut log, &table, (&from, &server_uuid)).await?;
-                    Ok(Input::SourceTable { table, structure, later })
-                }
-                StructureQuestion::Consequences { effect, from, server_uuid } => {
-                    // The definitions first: whatever has removed one by then is in the log.
-                    let current =
-                        source.query(&effect, |conn, effect| Box::pin(consequences::read(conn, effect))).await?;
-                    Ok(Input::Consequences { effect, current, later: log.statements(&from, &server_uuid).await? })
-                }
-                StructureQuestion::Target { table } => of_target(&mut target, table).await,
-            }
-        };
-        let Some(answer) = unless_gone(&answers, answer).await else { return };
-        if answers.send(answer).await.is_err() {
-            return;
-        }
-    }
-}
-
-/// `None`: the driver is gone.
-async fn unless_gone(
-    answers: &mpsc::Sender<StructureAnswer>,
-    answer: impl Future<Output = StructureAnswer>,
-) -> Option<StructureAnswer> {
-    tokio::select! {
-        biased;
-        () = answers.closed() => None,
-        answer = answer => Some(answer),
-    }
+/// The source's current definitions behind `effect`, and the binlog's statements from `from` on.
+pub(super) async fn consequences_of(
+    reader: &mut StructureReader,
+    log: &mut LogAhead,
+    effect: Effect,
+    from: (&Location, &str),
+) -> Result<Input, Report> {
+    // The definitions first: whatever has removed one by then is in the log.
+    let current = reader.query(&effect, |conn, effect| Box::pin(consequences::read(conn, effect))).await?;
+    Ok(Input::Consequences { effect, current, later: log.statements(from.0, from.1).await? })
 }
 
 /// The structure first: what changes it afterwards is in the log then. If the log has news about the table, the structure may be
 /// older than they are, or have another name. So both are read again.
-async fn with_later_statements(
+pub(super) async fn with_later_statements(
     reader: &mut StructureReader,
     log: &mut LogAhead,
     table: &TableName,
@@ -146,7 +90,7 @@ async fn with_later_statements(
     Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its structure is read")))
 }
 
-async fn of_target(reader: &mut StructureReader, table: TableName) -> StructureAnswer {
+pub(super) async fn of_target(reader: &mut StructureReader, table: TableName) -> Result<Input, Report> {
     let with_checks = |text: String| -> Result<Table, Report> {
         let structure = parse(&table, &text)?;
         refuse_engine(&table, &structure).map_err(|error| Report::of(&error, Retry::Never))?;
@@ -300,19 +244,4 @@ pub(super) fn put(
     }
     statements.extend(obsolete.iter().map(|rows| structure::prune(target, &rows.table, rows.before)));
     statements
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn nobody_waits_for_an_answer_that_nobody_wants() {
-        let (answers, driver) = mpsc::channel(1);
-        drop(driver);
-        let answered = unless_gone(&answers, std::future::pending()).now_or_never();
-        assert!(answered.is_some_and(|answer| answer.is_none()));
-    }
 }

@@ -19,26 +19,8 @@ use crate::unit::source::{
 /// Events that wait between the stream and the search.
 const EVENT_QUEUE: usize = 256;
 
-/// Answers until a channel closes.
-pub(super) async fn serve(
-    source: Source,
-    config: Arc<Config>,
-    mut questions: mpsc::UnboundedReceiver<UnknownCommit>,
-    answers: mpsc::Sender<Result<Input, Report>>,
-) {
-    while let Some(commit) = questions.recv().await {
-        let answer = tokio::select! {
-            biased;
-            () = answers.closed() => return,
-            answer = search(&source, &config, commit) => answer,
-        };
-        if answers.send(answer).await.is_err() {
-            return;
-        }
-    }
-}
-
-async fn search(source: &Source, config: &Arc<Config>, commit: UnknownCommit) -> Result<Input, Report> {
+/// Scans the binlog files, newest first, for the XA PREPARE that belongs to `commit`.
+pub(super) async fn search(source: &Source, config: &Arc<Config>, commit: UnknownCommit) -> Result<Input, Report> {
     let mut search = PrepareSearch::new(Arc::clone(config), commit.clone());
     loop {
         info!(xid = %commit.xid, file = search.file(), "looking for the PREPARE of an XA transaction");

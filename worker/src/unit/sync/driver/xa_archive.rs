@@ -1,9 +1,9 @@
 //! Reads the events of committed XA transactions, which the main stream keeps for catch-up streams.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use dm_fence::SequenceNumber;
-use dm_model::{Pauses, error::Report};
+use dm_model::Pauses;
 use dm_mysql::{
     Purpose,
     fence::{
@@ -11,34 +11,14 @@ use dm_mysql::{
         prepared_xa::{self, Archived},
     },
 };
-use dm_sync_core::{engine::Input, xa::Xid};
+use dm_sync_core::xa::Xid;
 use mysql_async::Conn;
-use tokio::sync::mpsc;
 
 /// Between looks at a transaction that the main stream has read, but not committed.
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(5), Duration::from_secs(1));
 
-/// Answers until a channel closes.
-pub(super) async fn serve(
-    target: Arc<FenceTarget>,
-    mut questions: mpsc::UnboundedReceiver<(SequenceNumber, Xid)>,
-    answers: mpsc::Sender<Result<Input, Report>>,
-) {
-    let mut conn = None;
-    while let Some((number, xid)) = questions.recv().await {
-        let events = tokio::select! {
-            biased;
-            () = answers.closed() => return,
-            events = read(&target, &mut conn, number, &xid) => events,
-        };
-        let answer = events.map(|events| Input::Archived { number, events });
-        if answers.send(answer.map_err(|error| Report::of(&error, error.retry()))).await.is_err() {
-            return;
-        }
-    }
-}
-
-async fn read(
+/// Waits until the main stream has archived the transaction. `None` if it never will.
+pub(super) async fn read(
     target: &FenceTarget,
     conn: &mut Option<Conn>,
     number: SequenceNumber,

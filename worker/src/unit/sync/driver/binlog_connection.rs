@@ -1,0 +1,120 @@
+//! The binlog connection of one stream, and its reconnects. The engine decides where each connection starts.
+
+use dm_model::{
+    GtidSet, Location,
+    error::{Report, Retry},
+};
+use dm_runtime::{Tasks, clock};
+use dm_sync_core::reconnect::{DisconnectCause, ReconnectStep, Reconnects};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+use tracing::warn;
+
+use crate::unit::source::{
+    Source,
+    log::{self, FromSource},
+    log_error,
+};
+
+/// Capacity of the channel from the binlog reader to the engine; an event has about 8 KB.
+const EVENT_QUEUE: usize = 256;
+
+/// Dropping it closes the connection.
+#[derive(Debug)]
+pub(super) struct BinlogConnection {
+    source: Source,
+    /// The transactions that are committed above the stream's low watermark.
+    gtids_ahead: Vec<GtidSet>,
+    reconnects: Reconnects,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    /// A deadline rather than a duration, because the wait is cancelled and resumed many times.
+    Closed {
+        open_at: Instant,
+    },
+    Open(mpsc::Receiver<FromSource>),
+}
+
+pub(super) enum ConnectionEvent {
+    /// It is time to call [`BinlogConnection::open`].
+    OpenDue,
+    Received(FromSource),
+    /// The reader task ended without reporting why.
+    ReaderGone(Report),
+}
+
+impl BinlogConnection {
+    pub(super) fn new(source: Source, gtids_ahead: Vec<GtidSet>) -> Self {
+        Self {
+            source,
+            gtids_ahead,
+            reconnects: Reconnects::default(),
+            state: State::Closed { open_at: Instant::now() },
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(_))
+    }
+
+    /// Cancel safe.
+    pub(super) async fn next(&mut self) -> ConnectionEvent {
+        match &mut self.state {
+            State::Closed { open_at } => {
+                sleep_until(*open_at).await;
+                ConnectionEvent::OpenDue
+            }
+            State::Open(events) => match events.recv().await {
+                Some(from) => ConnectionEvent::Received(from),
+                None => ConnectionEvent::ReaderGone(log_error::failed(
+                    "the reader of the source's stream ended unexpectedly",
+                    "an event's frame may be damaged; see the log".to_owned(),
+                    Retry::Backoff,
+                )),
+            },
+        }
+    }
+
+    /// The next message of the reader, if one is queued.
+    pub(super) fn try_next(&mut self) -> Option<FromSource> {
+        match &mut self.state {
+            State::Closed { .. } => None,
+            State::Open(events) => events.try_recv().ok(),
+        }
+    }
+
+    pub(super) fn open(&mut self, from: Location, tasks: &Tasks) {
+        self.reconnects.opened(clock::monotonic_ms());
+        let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
+        tasks.spawn("binlog", log::read(self.source.replicate_from(from, self.gtids_ahead.clone()), events_tx));
+        self.state = State::Open(events);
+    }
+
+    /// Schedules a reconnect.
+    ///
+    /// # Errors
+    /// Returns `report` with the location if reconnecting does not help.
+    pub(super) fn on_broken(
+        &mut self,
+        at: &Location,
+        mut report: Report,
+        cause: DisconnectCause,
+    ) -> Result<(), Report> {
+        match self.reconnects.broke(clock::monotonic_ms(), at, cause, report.retry) {
+            ReconnectStep::GiveUp => {
+                report.message = format!("startLocation: [{at}]: {}", report.message);
+                Err(report)
+            }
+            ReconnectStep::OpenAfter(pause) => {
+                warn!(error = %report, "the source's stream broke");
+                self.state = State::Closed { open_at: Instant::now() + pause };
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Answers the engine's questions about the source and the target, in the background.
+//!
+//! Each lane is a task with its own connections that answers in order, so a long binlog scan does not delay a query of
+//! another kind. A lookup that fails is answered with its error.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_ddl::effects::Effect;
+use dm_fence::SequenceNumber;
+use dm_model::{BinlogPosition, Location, TableName, error::Report};
+use dm_mysql::{Connector, Purpose};
+use dm_runtime::Tasks;
+use dm_sync_core::{
+    engine::{Config, Input},
+    sharing::TargetObject,
+    xa::{UnknownCommit, Xid},
+};
+use mysql_async::Conn;
+use tokio::sync::mpsc;
+
+use super::{prepare_search, xa_archive};
+use crate::unit::{
+    ownership::Ownership,
+    source::Source,
+    sync::{
+        look_ahead::LogAhead,
+        sharing,
+        structures::{self, StructureReader},
+    },
+};
+
+/// Capacity of the channel from the lanes to the driver. A lane waits while it is full.
+const ANSWER_QUEUE: usize = 256;
+
+/// A question of the engine. The engine's commands document each one.
+#[derive(Debug)]
+pub(super) enum Lookup {
+    SourceTable { table: TableName, from: Location, server_uuid: String },
+    Consequences { effect: Effect, from: Location, server_uuid: String },
+    TargetTable { table: TableName },
+    Sharing(TargetObject),
+    Archived { number: SequenceNumber, xid: Xid },
+    Prepare(UnknownCommit),
+    Rollbacks { start: BinlogPosition, server_uuid: String },
+}
+
+/// The engine's input for one [`Lookup`].
+#[derive(Debug)]
+pub(super) enum Answer {
+    /// For a lookup that [reads a schema](Lookup::reads_schema). These arrive in the order of their lookups.
+    Schema(Result<Input, Report>),
+    Other(Result<Input, Report>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Schemas,
+    Sharing,
+    XaArchive,
+    XaPrepare,
+    Rollbacks,
+}
+
+impl Lookup {
+    pub(super) fn reads_schema(&self) -> bool {
+        self.lane() == Lane::Schemas
+    }
+
+    fn lane(&self) -> Lane {
+        match self {
+            Self::SourceTable { .. } | Self::Consequences { .. } | Self::TargetTable { .. } => Lane::Schemas,
+            Self::Sharing(_) => Lane::Sharing,
+            Self::Archived { .. } => Lane::XaArchive,
+            Self::Prepare(_) => Lane::XaPrepare,
+            Self::Rollbacks { .. } => Lane::Rollbacks,
+        }
+    }
+}
+
+/// The lookups of one stream. Dropping it cancels those that are running.
+#[derive(Debug)]
+pub(super) struct Lookups {
+    context: Context,
+    lanes: BTreeMap<Lane, mpsc::UnboundedSender<Lookup>>,
+    answers: mpsc::Receiver<Answer>,
+}
+
+/// What all lanes share.
+#[derive(Debug, Clone)]
+struct Context {
+    ownership: Arc<Ownership>,
+    source: Source,
+    config: Arc<Config>,
+    answers: mpsc::Sender<Answer>,
+}
+
+impl Lookups {
+    pub(super) fn new(ownership: Arc<Ownership>, source: Source, config: Arc<Config>) -> Self {
+        let (answers_tx, answers) = mpsc::channel(ANSWER_QUEUE);
+        Self { context: Context { ownership, source, config, answers: answers_tx }, lanes: BTreeMap::new(), answers }
+    }
+
+    /// Queues the lookup. Its lane is started in `tasks` on first use.
+    pub(super) fn ask(&mut self, lookup: Lookup, tasks: &Tasks) {
+        let lane = self.lanes.entry(lookup.lane()).or_insert_with(|| {
+            let (lookups_tx, lookups) = mpsc::unbounded_channel();
+            let (answers, resolver) = (self.context.answers.clone(), Resolver::new(self.context.clone()));
+            tasks.spawn("lookup", until_closed(answers, Box::pin(resolver.serve(lookups))));
+            lookups_tx
+        });
+        // A lane lives as long as `self`.
+        let _ = lane.send(lookup);
+    }
+
+    /// Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Answer> {
+        self.answers.recv().await
+    }
+}
+
+/// Cancels `work` as soon as the driver has ended, which must not wait for a server that does not respond.
+async fn until_closed(answers: mpsc::Sender<Answer>, work: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = answers.closed() => {}
+        () = work => {}
+    }
+}
+
+/// The task of one lane. Each connection is opened on first use.
+struct Resolver {
+    context: Context,
+    source: StructureReader,
+    target: StructureReader,
+    log: LogAhead,
+    archive: Option<Conn>,
+}
+
+impl Resolver {
+    fn new(context: Context) -> Self {
+        Self {
+            source: StructureReader::new(context.ownership.source.connector.clone()),
+            target: StructureReader::new(Connector::new(&context.ownership.config.target, Purpose::Check)),
+            log: LogAhead::new(context.source.clone(), Arc::clone(&context.config)),
+            archive: None,
+            context,
+        }
+    }
+
+    async fn serve(mut self, mut lookups: mpsc::UnboundedReceiver<Lookup>) {
+        let mut queued = Vec::new();
+        while lookups.recv_many(&mut queued, usize::MAX).await > 0 {
+            Box::pin(self.answer(std::mem::take(&mut queued))).await;
+        }
+    }
+
+    /// Errors of `send` are ignored, because [`until_closed`] cancels the lane then.
+    async fn answer(&mut self, lookups: Vec<Lookup>) {
+        let Self { context, source, target, log, archive } = self;
+        let mut objects = Vec::new();
+        for lookup in lookups {
+            let answer = if lookup.reads_schema() { Answer::Schema } else { Answer::Other };
+            let input = match lookup {
+                Lookup::SourceTable { table, from, server_uuid } => {
+                    let found = structures::with_later_statements(source, log, &table, (&from, &server_uuid)).await;
+                    found.map(|(structure, later)| Input::SourceTable { table, structure, later })
+                }
+                Lookup::Consequences { effect, from, server_uuid } => {
+                    structures::consequences_of(source, log, effect, (&from, &server_uuid)).await
+                }
+                Lookup::TargetTable { table } => structures::of_target(target, table).await,
+                Lookup::Archived { number, xid } => xa_archive::read(&context.ownership.target, archive, number, &xid)
+                    .await
+                    .map(|events| Input::Archived { number, events })
+                    .map_err(|error| Report::of(&error, error.retry())),
+                Lookup::Prepare(commit) => prepare_search::search(&context.source, &context.config, commit).await,
+                Lookup::Rollbacks { start, server_uuid } => log.rollbacks(start, server_uuid).await,
+                Lookup::Sharing(object) => {
+                    objects.push(object);
+                    continue;
+                }
+            };
+            let _ = context.answers.send(answer(input)).await;
+        }
+        if objects.is_empty() {
+            return;
+        }
+        // A DDL may name thousands of tables, and one read of the meta tables covers them all.
+        let found = sharing::read(&context.ownership.target, &context.ownership.others, &objects).await;
+        for (idx, object) in objects.into_iter().enumerate() {
+            let input = found.as_ref().map(|all| Input::Sharing { object, is_shared: all[idx] }).map_err(Report::clone);
+            let _ = context.answers.send(Answer::Other(input)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn nobody_waits_for_an_answer_that_nobody_wants() {
+        let (answers, driver) = mpsc::channel(1);
+        assert!(until_closed(answers.clone(), std::future::pending()).now_or_never().is_none());
+        drop(driver);
+        assert!(until_closed(answers, std::future::pending()).now_or_never().is_some());
+    }
+}
