@@ -6,19 +6,18 @@
 
 mod catch_up;
 mod check;
+mod commands;
 mod control;
 mod copy;
 mod lock;
 mod long_ddls;
 mod members;
+mod running;
+mod suspended_tables;
 mod suspension;
 mod view;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_fence::{IntentState, StreamId};
 use dm_model::{
@@ -34,53 +33,43 @@ use dm_sync_core::{
     overlap_filter::Copied,
     table_stream::TableStream,
 };
-use futures::future::join_all;
-use tokio::{
-    sync::{mpsc, watch},
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, time::sleep};
 
 use self::{
     catch_up::Round,
     check::RunningCheck,
+    commands::UserCommands,
     control::{Control, StoredStream},
     copy::RunningCopy,
     lock::{LockEvent, LockWork},
     long_ddls::LongDdls,
+    running::RunningStreams,
 };
 use super::{
     config::{self, BUG},
-    driver::{Driver, Handle, Setup, StreamEnd, StreamEvent},
+    driver::{Handle, Setup, StreamEnd, StreamEvent},
     start::{self, EngineStart, StartTables},
     status::Totals,
     structures, table_list,
     trailing_copy::TrailingCopy,
 };
-use crate::{
-    assignment::Assignment,
-    unit::{
-        end::{EarlyEnd, Stop, UnitEnd},
-        ownership::Ownership,
-        source::log_end::{self, SourceEnd},
-        table_snapshot::Snapshots,
-    },
+use crate::unit::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    ownership::Ownership,
+    source::log_end::{self, SourceEnd},
+    table_snapshot::Snapshots,
 };
 
 /// The longest time between two steps: while tables are away or wait for a check, and while none does.
 const SHORT_STEP: Duration = Duration::from_millis(25);
 const LONG_STEP: Duration = Duration::from_secs(1);
-/// A stream that has to end gets this long to finish what it has sent.
-const GRACE: Duration = Duration::from_millis(300);
 
 /// Replication of one target ownership.
 pub(super) struct Streams {
     ownership: Arc<Ownership>,
     stop: Stop,
     config: Arc<Config>,
-    copied: Copied,
-    /// The source's tables with foreign keys.
-    children: Vec<TableName>,
-    source_zone: Vec<String>,
+    source: SourceContext,
     core: Coordinator,
     control: Control,
     lock: LockWork,
@@ -90,18 +79,21 @@ pub(super) struct Streams {
     check: Option<RunningCheck>,
     /// What the main stream begins with, unless something has changed since.
     first: Option<StoredStream>,
-    running: BTreeMap<StreamId, Handle>,
+    running: RunningStreams,
     rounds: BTreeMap<StreamId, Round>,
-    ended: BTreeMap<StreamId, StreamEnd>,
-    drained: BTreeSet<StreamId>,
-    events_tx: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
-    events: mpsc::UnboundedReceiver<(StreamId, StreamEvent)>,
-    desired: watch::Receiver<Assignment>,
-    /// The id of the last command for a table that is done.
-    last_command: Option<u64>,
+    commands: UserCommands,
     source_end: watch::Receiver<SourceEnd>,
     totals: Totals,
     tasks: Tasks,
+}
+
+/// What every new stream is told about the source.
+struct SourceContext {
+    copied: Copied,
+    /// The source's tables with foreign keys.
+    children: Vec<TableName>,
+    /// Names of the time zone that the source calls `SYSTEM`.
+    system_zone: Vec<String>,
 }
 
 /// What the loop has waited for.
@@ -146,14 +138,11 @@ impl Streams {
         let (tasks, source) = (Tasks::new(), &ownership.source);
         let (end_tx, source_end) = watch::channel(SourceEnd::default());
         tasks.spawn("source-end", log_end::follow(source.connector.clone(), source.facts.clone(), end_tx));
-        let (events_tx, events) = mpsc::unbounded_channel();
         Ok(Self {
             stop: stop.clone(),
             core: Coordinator::new(Arc::clone(&config), stored, merged),
             config,
-            copied: begin.copied,
-            children: begin.children,
-            source_zone: begin.source_zone,
+            source: SourceContext { copied: begin.copied, children: begin.children, system_zone: begin.source_zone },
             control,
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
@@ -161,14 +150,9 @@ impl Streams {
             copy: None,
             check: None,
             first: Some(StoredStream { resume, rows, structures, prepared, intents, to_check }),
-            running: BTreeMap::new(),
+            running: RunningStreams::new(),
             rounds: BTreeMap::new(),
-            ended: BTreeMap::new(),
-            drained: BTreeSet::new(),
-            events_tx,
-            events,
-            desired: ownership.context.desired.clone(),
-            last_command,
+            commands: UserCommands::new(ownership.context.desired.clone(), last_command),
             source_end,
             totals: Totals::new(clock::monotonic_ms()),
             tasks,
@@ -192,7 +176,7 @@ impl Streams {
                 Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
             }
             Err(EarlyEnd::TakeOverAgain(_) | EarlyEnd::End(_)) => {
-                self.running.values().for_each(Handle::kill);
+                self.running.handles().for_each(Handle::kill);
                 Box::pin(self.close()).await;
             }
             Ok(_) => Box::pin(self.close()).await,
@@ -203,12 +187,12 @@ impl Streams {
     async fn turn_until_end(&mut self) -> Result<UnitEnd, EarlyEnd> {
         loop {
             self.note_ends()?;
-            while let Some((stream, end)) = self.ended.pop_first() {
+            while let Some((stream, end)) = self.running.take_end() {
                 self.on_end(stream, end).await?;
             }
             if !self.stop.is_requested() {
                 Box::pin(self.step()).await?;
-            } else if self.running.keys().all(|stream| self.drained.contains(stream)) {
+            } else if self.running.are_drained() {
                 return Ok(UnitEnd::Drained);
             }
             let has_work = self.core.rows().any(TableStream::is_away) || self.core.open_checks().next().is_some();
@@ -217,16 +201,14 @@ impl Streams {
             let turn = tokio::select! {
                 biased;
                 event = self.lock.next() => LoopEvent::Lock(event),
-                Ok(()) = self.desired.changed() => LoopEvent::Desired,
-                Some((stream, event)) = self.events.recv() => LoopEvent::Stream(stream, event),
+                Ok(()) = self.commands.changed() => LoopEvent::Desired,
+                Some((stream, event)) = self.running.next_event() => LoopEvent::Stream(stream, event),
                 () = sleep(step) => LoopEvent::Time,
             };
             match turn {
                 LoopEvent::Stream(stream, event) => self.note(stream, event),
                 LoopEvent::Lock(event) => Box::pin(self.on_lock(event)).await?,
-                LoopEvent::Desired => {
-                    self.feed_all(&Input::Operators(config::operators(&self.desired.borrow().operators)))
-                }
+                LoopEvent::Desired => self.running.feed_all(&Input::Operators(self.commands.operators())),
                 LoopEvent::Time => {}
             }
         }
@@ -237,7 +219,7 @@ impl Streams {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
         Box::pin(self.steer_long_ddls()).await?;
-        if !self.running.contains_key(&StreamId::MAIN) {
+        if self.running.main().is_none() {
             self.open_main().await?;
         }
         for stream in StreamId::CATCH_UP {
@@ -246,7 +228,9 @@ impl Streams {
         Box::pin(self.steer_checks()).await?;
         Box::pin(self.steer_copy()).await?;
         self.clean_up().await?;
-        self.ask_lock();
+        if self.config.merges.is_sharded {
+            self.lock.ask(&self.core, &self.ownership);
+        }
         self.control.keep_alive().await;
         Ok(())
     }
@@ -256,7 +240,7 @@ impl Streams {
             Some(stored) => stored,
             None => {
                 let StartTables { children, views, .. } = StartTables::of_source(&self.ownership).await?;
-                (self.children, Arc::make_mut(&mut self.config).views) = (children, views);
+                (self.source.children, Arc::make_mut(&mut self.config).views) = (children, views);
                 self.control.load(StreamId::MAIN).await?
             }
         };
@@ -269,8 +253,7 @@ impl Streams {
         let StoredStream { resume, rows, structures, prepared, intents, to_check } = stored;
         self.core.add_checks(to_check);
         self.tell_checks();
-        let mut config =
-            Config { operators: config::operators(&self.desired.borrow().operators), ..(*self.config).clone() };
+        let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
         if config.merges.is_sharded {
             config.merges.targets = self.core.merged_targets();
@@ -280,22 +263,19 @@ impl Streams {
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
         let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
-        let (stream, role) = (
-            role.stream,
-            StreamRole {
-                tables: self.core.rows().cloned().collect(),
-                sent_ddls,
-                begun_ddls,
-                to_check: self.core.tables_to_check(),
-                ..role
-            },
-        );
+        let role = StreamRole {
+            tables: self.core.rows().cloned().collect(),
+            sent_ddls,
+            begun_ddls,
+            to_check: self.core.tables_to_check(),
+            ..role
+        };
         let start = Start {
             resume,
             rows,
             structures,
-            copied: self.copied.clone(),
-            children: self.children.clone(),
+            copied: self.source.copied.clone(),
+            children: self.source.children.clone(),
             prepared,
             role,
         };
@@ -303,11 +283,10 @@ impl Streams {
             config,
             start,
             intents,
-            source_zone: self.source_zone.clone(),
+            source_zone: self.source.system_zone.clone(),
             left_ddls: self.long_ddls.left_tx.clone(),
         };
-        self.running
-            .insert(stream, Driver::spawn(Arc::clone(&self.ownership), setup, &self.stop, self.events_tx.clone()));
+        self.running.spawn(Arc::clone(&self.ownership), setup, &self.stop);
     }
 
     /// Prepares the first move of a table, unless the start has done that. Then the main stream is ended, because one
@@ -325,7 +304,7 @@ impl Streams {
         self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
         let resume = self.close_stream(StreamId::MAIN).await?;
         let stored = self.control.load(StreamId::MAIN).await?.structures;
-        let known = members::Known { resume: &resume, copied: &self.copied, structures: &stored, away: &[] };
+        let known = members::Known { resume: &resume, copied: &self.source.copied, structures: &stored, away: &[] };
         let replicated = StartTables::of_source(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
         self.control.write(&structures::put(&ownership.target, &learned, &[])).await?;
@@ -335,17 +314,10 @@ impl Streams {
 
     /// Ends a stream, and takes all that it has told. What it has sent may still be committed.
     async fn end(&mut self, stream: StreamId) {
-        if let Some(handle) = self.running.get_mut(&stream)
-            && timeout(GRACE, handle.close()).await.is_err()
-        {
-            handle.kill();
-            handle.close().await;
-        }
+        self.running.close(stream).await;
         self.note_all();
-        self.running.remove(&stream);
+        self.running.remove(stream);
         self.rounds.remove(&stream);
-        // Its next run meets the same error again.
-        self.ended.remove(&stream);
     }
 
     /// Writes the rows of tables and other statements in one fenced transaction.
@@ -358,23 +330,18 @@ impl Streams {
         Ok(())
     }
 
-    fn feed_all(&self, input: &Input) {
-        self.running.values().for_each(|handle| handle.feed(input.clone()));
-    }
-
     /// Takes all that streams have told. A task that is finished without telling its end has panicked.
     fn note_ends(&mut self) -> Result<(), EarlyEnd> {
-        let finished: Vec<StreamId> =
-            self.running.iter().filter(|(_, it)| it.is_finished()).map(|(id, _)| *id).collect();
+        let finished = self.running.finished();
         self.note_all();
-        match finished.iter().find(|stream| !self.ended.contains_key(stream) && !self.drained.contains(stream)) {
+        match finished.into_iter().find(|stream| !self.running.has_reported_end(*stream)) {
             Some(stream) => Err(Report::new(BUG, Retry::Backoff, format!("stream {stream} ended unexpectedly")).into()),
             None => Ok(()),
         }
     }
 
     fn note_all(&mut self) {
-        while let Ok((stream, event)) = self.events.try_recv() {
+        while let Some((stream, event)) = self.running.try_next_event() {
             self.note(stream, event);
         }
     }
@@ -389,7 +356,7 @@ impl Streams {
                 }
             }
             StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),
-            StreamEvent::Ended(end) => drop(self.ended.insert(stream, *end)),
+            StreamEvent::Ended(end) => self.running.record_end(stream, *end),
         }
     }
 
@@ -400,7 +367,7 @@ impl Streams {
         if let Some(copy) = self.copy.take() {
             self.stop.kill.run_until_cancelled(copy.end()).await;
         }
-        join_all(self.running.values_mut().map(Handle::close)).await;
+        self.running.close_all().await;
         self.note_all();
         self.long_ddls.close().await;
         let Self { control, source_end, tasks, stop, .. } = self;

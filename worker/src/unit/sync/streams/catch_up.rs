@@ -35,7 +35,7 @@ impl Streams {
     /// Does what is due for one catch-up stream.
     pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let has_tables = self.core.tables_of(stream).next().is_some();
-        match (self.running.contains_key(&stream), has_tables) {
+        match (self.running.get(stream).is_some(), has_tables) {
             (true, true) => self.next_round(stream).await?,
             (true, false) => self.end(stream).await,
             (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
@@ -66,7 +66,7 @@ impl Streams {
     }
 
     fn begin_round(&mut self, stream: StreamId, number: u32) {
-        if let Some((main, handle)) = self.running.get(&StreamId::MAIN).zip(self.running.get(&stream)) {
+        if let Some((main, handle)) = self.running.main().zip(self.running.get(stream)) {
             self.rounds
                 .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });
         }
@@ -77,8 +77,8 @@ impl Streams {
         let Ok(held) = round.held.try_recv() else { return Ok(()) };
         let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
         let is_near = round.since.elapsed() <= hold;
-        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
-        if let Some(handle) = self.running.get(&stream).filter(|_| held.waits_for_main) {
+        let Some(main) = self.running.main() else { return Ok(()) };
+        if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
             if let Some(behind) = self.core.behind(&main.status) {
                 handle.feed(behind);
             }
@@ -88,7 +88,7 @@ impl Streams {
         let can_meet = main.last_read() >= held.point.number && !held.waits_for_main;
         if is_near && can_meet {
             self.meet(stream, hold).await?;
-            self.feed_main(Input::ReadUntil(None));
+            self.running.feed_main(Input::ReadUntil(None));
         }
         if self.core.tables_of(stream).next().is_some() {
             self.begin_round(stream, number.saturating_add(u32::from(can_meet)));
@@ -100,8 +100,8 @@ impl Streams {
     async fn meet(&mut self, stream: StreamId, hold: Duration) -> Result<(), EarlyEnd> {
         let running = &self.running;
         let meeting = async {
-            let main = running.get(&StreamId::MAIN)?.read_until(SequenceNumber(0)).await.ok()?;
-            let catch_up = running.get(&stream)?.read_until(main.point.number).await.ok()?;
+            let main = running.main()?.read_until(SequenceNumber(0)).await.ok()?;
+            let catch_up = running.get(stream)?.read_until(main.point.number).await.ok()?;
             Some((main, catch_up))
         };
         let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
@@ -110,25 +110,19 @@ impl Streams {
         if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
             let n_tables = rows.len();
             self.commit(rows, Vec::new()).await?;
-            self.feed_main(Input::Returned(catch_up.structures));
+            self.running.feed_main(Input::Returned(catch_up.structures));
             info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
         }
         Ok(())
     }
 
-    fn feed_main(&self, input: Input) {
-        if let Some(main) = self.running.get(&StreamId::MAIN) {
-            main.feed(input);
-        }
-    }
-
     /// Removes what only returned tables needed, and sets aside those that can never go on.
     pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
-        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let Some(main) = self.running.main() else { return Ok(()) };
         let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
         let mut statements = Vec::new();
         if self.core.forget_returned(watermark) {
-            let oldest = self.oldest_away().map_or(watermark, |(number, _)| number.min(watermark));
+            let oldest = self.running.oldest_away(&self.core).map_or(watermark, |(number, _)| number.min(watermark));
             statements.push(table_stream::remove_returned(target, watermark));
             statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dm_fence::{SequenceNumber, StreamId};
+use dm_fence::SequenceNumber;
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -38,7 +38,7 @@ impl Streams {
             info!(table = %comparison.table, ?result, "a table with new numbers was compared with its source");
             self.core.compared(&comparison, result, clock::wall());
         }
-        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let Some(main) = self.running.main() else { return Ok(()) };
         let step = {
             let end = self.source_end.borrow();
             let source = SourceAnswer { end: &end.location, at: end.answered_at };
@@ -85,7 +85,7 @@ impl Streams {
 
     /// A stream has to know them when it reads a RENAME.
     pub(super) fn tell_checks(&self) {
-        self.feed_all(&Input::ToCheck(self.core.tables_to_check()));
+        self.running.feed_all(&Input::ToCheck(self.core.tables_to_check()));
     }
 }
 

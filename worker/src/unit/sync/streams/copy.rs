@@ -13,7 +13,7 @@ use dm_mysql::fence::{SqlWrite, stream};
 use dm_runtime::clock;
 use dm_sync_core::{
     batch::Metadata,
-    coordinator::{CopyStep, CopyWait},
+    coordinator::CopyStep,
     engine::Config,
     table_copy::CopyOrder,
     table_stream::{TableState, TableStream, TargetRows},
@@ -25,14 +25,11 @@ use tokio::{
 };
 use tracing::{Instrument, warn};
 
-use super::{BUG, Streams, config, structures};
-use crate::{
-    status::AwayState,
-    unit::{
-        end::{EarlyEnd, UnitEnd},
-        sync::table_copy::{CopyEnd, CopyJob, WRITER},
-        target::writer::Writer,
-    },
+use super::{BUG, Streams, structures};
+use crate::unit::{
+    end::{EarlyEnd, UnitEnd},
+    sync::table_copy::{CopyEnd, CopyJob, WRITER},
+    target::writer::Writer,
 };
 
 /// A copy that has to end gets this long to finish its transaction.
@@ -47,6 +44,11 @@ pub(super) struct RunningCopy {
 }
 
 impl RunningCopy {
+    /// A sentence for `query-status`, if the table is part of this copy.
+    pub(super) fn progress_of(&self, table: &TableName) -> Option<String> {
+        self.family.contains(table).then(|| self.progress.borrow().clone())
+    }
+
     pub(super) async fn end(mut self) {
         let between_writes = timeout(GRACE, self.writer.lock()).await.ok();
         self.task.shutdown().await;
@@ -142,14 +144,11 @@ impl Streams {
         let (progress_tx, progress) = watch::channel(String::new());
         let job = CopyJob {
             ownership: Arc::clone(&self.ownership),
-            config: Arc::new(Config {
-                operators: config::operators(&self.desired.borrow().operators),
-                ..(*self.config).clone()
-            }),
-            copied: self.copied.clone(),
+            config: Arc::new(Config { operators: self.commands.operators(), ..(*self.config).clone() }),
+            copied: self.source.copied.clone(),
             snapshots: self.snapshots,
             order,
-            is_in_safe_mode: self.running.values().any(|handle| handle.status.safe_mode),
+            is_in_safe_mode: self.running.handles().any(|handle| handle.status.safe_mode),
             writer: Arc::clone(&writer),
             progress: progress_tx,
         };
@@ -226,33 +225,9 @@ impl Streams {
 
     async fn give_up_copy(&mut self, table: &TableName) -> Result<(), EarlyEnd> {
         self.end_copy_of(std::slice::from_ref(table)).await?;
-        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let Some(main) = self.running.main() else { return Ok(()) };
         let Some(row) = self.core.without_copy(table, &main.status.reached) else { return Ok(()) };
         warn!(%table, "the table's pending changes or copy are given up: its schema is dropped, or it has left the task");
         self.commit(vec![row], Vec::new()).await
-    }
-
-    /// The state, the reason, and what an operator can type. `again` is the command that copies the table.
-    pub(super) fn explain_copy(&self, table: &TableName, again: String) -> (AwayState, String, String) {
-        let progress =
-            self.copy.as_ref().filter(|copy| copy.family.contains(table)).map(|copy| copy.progress.borrow().clone());
-        match (progress.filter(|text| !text.is_empty()), self.core.copy_wait(table)) {
-            (Some(progress), _) => (AwayState::Copying, progress, String::new()),
-            (None, None) => (AwayState::Copying, "it waits for its copy".to_owned(), String::new()),
-            (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {
-                (AwayState::SetAside, format!("its copy has failed: {error}"), again)
-            }
-            (None, Some(CopyWait::Failed(error))) => {
-                (AwayState::Copying, format!("its copy is tried again: {error}"), String::new())
-            }
-            (None, Some(CopyWait::Lock(reason))) => (
-                AwayState::WaitingForLock,
-                reason.to_owned(),
-                format!("dmctl shard-ddl-lock {}", self.ownership.context.id.task),
-            ),
-            (None, Some(CopyWait::Structure(reason))) => {
-                (AwayState::SetAside, format!("{reason} It is copied when its structure fits."), again)
-            }
-        }
     }
 }

@@ -25,7 +25,7 @@ use dm_mysql::{
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_sync_core::{
     binlog_operator::Operators,
-    coordinator::{MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
+    coordinator::{Coordinator, MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
     engine::{Input, merged_steps},
     table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
@@ -33,9 +33,10 @@ use dm_sync_core::{
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, info, warn};
 
-use super::{BUG, Streams, config};
+use super::{BUG, Streams};
 use crate::unit::{
     end::{EarlyEnd, Failure},
+    ownership::Ownership,
     sync::{applier, running_ddls::DdlStatuses},
     target::writer::{WriteRefusal, Writer},
 };
@@ -92,6 +93,30 @@ impl LockWork {
         texts
     }
 
+    /// Sends the coordinator's report to the leader if that is due and no request is in flight.
+    pub(super) fn ask(&mut self, core: &Coordinator, ownership: &Arc<Ownership>) {
+        let Some(answered_at) = self.answered_at else { return };
+        let (revision, last) = &mut self.report;
+        let is_changed = *revision != core.revision();
+        if answered_at.elapsed() < if is_changed || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
+            return;
+        }
+        if is_changed {
+            *revision = core.revision();
+            let report = dm_shard::ShardReport { version: last.version, ..core.report() };
+            if report != **last || report.version == 0 {
+                *last =
+                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
+            }
+        }
+        let (ownership, report) = (Arc::clone(ownership), Arc::clone(last));
+        self.answered_at = None;
+        self.tasks.spawn(async move {
+            let context = &ownership.context;
+            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
+        });
+    }
+
     /// Cancel safe.
     pub(super) async fn next(&mut self) -> LockEvent {
         match self.tasks.join_next().await {
@@ -106,29 +131,6 @@ impl LockWork {
 }
 
 impl Streams {
-    pub(super) fn ask_lock(&mut self) {
-        let Some(answered_at) = self.lock.answered_at.filter(|_| self.config.merges.is_sharded) else { return };
-        let (revision, last) = &mut self.lock.report;
-        let is_changed = *revision != self.core.revision();
-        if answered_at.elapsed() < if is_changed || self.core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
-            return;
-        }
-        if is_changed {
-            *revision = self.core.revision();
-            let report = dm_shard::ShardReport { version: last.version, ..self.core.report() };
-            if report != **last || report.version == 0 {
-                *last =
-                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
-            }
-        }
-        let (ownership, report) = (Arc::clone(&self.ownership), Arc::clone(last));
-        self.lock.answered_at = None;
-        self.lock.tasks.spawn(async move {
-            let context = &ownership.context;
-            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
-        });
-    }
-
     pub(super) async fn on_lock(&mut self, event: LockEvent) -> Result<(), EarlyEnd> {
         match event {
             LockEvent::Answered(answer) => {
@@ -161,7 +163,7 @@ impl Streams {
 
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
-        changes.changed.into_iter().for_each(|target| self.feed_all(&Input::MergedTarget(target)));
+        changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
         // What runs is finished first. The leader repeats what it still wants then.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
@@ -216,7 +218,7 @@ impl Streams {
     }
 
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
-        let operators = Operators::new(config::operators(&self.desired.borrow().operators));
+        let operators = Operators::new(self.commands.operators());
         let operators = self.core.operators_for(&execution, &operators);
         let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
             Ok(translated) => translated,
@@ -238,7 +240,7 @@ impl Streams {
                 effect: step.effect,
                 position: BinlogPosition::default(),
                 gtid: None,
-                settings: applier::settings(&session, step.zone_use, &self.source_zone),
+                settings: applier::settings(&session, step.zone_use, &self.source.system_zone),
                 ignorable: step.ignorable,
             })
             .zip(fallbacks)
@@ -264,7 +266,7 @@ impl Streams {
                 info!(table = %execution.target, version = execution.record.version, "DDL of a merged table executed")
             }
         }
-        self.feed_all(&Input::MergedTarget(execution.target.clone()));
+        self.running.feed_all(&Input::MergedTarget(execution.target.clone()));
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
     }
 

@@ -19,7 +19,7 @@ use tokio::{
 use tracing::{debug, info};
 
 use super::Streams;
-use crate::unit::{end::EarlyEnd, sync::applier::LeftDdl};
+use crate::unit::{end::EarlyEnd, ownership::Ownership, sync::applier::LeftDdl};
 
 /// Between two looks at the DDLs of merged tables. It is also the limit for one look.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -87,8 +87,8 @@ impl Streams {
     /// Does what is due because of long DDLs.
     pub(super) async fn steer_long_ddls(&mut self) -> Result<(), EarlyEnd> {
         let is_main_awaited =
-            self.running.values().any(|it| matches!(it.status.blocked_on, Some(Blocked::SchemaDdl(_))));
-        for stream in self.running.keys().copied().collect::<Vec<_>>() {
+            self.running.handles().any(|it| matches!(it.status.blocked_on, Some(Blocked::SchemaDdl(_))));
+        for stream in self.running.ids() {
             self.leave_stream(stream, is_main_awaited).await?;
         }
         self.long_ddls.receive();
@@ -98,7 +98,7 @@ impl Streams {
     }
 
     async fn leave_stream(&mut self, stream: StreamId, is_main_awaited: bool) -> Result<(), EarlyEnd> {
-        let Some(handle) = self.running.get(&stream) else { return Ok(()) };
+        let Some(handle) = self.running.get(stream) else { return Ok(()) };
         let ddls = handle.waits.long_ddls.clone();
         if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
             return Ok(());
@@ -118,13 +118,13 @@ impl Streams {
     /// Rows of other shards wait in MySQL or MariaDB while a DDL locks their table, and with them all that shares their
     /// batches. TiDB lets rows pass, except those that a step of a DDL has locked.
     async fn follow_merged_tables(&mut self) -> Result<(), EarlyEnd> {
-        let is_held_up = self.running.values().any(|handle| handle.waits.has_slow_batch);
+        let is_held_up = self.running.handles().any(|handle| handle.waits.has_slow_batch);
         let may_be_locked = is_held_up && self.config.merges.is_sharded;
         let is_due = self.long_ddls.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PAUSE);
         if !is_due || !may_be_locked && self.long_ddls.awaited_merged.is_empty() {
             return Ok(());
         }
-        let running = self.merged_ddls().await;
+        let running = merged_ddls(&self.ownership).await;
         self.long_ddls.looked_at = Some(Instant::now());
         let Some(running) = running else { return Ok(()) };
         end_waits(&mut self.core, &mut self.long_ddls.awaited_merged, running.iter().map(|it| it.0).collect());
@@ -142,21 +142,6 @@ impl Streams {
         self.take_out(tables).await
     }
 
-    /// `None` if the target does not answer. The appliers find out what that means.
-    async fn merged_ddls(&self) -> Option<Vec<(SequenceNumber, TableName, String)>> {
-        let target = &self.ownership.target;
-        let look = async {
-            let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-            let product = self.ownership.takeover.facts.product();
-            let running =
-                intent::running_in_task(&mut conn, target, product, FIRST_EXECUTION_NUMBER, LONG_DDL / 2).await;
-            let _closed = conn.disconnect().await;
-            running
-        };
-        let looked = timeout(LOOK_PAUSE, look).await.ok()?;
-        looked.inspect_err(|error| debug!(error = %Chain(error), "cannot look for DDLs of merged tables")).ok()
-    }
-
     /// Tables that are suspended already stay as they are.
     async fn take_out(&mut self, mut tables: Vec<TableName>) -> Result<(), EarlyEnd> {
         tables.retain(|table| self.core.stream_of(table).is_some());
@@ -167,4 +152,18 @@ impl Streams {
 fn end_waits(core: &mut Coordinator, awaited: &mut BTreeSet<SequenceNumber>, running: BTreeSet<SequenceNumber>) {
     awaited.difference(&running).for_each(|number| core.ddl_ended(*number));
     awaited.retain(|number| running.contains(number));
+}
+
+/// `None` if the target does not answer. The appliers find out what that means.
+async fn merged_ddls(ownership: &Ownership) -> Option<Vec<(SequenceNumber, TableName, String)>> {
+    let target = &ownership.target;
+    let look = async {
+        let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+        let product = ownership.takeover.facts.product();
+        let running = intent::running_in_task(&mut conn, target, product, FIRST_EXECUTION_NUMBER, LONG_DDL / 2).await;
+        let _closed = conn.disconnect().await;
+        running
+    };
+    let looked = timeout(LOOK_PAUSE, look).await.ok()?;
+    looked.inspect_err(|error| debug!(error = %Chain(error), "cannot look for DDLs of merged tables")).ok()
 }

@@ -31,10 +31,7 @@ impl Streams {
     /// Returns the stream's error unless the other tables can go on.
     pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), EarlyEnd> {
         let failure = match end.outcome {
-            Ok(_) => {
-                self.drained.insert(stream);
-                return Ok(());
-            }
+            Ok(_) => return Ok(()),
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
             Err(early_end) => return Err(early_end),
         };
@@ -68,9 +65,7 @@ impl Streams {
 
     /// Executes each new command for a table once.
     pub(super) async fn obey_commands(&mut self) -> Result<(), EarlyEnd> {
-        let is_new = |command: &&TableCommand| Some(command.id) > self.last_command;
-        let commands: Vec<TableCommand> = self.desired.borrow().table_commands.iter().filter(is_new).cloned().collect();
-        for TableCommand { id, table, action } in commands {
+        for TableCommand { id, table, action } in self.commands.pending() {
             info!(%table, ?action, "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
@@ -81,7 +76,7 @@ impl Streams {
                 TableAction::Copy => self.copy_again(table, done).await?,
                 TableAction::Add => self.add_table(table, done).await?,
             }
-            self.last_command = Some(id);
+            self.commands.mark_done(id);
         }
         Ok(())
     }

@@ -1,0 +1,162 @@
+//! Explains for `query-status` why each table outside the main stream waits, and which command ends the wait.
+
+use dm_model::{TableName, error::Retry};
+use dm_runtime::clock;
+use dm_sync_core::{
+    coordinator::{Coordinator, CopyWait},
+    engine::Status,
+    table_stream::{TableState, TableStream, is_schema},
+};
+
+use super::{copy::RunningCopy, running::RunningStreams};
+use crate::{
+    status::{AwayState, AwayTable},
+    unit::{ownership::Ownership, source::log_end::SourceEnd},
+};
+
+/// A read-only view of the state that the explanations depend on.
+pub(super) struct SuspendedTables<'a> {
+    pub(super) ownership: &'a Ownership,
+    pub(super) core: &'a Coordinator,
+    pub(super) running: &'a RunningStreams,
+    pub(super) copy: Option<&'a RunningCopy>,
+}
+
+impl SuspendedTables<'_> {
+    /// The suspended tables, followed by those that await a comparison with their source.
+    pub(super) fn list(&self, main: &Status, source: &SourceEnd) -> Vec<AwayTable> {
+        let held = self.core.held_back(clock::wall());
+        let rows = self.core.rows().filter(|row| row.is_away());
+        rows.map(|row| self.describe(row, held.get(&row.table), source)).chain(self.describe_checks(main)).collect()
+    }
+
+    fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
+        let schema = || self.core.schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table);
+        let held_by = held_by.or_else(|| row.is_to_copy().then(schema)?);
+        let (state, mut reason, command) = held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
+        if is_schema(&row.table) {
+            reason.insert_str(0, "this is the schema itself, with its DROP, CREATE or ALTER DATABASE: ");
+        }
+        let position = self.running.restart_point(row).1.position.clone();
+        let needs_log = !row.is_to_copy() && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
+        match source.files.iter().position(|file| file.name == position.file) {
+            Some(0) if needs_log && source.files.len() > 1 => {
+                reason.push_str("; it needs the source's oldest binlog: do not purge it")
+            }
+            None if needs_log && source.files.first().is_some_and(|first| first.name > position.file) => {
+                reason.push_str("; the binlog that it needs is purged, so it has to be copied again");
+            }
+            Some(_) | None => {}
+        }
+        AwayTable {
+            table: row.table.clone(),
+            target: self.core.target_of(&row.table).unwrap_or_else(|| row.table.clone()),
+            state,
+            reason,
+            since: row.reason.since,
+            position,
+            ddls: if let TableState::AtShardDdl(ddl) = &row.reason.state { ddl.statements.clone() } else { Vec::new() },
+            command,
+            is_held_back: held_by.is_some(),
+        }
+    }
+
+    /// Such a table is in the main stream, but not known to be equal to its source.
+    fn describe_checks(&self, main: &Status) -> impl Iterator<Item = AwayTable> {
+        self.core.open_checks().map(|(table, since, error)| {
+            let next = match error {
+                None => "it is compared with its source when replication has caught up".to_owned(),
+                Some(error) => format!("the comparison with its source has failed: {error}"),
+            };
+            AwayTable {
+                table: table.clone(),
+                target: self.core.target_of(table).unwrap_or_else(|| table.clone()),
+                state: AwayState::CatchingUp,
+                reason: format!("the target has numbered its rows for a new AUTO_INCREMENT column; {next}"),
+                since: since.unwrap_or_else(clock::wall),
+                position: main.reached.location.position.clone(),
+                ddls: Vec::new(),
+                command: String::new(),
+                is_held_back: false,
+            }
+        })
+    }
+
+    /// What ends the partner's wait also ends that of the table which it holds back.
+    fn explain_partner(&self, partner: &TableName) -> (AwayState, String, String) {
+        let together = format!("it goes on together with {partner}, because of a foreign key or a DDL");
+        let Some(row) = self.core.row(partner).filter(|row| row.is_away()) else {
+            return (AwayState::CatchingUp, together, String::new());
+        };
+        let (state, reason, command) = self.explain(row);
+        let circle = if state == AwayState::WaitingForLock {
+            "If the lock waits for this table, only an unlock ends the wait. "
+        } else {
+            ""
+        };
+        (state, format!("{together}. {circle}{partner} is away: {reason}"), command)
+    }
+
+    fn command(&self, verb: &str, TableName { schema, table }: &TableName) -> String {
+        let id = &self.ownership.context.id;
+        format!("dmctl table {verb} {} {schema}.{table} -s {}", id.task, id.source)
+    }
+
+    /// The state, the reason, and what an operator can type.
+    fn explain(&self, row: &TableStream) -> (AwayState, String, String) {
+        let (id, command) = (&self.ownership.context.id, |verb| self.command(verb, &row.table));
+        match &row.reason.state {
+            TableState::SetAside(why) => (AwayState::SetAside, why.clone(), command("copy")),
+            _ if row.reason.is_paused => {
+                (AwayState::Suspended, "an operator has suspended it".to_owned(), command("resume"))
+            }
+            TableState::Applied(stream) => {
+                (AwayState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
+            }
+            TableState::Ready | TableState::AtJointDdl => match self.core.awaited_ddl(&row.table) {
+                Some(statement) => {
+                    let reason = format!("it waits for a DDL in the target ({statement}), and then goes on by itself");
+                    (AwayState::WaitingForDdl, reason, String::new())
+                }
+                None => (AwayState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new()),
+            },
+            TableState::AtShardDdl(_) => {
+                let refusal = self.core.target_of(&row.table).and_then(|target| self.core.refusal_of(&target));
+                if let Some(error) = refusal.filter(|it| it.tables.contains(&row.table)) {
+                    return (AwayState::Suspended, error.to_string(), command("resume"));
+                }
+                let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
+                (AwayState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))
+            }
+            TableState::DuplicateKey(report) => {
+                let reason = format!("another shard has one of its keys; it is tried again by itself: {report}");
+                (AwayState::Suspended, reason, command("resume"))
+            }
+            TableState::Refused(report) => (AwayState::Suspended, report.to_string(), command("resume")),
+            TableState::Copy { .. } => self.explain_copy(&row.table, command("copy")),
+        }
+    }
+
+    /// The state, the reason, and what an operator can type. `again` is the command that copies the table.
+    fn explain_copy(&self, table: &TableName, again: String) -> (AwayState, String, String) {
+        let progress = self.copy.and_then(|copy| copy.progress_of(table));
+        match (progress.filter(|text| !text.is_empty()), self.core.copy_wait(table)) {
+            (Some(progress), _) => (AwayState::Copying, progress, String::new()),
+            (None, None) => (AwayState::Copying, "it waits for its copy".to_owned(), String::new()),
+            (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {
+                (AwayState::SetAside, format!("its copy has failed: {error}"), again)
+            }
+            (None, Some(CopyWait::Failed(error))) => {
+                (AwayState::Copying, format!("its copy is tried again: {error}"), String::new())
+            }
+            (None, Some(CopyWait::Lock(reason))) => (
+                AwayState::WaitingForLock,
+                reason.to_owned(),
+                format!("dmctl shard-ddl-lock {}", self.ownership.context.id.task),
+            ),
+            (None, Some(CopyWait::Structure(reason))) => {
+                (AwayState::SetAside, format!("{reason} It is copied when its structure fits."), again)
+            }
+        }
+    }
+}
