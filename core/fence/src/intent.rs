@@ -129,6 +129,16 @@ impl<'a> Continuation<'a> {
     }
 }
 
+/// Removes the intents that `--start-time` invalidates, and returns those whose statements may still run in the target
+/// and must be stopped.
+///
+/// Their sequence numbers are given to other transactions. The DDL of merged tables is numbered separately, from
+/// `first_merged` on, and is kept.
+pub fn discard_at_start_time(intents: &mut Vec<Intent>, first_merged: SequenceNumber) -> Vec<Intent> {
+    let discarded = intents.extract_if(.., |intent| intent.transaction < first_merged);
+    discarded.filter(|intent| intent.state == IntentState::Sent).collect()
+}
+
 /// The statement without its `; COMMIT`, if it is a step that writes rows. Such a step commits together with `done`.
 pub fn as_row_step(statement: &str) -> Option<&str> {
     statement.strip_suffix("; COMMIT").filter(|sql| !sql.starts_with("SELECT"))
@@ -169,8 +179,35 @@ pub fn judge_sent(intent: &Intent, now: &Observed) -> TableEvidence {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+
+    pub(crate) fn intent(transaction: u64, piece: u32, state: IntentState, statement: &str) -> Intent {
+        Intent {
+            transaction: SequenceNumber(transaction),
+            piece,
+            stream: StreamId::MAIN,
+            epoch: Epoch(1),
+            uuid: String::new(),
+            state,
+            statement: statement.to_owned(),
+            target: TableName::new("d", "t"),
+            effect: DdlEffect::Structure,
+            before: Observed::default(),
+            job_floor: 0,
+            gtid: None,
+            position: BinlogPosition::default(),
+        }
+    }
+
+    #[test]
+    fn a_start_time_stops_sent_ddl_and_keeps_that_of_merged_tables() {
+        let merged = intent(100, 0, IntentState::Sent, "merged");
+        let mut intents = IntentState::ALL.map(|state| intent(99, 0, state, "own")).to_vec();
+        intents.push(merged.clone());
+        assert_eq!(discard_at_start_time(&mut intents, SequenceNumber(100)), [intent(99, 0, IntentState::Sent, "own")]);
+        assert_eq!(intents, [merged]);
+    }
 
     fn judge(
         effect: DdlEffect,
@@ -242,21 +279,7 @@ mod tests {
             (Done, "other", false, false),
             (Skipped, "other", false, false),
         ] {
-            let found = Intent {
-                transaction: SequenceNumber(1),
-                piece: 0,
-                stream: StreamId::MAIN,
-                epoch: Epoch(1),
-                uuid: String::new(),
-                state,
-                statement: statement.to_owned(),
-                target: TableName::new("d", "t"),
-                effect: DdlEffect::Structure,
-                before: Observed::default(),
-                job_floor: 0,
-                gtid: None,
-                position: BinlogPosition::default(),
-            };
+            let found = intent(1, 0, state, statement);
             let (first, last) = (Continuation::of(Some(&found), "own", 1), Continuation::of(Some(&found), "own", 0));
             assert_eq!((first.intent.is_some(), first.was_skipped), (goes_on, was_skipped), "{state:?} {statement}");
             assert_eq!(first.gives_up_later_pieces, statement == "other");

@@ -10,6 +10,7 @@ pub mod chunk;
 pub mod committed_above;
 pub mod ddl;
 pub mod existence;
+pub mod fallback;
 pub mod intent;
 pub mod job;
 pub mod progress_row;
@@ -25,6 +26,7 @@ pub use chunk::{ChunkRow, ChunkState};
 pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber};
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
 pub use existence::Existence;
+pub use fallback::{Fallback, Resumption};
 pub use intent::{Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
 pub use job::{DdlJob, JobState, JobVerdict, judge_jobs};
 pub use progress_row::{

@@ -107,12 +107,6 @@ pub fn may_be_name_in_use(number: u16) -> bool {
     matches!(number, 1005 | 1022 | 1025 | 1826 | 3822)
 }
 
-/// True when a refused ALTER may work in steps. They help neither if somebody has ended it, nor against missing
-/// privileges. They help against duplicates only after CONVERT TO: TiDB checks a new key with the old collation.
-pub fn may_work_in_steps(number: u16, converts_charset: bool) -> bool {
-    !matches!(number, 1317 | 8214 | 1044 | 1142) && (number != 1062 || converts_charset)
-}
-
 /// True when the connection cannot be used any more, although the server answered.
 pub fn ends_connection(number: u16) -> bool {
     matches!(number, 1053 | 1077 | 1078 | 1079 | 1152 | 1159 | 1161 | 1184 | 1927 | 2006 | 2013 | 3169 | 4031)

@@ -282,7 +282,8 @@ impl Plan {
                 0 => matches!(number, 1091 | 1176) && self.steps.len() > 1,
                 _ => {
                     error_number::kind(number) == FailureKind::Statement
-                        && error_number::may_work_in_steps(number, sql.contains("CONVERT TO"))
+                        && dm_fence::Fallback { has_steps: true, converts_charset: sql.contains("CONVERT TO") }
+                            .follows_error(number)
                 }
             });
             if !goes_on {

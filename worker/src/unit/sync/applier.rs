@@ -15,13 +15,14 @@ use std::{
 };
 
 use dm_ddl::{Timestamps, ZoneUse};
-use dm_fence::{Continuation, DdlRun, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber};
+use dm_fence::{
+    Continuation, DdlRun, Fallback, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber,
+};
 use dm_model::{
     BinlogPosition, Pauses, TableName,
     error::{Report, Retry, Scope},
 };
 use dm_mysql::{
-    error_number::may_work_in_steps,
     fence::{
         Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart, prepared_xa,
     },
@@ -344,12 +345,12 @@ impl ApplierTask {
         if continuation.gives_up_later_pieces {
             self.give_up_later_pieces(&piece, &update).await?;
         }
-        let was_refused = command.has_fallback && continuation.was_skipped;
+        let fallback = Fallback { has_steps: command.has_fallback, converts_charset: command.converts_charset };
         let mut run = DdlRun::new(continuation.intent.cloned());
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
         let outcome = loop {
-            if was_refused {
+            if fallback.was_taken(&continuation) {
                 break DdlOutcome::FallBack;
             }
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
@@ -360,9 +361,7 @@ impl ApplierTask {
                     self.row.apply(&update, Some(batch_crc));
                     break DdlOutcome::Committed;
                 }
-                ApplierOutcome::Data { number, .. }
-                    if command.has_fallback && may_work_in_steps(number, command.converts_charset) =>
-                {
+                ApplierOutcome::Data { number, .. } if fallback.follows_error(number) => {
                     info!(table = %piece.target, error_number = number, "the target refused a whole ALTER: sending it in steps");
                     break DdlOutcome::FallBack;
                 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use dm_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_config::task::OnRefused;
-use dm_fence::{Intent, IntentState, Progress, ProgressRow, ReadPoint, Resume, StreamId, resume};
+use dm_fence::{Intent, Progress, ProgressRow, ReadPoint, Resume, StreamId, intent::discard_at_start_time, resume};
 use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
@@ -144,9 +144,9 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
     let mut intents = ownership.takeover.taken.intents.clone();
-    // The numbers of these DDLs go to other transactions. The DDL of a merged table has a number of its own.
-    for old in intents.extract_if(.., |it| is_reset && it.transaction < FIRST_EXECUTION_NUMBER).collect::<Vec<_>>() {
-        if let Some(row) = rows.first_mut().filter(|_| old.state == IntentState::Sent) {
+    let sent = if is_reset { discard_at_start_time(&mut intents, FIRST_EXECUTION_NUMBER) } else { Vec::new() };
+    if let Some(row) = rows.first_mut() {
+        for old in sent {
             warn!(table = %old.target, "ending a DDL from before the start time");
             with_writer(ownership, row, async |writer| writer.end_ddl(&old).await).await?;
         }

@@ -13,15 +13,12 @@ use std::{
 };
 
 use dm_config::task::OnRefused;
-use dm_fence::{Intent, IntentState, ProgressRow, StreamId, as_row_step};
+use dm_fence::{Fallback, Intent, ProgressRow, Resumption, StreamId};
 use dm_model::{
     BinlogPosition, TableName,
     error::{Chain, Report, Retry},
 };
-use dm_mysql::{
-    error_number::may_work_in_steps,
-    fence::{DdlPiece, intent, merged_table, stream},
-};
+use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use dm_sync_core::{
     binlog_operator::Operators,
@@ -229,21 +226,23 @@ impl Streams {
         };
         applier::log_translation(&warnings);
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
-        let fallbacks: Vec<_> = steps.iter().map(|step| (step.n_fallbacks as usize, step.converts_charset)).collect();
         let pieces: Vec<_> = steps
             .into_iter()
-            .map(|step| DdlPiece {
-                transaction,
-                piece: step.number,
-                statement: step.sql,
-                target: step.table.unwrap_or_else(|| execution.target.clone()),
-                effect: step.effect,
-                position: BinlogPosition::default(),
-                gtid: None,
-                settings: applier::settings(&session, step.zone_use, &self.source.system_zone),
-                ignorable: step.ignorable,
+            .map(|step| MergedPiece {
+                fallback: Fallback { has_steps: step.n_fallbacks > 0, converts_charset: step.converts_charset },
+                n_fallbacks: step.n_fallbacks as usize,
+                piece: DdlPiece {
+                    transaction,
+                    piece: step.number,
+                    statement: step.sql,
+                    target: step.table.unwrap_or_else(|| execution.target.clone()),
+                    effect: step.effect,
+                    position: BinlogPosition::default(),
+                    gtid: None,
+                    settings: applier::settings(&session, step.zone_use, &self.source.system_zone),
+                    ignorable: step.ignorable,
+                },
             })
-            .zip(fallbacks)
             .collect();
         let mut conn = self.control.connect().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
@@ -283,36 +282,34 @@ impl Streams {
     }
 }
 
-/// Executes the pieces that are not done yet, in order. Each comes with the number of its fallbacks, and whether it
-/// has the clause CONVERT TO.
+/// One statement of a merged table's DDL.
+struct MergedPiece {
+    piece: DdlPiece,
+    fallback: Fallback,
+    /// How many of the following pieces are skipped if this one succeeds.
+    n_fallbacks: usize,
+}
+
+/// Executes the pieces that are not done yet, in order.
 async fn run(
     writer: &mut Writer,
-    pieces: &[(DdlPiece, (usize, bool))],
+    pieces: &[MergedPiece],
     intents: &[Intent],
     shown: &DdlStatuses,
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     let mut rest = pieces.iter();
-    while let Some((piece, (n_fallbacks, converts))) = rest.next() {
-        let is_it = |it: &&Intent| {
-            (it.transaction, it.piece, &it.statement) == (piece.transaction, piece.piece, &piece.statement)
-        };
-        let found = intents.iter().find(is_it);
-        // A step that writes rows is done before any progress row shows it.
-        if found.is_none_or(|intent| intent.state != IntentState::Done || as_row_step(&intent.statement).is_some()) {
-            // The intent of a later piece shows that the target has refused this one.
-            if *n_fallbacks > 0
-                && intents.iter().any(|it| it.transaction == piece.transaction && it.piece > piece.piece)
-            {
-                continue;
-            }
-            let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
-            shown.end(applier);
-            match executed {
-                Err(WriteRefusal::Data { number, .. }) if *n_fallbacks > 0 && may_work_in_steps(number, *converts) => {
-                    continue;
+    while let Some(MergedPiece { piece, fallback, n_fallbacks }) = rest.next() {
+        match fallback.resume_merged(piece.transaction, piece.piece, &piece.statement, intents) {
+            Resumption::Done => {}
+            Resumption::FallBack => continue,
+            Resumption::Execute(found) => {
+                let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
+                shown.end(applier);
+                match executed {
+                    Err(WriteRefusal::Data { number, .. }) if fallback.follows_error(number) => continue,
+                    executed => executed?,
                 }
-                executed => executed?,
             }
         }
         rest.by_ref().take(*n_fallbacks).for_each(drop);
