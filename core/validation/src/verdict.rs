@@ -10,6 +10,15 @@ pub enum Equality {
 }
 
 impl Equality {
+    /// Whether the compared rows differ. Columns that only one side has are no difference: copying the rows again
+    /// would not add them.
+    pub fn proves_difference(&self) -> bool {
+        match self {
+            Self::Different(_) => true,
+            Self::Equal | Self::NotCompared(_) => false,
+        }
+    }
+
     /// A difference proves no error if there is another reason for it, such as a filter or a running application.
     pub fn explained_by(self, reason: Option<&str>) -> Self {
         match (self, reason) {

@@ -7,10 +7,10 @@ use dm_model::{SourceId, TableName, TaskName, error::Scope};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
 use dm_rules::{
-    CaseSensitivity, EventName,
-    event_filter::FilterDecision,
+    CaseSensitivity,
     online_ddl::{OnlineDdl, TableKind},
     pattern::Wildcard,
+    row_omission::{RowOmission, RowRules},
 };
 use dm_runtime::Tasks;
 use dm_validation::cutover::writes;
@@ -109,19 +109,21 @@ impl JobSource {
 
     /// Why the task makes the rows of the table's target differ on purpose, if it does.
     pub(super) fn row_filter(&self, table: &TableName) -> Option<&'static str> {
-        let drops = |event| self.rules.event_filter.judge_dml(table, event) == FilterDecision::Drop;
         let is_named = |schema: &str, name: &str| {
             schema.eq_ignore_ascii_case(&table.schema) && name.eq_ignore_ascii_case(&table.table)
         };
         let dump = &self.config.dump;
-        if [EventName::Insert, EventName::Update, EventName::Delete].into_iter().any(drops) {
-            Some("an event filter drops changes of rows")
-        } else if self.config.expression_filters.iter().any(|filter| is_named(&filter.schema, &filter.table)) {
-            Some("an expression filter drops changes of rows")
-        } else if !dump.condition.is_empty() || dump.extra_args.contains("--where") {
-            Some("the full copy had a `where` condition")
-        } else {
-            None
+        let rules = RowRules {
+            table,
+            event_filter: &self.rules.event_filter,
+            has_expression_filter: self.config.expression_filters.iter().any(|it| is_named(&it.schema, &it.table)),
+            has_copy_condition: !dump.condition.is_empty() || dump.extra_args.contains("--where"),
+        };
+        match rules.omission()? {
+            RowOmission::EventFilter => Some("an event filter drops changes of rows"),
+            RowOmission::ExpressionFilter => Some("an expression filter drops changes of rows"),
+            RowOmission::CopyCondition => Some("the full copy had a `where` condition"),
+            RowOmission::RefusedEvent => None,
         }
     }
 

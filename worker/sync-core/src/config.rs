@@ -65,11 +65,13 @@ pub struct Config {
 impl Config {
     /// Whether a rule may leave out rows of the table, or changes of them.
     pub(crate) fn filters_rows_of(&self, table: &TableName) -> bool {
-        use dm_rules::{EventName, event_filter::FilterDecision};
-        let is_left_out = |event| self.event_filter.judge_dml(table, event) != FilterDecision::Keep;
-        self.has_condition
-            || self.expression_filters_of(table).next().is_some()
-            || [EventName::Insert, EventName::Update, EventName::Delete].into_iter().any(is_left_out)
+        let rules = dm_rules::row_omission::RowRules {
+            table,
+            event_filter: &self.event_filter,
+            has_expression_filter: self.expression_filters_of(table).next().is_some(),
+            has_copy_condition: self.has_condition,
+        };
+        rules.omission().is_some()
     }
 
     pub(crate) fn expression_filters_of(&self, table: &TableName) -> impl Iterator<Item = &dm_expression::Filter> {

@@ -263,3 +263,12 @@ pub fn parents(config: &Config, child: &TableName, structure: &Table, kind: Targ
 pub fn unrepaired(table: &TableName, why: impl Into<String>) -> TableState {
     TableState::Refused(Box::new(Error::NoRepair { table: table.clone(), why: why.into() }.into()))
 }
+
+/// The state of a table after [`Method::Repair`] has written `n_copied` rows. A repair deletes no row that the source
+/// lacks, so the user has to decide if the row counts differ.
+pub fn state_after_repair(table: &TableName, n_copied: u64, n_in_target: u64) -> TableState {
+    if n_in_target == n_copied {
+        return TableState::Ready;
+    }
+    unrepaired(table, format!("after all {n_copied} rows of the source were copied, the target has {n_in_target}"))
+}

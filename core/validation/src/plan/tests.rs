@@ -55,6 +55,8 @@ fn a_table_with_a_column_that_was_not_compared_is_not_equal() {
     for (sources, target) in [([wide.clone(), wide.clone()], &narrow), ([wide.clone(), narrow.clone()], &wide)] {
         let plan = ComparisonPlan::new(&sources, target).unwrap();
         assert!(matches!(verdict(&plan, &["1", "2"], "1 2"), Equality::NotCompared(why) if why.contains(": b;")));
+        assert!(!verdict(&plan, &["1", "2"], "1 2").proves_difference());
+        assert!(verdict(&plan, &["1", "2"], "1 3").proves_difference());
         assert!(matches!(verdict(&plan, &["1", "2"], "1 3"), Equality::Different(_)));
     }
     assert!(ComparisonPlan::new(&[narrow], &side("c INT")).is_none());

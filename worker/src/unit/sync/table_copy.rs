@@ -22,7 +22,7 @@ use dm_sync_core::{
     batch::StoredStructure,
     engine::Config,
     overlap_filter::Copied,
-    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, unrepaired},
+    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, state_after_repair},
     table_stream::{TableState, TableStream},
 };
 use mysql_async::{Conn, prelude::Queryable};
@@ -138,7 +138,7 @@ impl CopyJob {
         Ok(())
     }
 
-    /// A repair deletes no row that the source lacks, so an operator has to decide about them.
+    /// After a repair, this counts the target's rows.
     async fn state_after(&self, plan: &TableCopyPlan, n_rows: u64) -> Result<TableState, EarlyEnd> {
         if plan.method != Method::Repair {
             return Ok(TableState::Ready);
@@ -147,8 +147,7 @@ impl CopyJob {
         let counted = conn.query_first::<u64, _>(&sql).await;
         let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
         let _closed = conn.disconnect().await;
-        let why = format!("after all {n_rows} rows of the source were copied, the target has {n_there}");
-        Ok(if n_there == n_rows { TableState::Ready } else { unrepaired(&plan.due.row.table, why) })
+        Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))
     }
 
     /// A DDL of an earlier try must not take effect after the rows of this one.

@@ -50,3 +50,9 @@ fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
     let covers = |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));
     assert_eq!([("a", 5, 1), ("a", 6, 1), ("a", 5, 2), ("b", 5, 1)].map(covers), [true, false, false, false]);
 }
+
+#[test]
+fn a_repaired_table_resumes_only_with_the_row_count_of_its_source() {
+    let state = |n_in_target| state_after_repair(&TableName::new("s", "t"), 3, n_in_target);
+    assert!(matches!([2, 3, 4].map(state), [TableState::Refused(_), TableState::Ready, TableState::Refused(_)]));
+}

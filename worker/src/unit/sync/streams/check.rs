@@ -14,7 +14,7 @@ use dm_sync_core::{
     engine::Input,
     table_stream::{TableState, TableStream},
 };
-use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Equality, Scan};
+use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Scan};
 use tokio::task::JoinSet;
 use tracing::{Instrument, info, warn};
 
@@ -109,11 +109,7 @@ async fn compare(
         checksums(&config.target, std::slice::from_ref(&plan.target))
     );
     let (of_source, of_target) = both.map_err(|error| Report::of(&error, error.retry()))?;
-    Ok(match plan.verdict(of_source, of_target) {
-        Equality::Different(_) => CheckResult::Different,
-        // The target lacks columns, and all others are equal.
-        Equality::Equal | Equality::NotCompared(_) => CheckResult::Equal,
-    })
+    Ok(if plan.verdict(of_source, of_target).proves_difference() { CheckResult::Different } else { CheckResult::Equal })
 }
 
 async fn checksums(server: &dm_config::db::DbConfig, scans: &[Scan]) -> dm_mysql::Result<Checksums> {
