@@ -243,6 +243,12 @@ impl Cluster {
         }
     }
 
+    /// The log lines of all processes that contain `text`.
+    pub fn log_lines_with(&self, text: &str) -> Vec<String> {
+        let logs: Vec<String> = self.processes.values().map(|process| process.log_tail(usize::MAX)).collect();
+        logs.iter().flat_map(|log| log.lines()).filter(|line| line.contains(text)).map(str::to_owned).collect()
+    }
+
     /// The last lines of every process, for a failing test's message.
     pub fn log_tails(&self) -> String {
         self.processes.values().map(|p| format!("--- {}\n{}\n", p.name, p.log_tail(15))).collect()

@@ -127,6 +127,18 @@ pub enum TableAction {
     Add,
 }
 
+impl TableAction {
+    /// The name in log lines.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Suspend => "suspend",
+            Self::Resume => "resume",
+            Self::Copy => "copy",
+            Self::Add => "add",
+        }
+    }
+}
+
 /// This version does not understand the leader's message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

@@ -13,6 +13,7 @@ pub mod counters;
 pub mod fail_point;
 pub mod flags;
 pub mod lock_client;
+mod log_field;
 pub mod metrics;
 pub mod session;
 pub mod status;

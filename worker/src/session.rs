@@ -39,6 +39,7 @@ mod newest_leader;
 use self::newest_leader::{LeaderTerm, Newest};
 use crate::{
     assignment::{self, Assignments, PasswordKey},
+    log_field,
     metrics::{Operation, ProcessMetrics},
     status::Board,
     supervisor::applied_revision::AppliedRevision,
@@ -241,7 +242,7 @@ impl SessionService {
 
     fn learn_masters(&mut self, addrs: Vec<String>) {
         if !addrs.is_empty() && addrs != self.masters {
-            debug!(?addrs, "masters changed");
+            debug!(addrs = log_field::list(&addrs), "masters changed");
             self.masters = addrs;
         }
     }
@@ -299,7 +300,7 @@ impl SessionService {
                 self.is_answered = true;
                 let leader = LeaderTerm { term: welcome.term, node: welcome.leader_id };
                 if !self.newest.takes(leader, Instant::now()) {
-                    debug!(addr, ?leader, "an older leader is not listened to");
+                    debug!(addr, term = leader.term, node = leader.node, "an older leader is not listened to");
                     return Ok(None);
                 }
                 self.on_welcome(welcome);
@@ -409,7 +410,7 @@ impl SessionService {
         }
         self.desired.send_if_modified(|desired| match desired {
             Some(desired) if !desired.subtasks.is_empty() => {
-                warn!(?limit, "no leader was heard for too long, ending all subtasks");
+                warn!(limit_ms = log_field::millis(limit), "no leader was heard for too long, ending all subtasks");
                 desired.end_all();
                 true
             }

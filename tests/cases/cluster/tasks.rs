@@ -45,6 +45,12 @@ async fn all_from_copy_to_stop() -> Result<()> {
     bench.same_rows("life").await?;
     let width = rows(&bench.target, "SELECT w FROM life.t WHERE id IN (1, 3000) ORDER BY id").await?;
     ensure!(width == ["7", "8"], "{width:?}");
+    let logged = wait::until("the log line of the ALTER", SOON, || async {
+        Ok(Some(bench.cluster.log_lines_with("DDL replicated")).filter(|lines| !lines.is_empty()))
+    })
+    .await?;
+    let parts = ["INFO", "table=", "`life`.`t`", "position=", "mysql-bin.0", "duration_ms="];
+    ensure!(logged.len() == 1 && parts.iter().all(|part| logged[0].contains(part)), "{logged:#?}");
 
     let before = bench.epochs("life").await?;
     let stopped = dmctl.ok(&["stop-task", "life"]).await?;

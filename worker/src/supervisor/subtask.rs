@@ -24,6 +24,7 @@ use super::{
 use crate::{
     assignment::{Assignment, Assignments, PasswordKey},
     lock_client::LockClient,
+    log_field,
     metrics::{Operation, ProcessMetrics},
     status::{Pause, StatusCell},
     unit::{self, Failure, Stop, UnitContext, UnitEnd},
@@ -237,7 +238,11 @@ impl SubtaskRunner {
             UnitEnd::Failed(Failure { report, ddl_at }) => {
                 let report = workaround::complete(report);
                 let verdict = self.backoff.on_error(clock::monotonic_ms(), &report, rand::random::<f64>());
-                error!(error = %report, ?verdict, "subtask paused by an error");
+                let resume_after_ms = match verdict {
+                    RetryDecision::ResumeAfter(wait) => Some(log_field::millis(wait)),
+                    RetryDecision::LeavePaused => None,
+                };
+                error!(error = %report, resume_after_ms, "subtask paused by an error");
                 self.count(&report);
                 let resumes_at = match verdict {
                     RetryDecision::ResumeAfter(wait) => {

@@ -93,7 +93,12 @@ impl Ownership {
         let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
         takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
         context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
-        info!(resume = ?takeover.taken.resume, n_killed = takeover.taken.n_killed, "target taken over");
+        info!(
+            location = %takeover.taken.resume.location,
+            low_watermark = %takeover.taken.resume.low_watermark,
+            n_killed = takeover.taken.n_killed,
+            "target taken over"
+        );
         let ResolvedSubtask { config, rules, online_ddl, others } = resolved.clone();
         let context = context.clone();
         Ok(Self {

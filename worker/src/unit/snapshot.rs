@@ -116,7 +116,10 @@ impl<'a> SnapshotRun<'a> {
     fn new(ownership: &'a Ownership, stop: &'a Stop) -> Result<Self, EarlyEnd> {
         let options = CopyOptions::of(&ownership.config)?;
         if !options.ignored.is_empty() {
-            warn!(options = ?options.ignored, "extra-args that only concern files are ignored: the copy writes none");
+            warn!(
+                options = options.ignored.join(" "),
+                "extra-args that only concern files are ignored: the copy writes none"
+            );
         }
         Ok(Self {
             ownership,
@@ -162,7 +165,8 @@ impl<'a> SnapshotRun<'a> {
                         };
                         return Err(Failure::new(report).into());
                     }
-                    warn!(?error, n_rounds, "going on with a new view of the source");
+                    let error = error.map(|error| Report::of(&error, Retry::Backoff).to_string());
+                    warn!(error, n_rounds, "going on with a new view of the source");
                     tokio::select! {
                         () = self.stop.requested() => {}
                         () = tokio::time::sleep(PAUSE_BETWEEN_ROUNDS) => {}

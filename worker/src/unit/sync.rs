@@ -7,6 +7,7 @@
 
 mod applier;
 mod config;
+mod ddl_log;
 mod driver;
 mod look_ahead;
 mod running_ddls;

@@ -80,6 +80,18 @@ pub enum Method {
 }
 
 impl Method {
+    /// The name in log lines.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Refill => "refill",
+            Self::Insert => "insert",
+            Self::Overwrite => "overwrite",
+            Self::Leave => "leave",
+            Self::Repair => "repair",
+            Self::Resume => "resume",
+        }
+    }
+
     /// Whether the binlog has to bring the table's keys up to the snapshot.
     pub fn replays(self) -> bool {
         matches!(self, Self::Overwrite | Self::Repair)

@@ -325,7 +325,7 @@ impl SnapshotRun<'_> {
         if unfinished.copied.own && unfinished.same_table == SameTable::Likely {
             warn!(
                 table = %name,
-                ?verdict,
+                continues = verdict == CopyDecision::GoesOn,
                 "the source does not tell whether the table was emptied meanwhile; \
                  with the privilege PROCESS its copy could go on for certain"
             );

@@ -155,7 +155,7 @@ impl<'a> ReadLock<'a> {
             // A database or table was dropped after it was listed.
             Some(1049 | 1146) => Err(Error::ListMoves),
             Some(1044 | 1045 | 1142 | 1227 | 1235 | 1290) if self.consistency == SnapshotConsistency::Auto => {
-                warn!(%error, ?kind, "the source denies a read lock");
+                warn!(%error, global = kind == LockKind::Global, "the source denies a read lock");
                 Ok(LockOutcome::Denied)
             }
             Some(_) | None => Err(Error::NoView(Some(error))),

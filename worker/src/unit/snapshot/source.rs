@@ -72,7 +72,7 @@ pub(super) async fn split(
     options: &CopyOptions,
 ) -> Result<Vec<Chunk>, Error> {
     if entry.engine.as_deref().is_some_and(is_not_transactional) {
-        warn!(%table, engine = ?entry.engine, "the source table belongs to no consistent view: do not write to it while it is copied");
+        warn!(%table, engine = entry.engine.as_deref(), "the source table belongs to no consistent view: do not write to it while it is copied");
     }
     let Some(key) = ChunkKey::of(structure) else { return Ok(vec![Chunk::ALL]) };
     let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };

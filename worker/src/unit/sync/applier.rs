@@ -44,7 +44,7 @@ use tracing::{debug, info, warn};
 
 use self::divergence::Diverged;
 pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
-use super::{config::BUG, running_ddls::DdlStatuses, structures};
+use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, structures};
 
 /// How often one transaction is tried. With the pauses below that takes about two minutes. Then the subtask pauses, and
 /// the supervisor tries again with its own backoff.
@@ -128,6 +128,7 @@ pub(super) struct Shared {
     pub(super) kill: CancellationToken,
     /// Takes the appliers that are killed while they wait for a DDL.
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
+    pub(super) ddl_log: Arc<DdlLog>,
 }
 
 /// An applier's task.
@@ -340,6 +341,8 @@ impl ApplierTask {
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
         let tell = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
+        let targets = command.targets.iter().chain([&piece.target]).cloned();
+        shared.ddl_log.start(command.transaction, Some(&command.start), targets);
         let found = shared.intents.get(&(command.transaction, command.piece));
         let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
         if continuation.gives_up_later_pieces {
@@ -380,8 +383,13 @@ impl ApplierTask {
             }
         };
         self.shared.running_ddls.end(number);
-        if outcome == DdlOutcome::FallBack {
-            self.pass_over(&piece, None, &update, &also).await?;
+        match outcome {
+            DdlOutcome::FallBack => self.pass_over(&piece, None, &update, &also).await?,
+            DdlOutcome::Committed if command.piece + 1 == command.n_pieces => {
+                shared.ddl_log.finish(command.transaction)
+            }
+            DdlOutcome::Committed => {}
+            DdlOutcome::Refused(_) => shared.ddl_log.discard(command.transaction),
         }
         Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
     }
@@ -418,6 +426,10 @@ impl ApplierTask {
         let update = self.update(None, skip.done.clone())?;
         self.give_up_later_pieces(&piece, &update).await?;
         self.pass_over(&piece, found, &update, &also).await?;
+        // A DDL whose fallback steps were not needed ends with a skip.
+        if skip.piece > 0 {
+            shared.ddl_log.finish(skip.transaction);
+        }
         let (transaction, outcome) = (skip.transaction, DdlOutcome::Committed);
         Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })
     }

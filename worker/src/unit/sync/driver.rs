@@ -48,6 +48,7 @@ use self::{
 };
 use super::{
     applier::{ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared},
+    ddl_log::DdlLog,
     running_ddls::DdlStatuses,
 };
 use crate::unit::{
@@ -104,6 +105,7 @@ pub(super) struct Setup {
     /// Names of the time zone that the source calls `SYSTEM`.
     pub(super) source_zone: Vec<String>,
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
+    pub(super) ddl_log: Arc<DdlLog>,
 }
 
 impl Driver {
@@ -114,7 +116,7 @@ impl Driver {
         stop: &Stop,
         told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     ) -> Handle {
-        let Setup { config, start, intents, source_zone, left_ddls } = setup;
+        let Setup { config, start, intents, source_zone, left_ddls, ddl_log } = setup;
         let (tasks, stream) = (Tasks::new(), start.role.stream);
         let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
         let source = ownership.source.for_stream(stream, &ownership.context.id);
@@ -127,6 +129,7 @@ impl Driver {
             foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
             kill: stop.kill.clone(),
             left_ddls,
+            ddl_log,
         });
         let appliers = ApplierPool::new(stream, &start.rows, shared);
         let lookups = Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));

@@ -47,6 +47,7 @@ use self::{
 };
 use super::{
     config::{self, BUG},
+    ddl_log::DdlLog,
     driver::{Handle, Setup, StreamEnd, StreamEvent},
     start::{self, EngineStart, StartTables},
     status::Totals,
@@ -74,6 +75,7 @@ pub(super) struct Streams {
     control: Control,
     lock: LockWork,
     long_ddls: LongDdls,
+    ddl_log: Arc<DdlLog>,
     snapshots: &'static dyn Snapshots,
     copy: Option<RunningCopy>,
     check: Option<RunningCheck>,
@@ -146,6 +148,7 @@ impl Streams {
             control,
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
+            ddl_log: Arc::default(),
             snapshots,
             copy: None,
             check: None,
@@ -285,6 +288,7 @@ impl Streams {
             intents,
             source_zone: self.source.system_zone.clone(),
             left_ddls: self.long_ddls.left_tx.clone(),
+            ddl_log: Arc::clone(&self.ddl_log),
         };
         self.running.spawn(Arc::clone(&self.ownership), setup, &self.stop);
     }

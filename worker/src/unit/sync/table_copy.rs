@@ -30,11 +30,14 @@ use tokio::sync::{Mutex, watch};
 use tracing::info;
 
 use super::structures;
-use crate::unit::{
-    end::EarlyEnd,
-    ownership::Ownership,
-    table_snapshot::{Snapshots, SourceTables},
-    target::writer::{WriteRefusal, Writer},
+use crate::{
+    log_field,
+    unit::{
+        end::EarlyEnd,
+        ownership::Ownership,
+        table_snapshot::{Snapshots, SourceTables},
+        target::writer::{WriteRefusal, Writer},
+    },
 };
 
 /// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Those before it apply the binlog.
@@ -131,7 +134,7 @@ impl CopyJob {
         }
         drop(snapshot);
         self.write(&complete).await?;
-        info!(tables = ?family, location = %point.location, "tables are copied");
+        info!(tables = log_field::list(family), location = %point.location, "tables are copied");
         for plan in plans {
             self.remove_batches(plan, u64::MAX).await?;
         }

@@ -164,7 +164,7 @@ impl Coordinator {
     }
 
     /// The shard's DDL for which the statements run. `None` if the lock runs them on its own.
-    pub(super) fn ddl_of(&self, execution: &Execution) -> Option<&ShardDdl> {
+    pub fn ddl_of(&self, execution: &Execution) -> Option<&ShardDdl> {
         let row = self.rows.get(execution.member.as_ref()?)?;
         if let TableState::AtShardDdl(ddl) = &row.reason.state { Some(ddl) } else { None }
     }

@@ -35,7 +35,7 @@ impl Streams {
         {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the comparison of a table ended unexpectedly"));
             let result = ended.unwrap_or_else(panicked).unwrap_or_else(CheckResult::Failed);
-            info!(table = %comparison.table, ?result, "a table with new numbers was compared with its source");
+            log_result(&comparison.table, &result);
             self.core.compared(&comparison, result, clock::wall());
         }
         let Some(main) = self.running.main() else { return Ok(()) };
@@ -60,7 +60,8 @@ impl Streams {
                 self.end_check(&table, ddl).await?;
             }
             Some(CheckStep::Suspend(table, state)) => {
-                warn!(%table, ?state, "the table may have other numbers than its source");
+                let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
+                warn!(%table, repairs = error.is_none(), error, "the table may have other numbers than its source");
                 self.begin_control().await?;
                 // A table that has reached a DDL in between keeps its reason, and is compared again later.
                 let change = |row: &mut TableStream| {
@@ -118,4 +119,14 @@ async fn checksums(server: &dm_config::db::DbConfig, scans: &[Scan]) -> dm_mysql
         inspector.scan(scan, &mut checksums, || {}).await?;
     }
     Ok(checksums)
+}
+
+fn log_result(table: &TableName, result: &CheckResult) {
+    let (result, error) = match result {
+        CheckResult::Equal => ("equal", None),
+        CheckResult::Different => ("different", None),
+        CheckResult::NotInSource => ("not-in-source", None),
+        CheckResult::Failed(report) => ("failed", Some(report.to_string())),
+    };
+    info!(%table, result, error, "a table with new numbers was compared with its source");
 }

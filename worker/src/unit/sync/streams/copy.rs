@@ -26,10 +26,13 @@ use tokio::{
 use tracing::{Instrument, warn};
 
 use super::{BUG, Streams, structures};
-use crate::unit::{
-    end::{EarlyEnd, UnitEnd},
-    sync::table_copy::{CopyEnd, CopyJob, WRITER},
-    target::writer::Writer,
+use crate::{
+    log_field,
+    unit::{
+        end::{EarlyEnd, UnitEnd},
+        sync::table_copy::{CopyEnd, CopyJob, WRITER},
+        target::writer::Writer,
+    },
 };
 
 /// A copy that has to end gets this long to finish its transaction.
@@ -186,7 +189,7 @@ impl Streams {
                 self.suspend(&parents, Vec::new(), change).await?;
             }
             Err(error) => {
-                warn!(tables = ?family, %error, "the copy of tables has failed");
+                warn!(tables = log_field::list(&family), %error, "the copy of tables has failed");
                 self.core.copy_failed(&family, &error, clock::wall());
                 let refused = family.iter().filter(|_| error.retry == Retry::Never);
                 let rows = refused.filter_map(|table| self.core.without_repair(table, Some(&error))).collect();

@@ -28,14 +28,17 @@ use dm_sync_core::{
     table_stream::{TableState, TableStream},
 };
 use tokio::{task::JoinSet, time::Instant};
-use tracing::{Instrument, info, warn};
+use tracing::{Instrument, warn};
 
 use super::{BUG, Streams};
-use crate::unit::{
-    end::{EarlyEnd, Failure},
-    ownership::Ownership,
-    sync::{applier, running_ddls::DdlStatuses},
-    target::writer::{WriteRefusal, Writer},
+use crate::{
+    log_field,
+    unit::{
+        end::{EarlyEnd, Failure},
+        ownership::Ownership,
+        sync::{applier, running_ddls::DdlStatuses},
+        target::writer::{WriteRefusal, Writer},
+    },
 };
 
 /// Between two questions: while a table waits or the report has changed, and otherwise.
@@ -166,7 +169,7 @@ impl Streams {
         self.store(changes.passed, changes.merged).await?;
         if !changes.set_aside.is_empty() {
             let tables: Vec<TableName> = changes.set_aside.keys().cloned().collect();
-            warn!(?tables, "shards are set aside until they are copied again");
+            warn!(tables = log_field::list(&tables), "shards are set aside until they are copied again");
             let set_aside = |row: &mut TableStream| {
                 let why = changes.set_aside.get(&row.table).cloned().unwrap_or_default();
                 give_up_binlog(row, TableState::SetAside(why));
@@ -250,6 +253,10 @@ impl Streams {
         let row = self.free_row().await?;
         let (mut writer, shown) = (self.ownership.writer(row), Arc::clone(&self.lock.running_ddls));
         self.lock.executing.insert(execution.target.clone(), Instant::now());
+        if !pieces.is_empty() {
+            let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
+            self.ddl_log.start(transaction, position, [execution.target.clone()]);
+        }
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;
             LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }
@@ -259,11 +266,13 @@ impl Streams {
     }
 
     async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), EarlyEnd> {
+        let number = execution_number(&execution.target);
         match &refusal {
-            Some(error) => warn!(table = %execution.target, %error, "the target refused the DDL of a merged table"),
-            None => {
-                info!(table = %execution.target, version = execution.record.version, "DDL of a merged table executed")
+            Some(error) => {
+                self.ddl_log.discard(number);
+                warn!(table = %execution.target, %error, "the target refused the DDL of a merged table");
             }
+            None => self.ddl_log.finish(number),
         }
         self.running.feed_all(&Input::MergedTarget(execution.target.clone()));
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await

@@ -19,7 +19,10 @@ use tokio::{
 use tracing::{debug, info};
 
 use super::Streams;
-use crate::unit::{end::EarlyEnd, ownership::Ownership, sync::applier::LeftDdl};
+use crate::{
+    log_field,
+    unit::{end::EarlyEnd, ownership::Ownership, sync::applier::LeftDdl},
+};
 
 /// Between two looks at the DDLs of merged tables. It is also the limit for one look.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -107,7 +110,7 @@ impl Streams {
         self.begin_control().await?;
         let mut tables = Vec::new();
         for wait in self.core.leaving(stream, &ddls, is_main_awaited) {
-            info!(tables = ?wait.tables, number = %wait.number, "tables wait alone for a long DDL");
+            info!(tables = log_field::list(&wait.tables), number = %wait.number, "tables wait alone for a long DDL");
             tables.extend(wait.tables.iter().cloned());
             self.long_ddls.awaited.insert(wait.number);
             self.core.wait_for_ddl(wait);

@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use super::{StreamEnd, Streams, structures};
 use crate::{
     assignment::{TableAction, TableCommand},
+    log_field,
     unit::end::{EarlyEnd, UnitEnd},
 };
 
@@ -52,7 +53,7 @@ impl Streams {
             Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
             Reaction::Fail => return Err(failure.into()),
         };
-        warn!(?tables, error = %failure.report, "tables are suspended");
+        warn!(tables = log_field::list(&tables), error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;
         // A table that has reached a DDL in between keeps its reason.
         let tables: Vec<TableName> = tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
@@ -66,7 +67,7 @@ impl Streams {
     /// Executes each new command for a table once.
     pub(super) async fn obey_commands(&mut self) -> Result<(), EarlyEnd> {
         for TableCommand { id, table, action } in self.commands.pending() {
-            info!(%table, ?action, "command for a table");
+            info!(%table, action = action.as_str(), "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
             let done = vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];

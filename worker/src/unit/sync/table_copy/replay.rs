@@ -126,7 +126,7 @@ impl CopyJob {
         };
         // It executes no DDL.
         let (left_ddls, _) = mpsc::unbounded_channel();
-        Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new(), left_ddls })
+        Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new(), left_ddls, ddl_log: Arc::default() })
     }
 
     fn resume(&self, rows: &[ProgressRow], stream: StreamId) -> Result<Resume, EarlyEnd> {

@@ -42,7 +42,7 @@ impl CopyJob {
         point: &ReadPoint,
     ) -> Result<u64, EarlyEnd> {
         let (table, target) = (&plan.due.row.table, &plan.due.target);
-        info!(%table, target = %target.table, method = ?plan.method, "copying a table");
+        info!(%table, target = %target.table, method = plan.method.as_str(), "copying a table");
         self.tell(format!("it removes old rows of {table} from the target"));
         self.remove_batches(plan, plan.void_batch).await?;
         let mut row = plan.due.row.clone();

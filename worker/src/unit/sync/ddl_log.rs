@@ -1,0 +1,58 @@
+//! Logs one INFO line for each replicated DDL, however many statements the target needed for it.
+//!
+//! The statement itself is not logged: defaults and partition bounds may contain user data.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
+
+use dm_fence::SequenceNumber;
+use dm_model::{BinlogPosition, TableName, name::quote_identifier};
+use tracing::{field::display, info};
+
+use crate::log_field;
+
+/// The DDLs in progress. All streams of a subtask share it, because a catch-up stream finishes a long DDL that the main
+/// stream has started.
+#[derive(Debug, Default)]
+pub(super) struct DdlLog(Mutex<BTreeMap<SequenceNumber, StartedDdl>>);
+
+#[derive(Debug)]
+struct StartedDdl {
+    targets: BTreeSet<TableName>,
+    position: Option<BinlogPosition>,
+    since: Instant,
+}
+
+impl DdlLog {
+    /// Records that a piece of the DDL is about to run. The first piece starts the clock. An empty table name stands
+    /// for the database.
+    pub(super) fn start(
+        &self,
+        ddl: SequenceNumber,
+        position: Option<&BinlogPosition>,
+        targets: impl IntoIterator<Item = TableName>,
+    ) {
+        let first = || StartedDdl { targets: BTreeSet::new(), position: position.cloned(), since: Instant::now() };
+        self.started().entry(ddl).or_insert_with(first).targets.extend(targets);
+    }
+
+    /// Writes the line, unless no piece was started.
+    pub(super) fn finish(&self, ddl: SequenceNumber) {
+        let Some(StartedDdl { targets, position, since }) = self.started().remove(&ddl) else { return };
+        let name = |it: &TableName| if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() };
+        let (table, duration_ms) = (log_field::list(targets.iter().map(name)), log_field::millis(since.elapsed()));
+        info!(%table, position = position.map(display), duration_ms, "DDL replicated");
+    }
+
+    /// Forgets a DDL that the target refused.
+    pub(super) fn discard(&self, ddl: SequenceNumber) {
+        self.started().remove(&ddl);
+    }
+
+    fn started(&self) -> MutexGuard<'_, BTreeMap<SequenceNumber, StartedDdl>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
