@@ -27,12 +27,12 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_mysql::session_setup::foreign_key_checks;
-use dm_runtime::{Tasks, clock};
-use dm_sync_core::{
+use dm_replication::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
-    reconnect::DisconnectCause,
+    source::reconnect::DisconnectCause,
 };
+use dm_runtime::{Tasks, clock};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{MissedTickBehavior, interval},

@@ -4,8 +4,8 @@ use dm_model::{
     GtidSet, Location,
     error::{Report, Retry},
 };
+use dm_replication::source::reconnect::{DisconnectCause, ReconnectStep, Reconnects};
 use dm_runtime::{Tasks, clock};
-use dm_sync_core::reconnect::{DisconnectCause, ReconnectStep, Reconnects};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep_until},

@@ -9,12 +9,12 @@ use dm_ddl::effects::Effect;
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
 use dm_mysql::{Connector, Purpose};
-use dm_runtime::Tasks;
-use dm_sync_core::{
+use dm_replication::{
     engine::{Config, Input},
-    sharing::TargetObject,
-    xa::{UnknownCommit, Xid},
+    source::xa::{UnknownCommit, Xid},
+    tables::sharing::TargetObject,
 };
+use dm_runtime::Tasks;
 use mysql_async::Conn;
 use tokio::sync::mpsc;
 

@@ -11,7 +11,7 @@ use dm_mysql::{
         prepared_xa::{self, Archived},
     },
 };
-use dm_sync_core::xa::Xid;
+use dm_replication::source::xa::Xid;
 use mysql_async::Conn;
 
 /// Between looks at a transaction that the main stream has read, but not committed.

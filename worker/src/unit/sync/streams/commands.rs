@@ -1,7 +1,7 @@
 //! The user's `binlog` and `table` commands, which the leader repeats until the status reports them as consumed.
 
 use dm_model::BinlogPosition;
-use dm_sync_core::binlog_operator::Operator;
+use dm_replication::source::binlog_operator::Operator;
 use tokio::sync::watch;
 
 use crate::{

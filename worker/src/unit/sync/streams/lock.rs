@@ -19,14 +19,14 @@ use dm_model::{
     error::{Chain, Report, Retry},
 };
 use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
-use dm_shard::{Execution, LockAnswer, MergedTable};
-use dm_sync_core::{
-    binlog_operator::Operators,
+use dm_replication::{
     coordinator::{Coordinator, MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
     engine::{Input, merged_steps},
+    source::binlog_operator::Operators,
     table_copy::give_up_binlog,
     table_stream::{TableState, TableStream},
 };
+use dm_shard::{Execution, LockAnswer, MergedTable};
 use tokio::{task::JoinSet, time::Instant};
 use tracing::{Instrument, warn};
 

@@ -8,7 +8,7 @@ use std::{
 
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::Location;
-use dm_sync_core::{coordinator::Coordinator, engine::Input, table_stream::TableStream};
+use dm_replication::{coordinator::Coordinator, engine::Input, table_stream::TableStream};
 use futures::future::join_all;
 use tokio::{sync::mpsc, time::timeout};
 

@@ -1,12 +1,13 @@
 //! Explains for `query-status` why each table outside the main stream waits, and which command ends the wait.
 
 use dm_model::{TableName, error::Retry};
-use dm_runtime::clock;
-use dm_sync_core::{
+use dm_replication::{
     coordinator::{Coordinator, CopyWait},
     engine::Status,
-    table_stream::{TableState, TableStream, is_schema},
+    table_stream::{TableState, TableStream},
 };
+use dm_runtime::clock;
+use dm_schema::is_schema;
 
 use super::{copy::RunningCopy, running::RunningStreams};
 use crate::{
@@ -25,13 +26,15 @@ pub(super) struct SuspendedTables<'a> {
 impl SuspendedTables<'_> {
     /// The suspended tables, followed by those that await a comparison with their source.
     pub(super) fn list(&self, main: &Status, source: &SourceEnd) -> Vec<AwayTable> {
-        let held = self.core.held_back(clock::wall());
+        let held = self.core.catch_up_planner().held_back(clock::wall());
         let rows = self.core.rows().filter(|row| row.is_away());
         rows.map(|row| self.describe(row, held.get(&row.table), source)).chain(self.describe_checks(main)).collect()
     }
 
     fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
-        let schema = || self.core.schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table);
+        let schema = || {
+            self.core.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table)
+        };
         let held_by = held_by.or_else(|| row.is_to_copy().then(schema)?);
         let (state, mut reason, command) = held_by.map_or_else(|| self.explain(row), |it| self.explain_partner(it));
         if is_schema(&row.table) {
@@ -140,7 +143,7 @@ impl SuspendedTables<'_> {
     /// The state, the reason, and what an operator can type. `again` is the command that copies the table.
     fn explain_copy(&self, table: &TableName, again: String) -> (AwayState, String, String) {
         let progress = self.copy.and_then(|copy| copy.progress_of(table));
-        match (progress.filter(|text| !text.is_empty()), self.core.copy_wait(table)) {
+        match (progress.filter(|text| !text.is_empty()), self.core.copy_planner().copy_wait(table)) {
             (Some(progress), _) => (AwayState::Copying, progress, String::new()),
             (None, None) => (AwayState::Copying, "it waits for its copy".to_owned(), String::new()),
             (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dm_fence::StreamId;
 use dm_model::error::{Report, Retry};
+use dm_replication::engine::Status;
 use dm_runtime::clock;
-use dm_sync_core::engine::Status;
 use tokio::time::timeout;
 use tracing::warn;
 

@@ -1,0 +1,175 @@
+//! The work of appliers: batches of row changes, idle progress, pieces of DDL.
+//!
+//! These are plain values. The applier holds its progress row (epoch, row_version, committed-above set). A [`Progress`]
+//! describes what one transaction adds to it, so that a batch can be retried with the same progress and a newer
+//! row_version.
+
+mod pick;
+
+use dm_ddl::ZoneUse;
+use dm_fence::{DdlEffect, Progress, SequenceNumber};
+use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
+use dm_row::{
+    change::RowChange,
+    sqlgen::{self, Dml, WriteMode},
+};
+use dm_schema::{ObsoleteVersions, StoredStructure};
+
+pub use self::pick::{Limit, MAX_GROWTH};
+pub use crate::source::ddl_session::DdlSession;
+use crate::{
+    source::xa::{ArchivedEvents, StoredEvents},
+    table_stream::TableStream,
+};
+
+/// Numbers the transactions that one engine sends to the target; never reused by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct BatchId(pub u64);
+
+/// What transactions write to the meta tables beside their progress.
+#[derive(Debug, Clone, Default)]
+pub struct Metadata {
+    pub structures: Vec<StoredStructure>,
+    /// Tables that leave the stream.
+    pub suspended: Vec<TableStream>,
+}
+
+/// One target transaction: the fence, the structures, the rows, COMMIT.
+#[derive(Debug, Clone)]
+pub struct Batch {
+    pub id: BatchId,
+    pub progress: Progress,
+    pub structures: Vec<StoredStructure>,
+    /// Events of XA transactions that it stores and deletes, in this order.
+    pub xa: Vec<StoredEvents>,
+    pub archived: Vec<ArchivedEvents>,
+    /// Tables that leave the stream.
+    pub suspended: Vec<TableStream>,
+    /// The changes in the order in which they must take effect, in runs; all changes of a run are written in the same
+    /// way.
+    pub runs: Vec<Run>,
+    pub n_rows: usize,
+    /// Memory held by the changes.
+    pub n_bytes: usize,
+    /// Where the first transaction starts and the last one ends, for messages.
+    pub start: BinlogPosition,
+    pub end: BinlogPosition,
+}
+
+/// Changes of consecutive transactions of a batch that are written in the same way.
+#[derive(Debug, Clone)]
+pub struct Run {
+    pub mode: WriteMode,
+    pub changes: Vec<RowChange>,
+}
+
+impl Run {
+    /// Changes that bring others with them stay where they are; those between them are written as the mode says.
+    fn statements(&self, mode: WriteMode) -> Vec<Dml> {
+        let stand_together = |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
+        let mut statements = Vec::new();
+        for changes in self.changes.chunk_by(stand_together) {
+            let children = changes.first().and_then(RowChange::children);
+            if !children.is_some_and(|children| children.only) {
+                statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
+            }
+            statements.extend(children.into_iter().flat_map(|children| sqlgen::of_walk(&children.walk)));
+        }
+        statements
+    }
+}
+
+impl Batch {
+    /// The statements after the fence, in order. This needs CPU time for each row: call it in the applier's task, not
+    /// in the driver.
+    pub fn statements(&self) -> Vec<Dml> {
+        self.runs.iter().flat_map(|run| run.statements(run.mode)).collect()
+    }
+
+    /// The same effect with one statement for each change, in the source's order, for a target that refused the
+    /// combined statements.
+    pub fn single_statements(&self) -> Vec<Dml> {
+        self.runs
+            .iter()
+            .flat_map(|run| run.statements(WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE }))
+            .collect()
+    }
+
+    /// The source table whose change has become this one of the [single statements](Self::single_statements).
+    pub fn source_of(&self, sql: &[u8]) -> Option<&TableName> {
+        self.runs.iter().find_map(|run| {
+            let mode = WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE };
+            let is_it = |change: &&RowChange| {
+                Run { mode, changes: vec![(*change).clone()] }.statements(mode).iter().any(|it| it.sql == sql)
+            };
+            run.changes.iter().find(is_it).map(RowChange::source)
+        })
+    }
+
+    /// The changes in the order in which they must take effect.
+    pub fn changes(&self) -> impl Iterator<Item = &RowChange> {
+        self.runs.iter().flat_map(|run| &run.changes)
+    }
+}
+
+/// One piece of a DDL: announce, execute, complete. No other work is given to its applier until `DdlDone`.
+///
+/// After a takeover the driver first looks for an intent of (transaction, piece): one in state `done` is answered at
+/// once, an open one that was found to be `Done` only needs the completing transaction, every other one runs again.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DdlCommand {
+    pub applier: u16,
+    pub transaction: SequenceNumber,
+    /// Counts from 0 within the transaction.
+    pub piece: u32,
+    pub n_pieces: u32,
+    /// Routed, and rewritten so that repeating it is as harmless as the syntax allows.
+    pub sql: String,
+    /// The text of the source, for messages and the intent record.
+    pub origin_sql: String,
+    pub session: DdlSession,
+    /// Whether the session's time zone matters to this piece.
+    pub zone_use: ZoneUse,
+    /// The target tables whose structure is hashed before the piece runs (`pre_hash`), and read again after it.
+    pub targets: Vec<TableName>,
+    /// The target schemas it creates, alters or drops.
+    pub target_schemas: Vec<String>,
+    /// How to find out later whether the piece ran (exactly-once.md rule 7).
+    pub effect: DdlEffect,
+    /// Server error numbers that mean that the piece already had its effect.
+    pub ignorable: &'static [u16],
+    /// What to report if the target answers that it does not support the piece.
+    pub if_unsupported: Option<dm_ddl::translate::Unsupported>,
+    /// The next pieces do the same in steps, if the answer is [`FallBack`](crate::engine::DdlOutcome::FallBack).
+    pub has_fallback: bool,
+    /// It has the clause CONVERT TO.
+    pub converts_charset: bool,
+    /// Those of the DDL's translation; only its first piece has them.
+    pub warnings: Vec<String>,
+    /// The progress in the transaction that marks the piece as done. Its `transactions` is empty except for the last
+    /// piece.
+    pub done: Progress,
+    /// Stored in the same transaction.
+    pub structures: Vec<StoredStructure>,
+    /// Deleted in the same transaction.
+    pub obsolete: Vec<ObsoleteVersions>,
+    pub start: BinlogPosition,
+    pub end: BinlogPosition,
+    pub gtid: Option<Gtid>,
+    pub src_ts: Option<UnixMillis>,
+}
+
+/// A DDL that is not executed but must be counted, because the source's structures changed with it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SkipDdl {
+    pub applier: u16,
+    pub transaction: SequenceNumber,
+    /// 0, or the number behind the last piece if the remaining ones were not needed.
+    pub piece: u32,
+    pub origin_sql: String,
+    /// Those of a translation that has left nothing to execute.
+    pub warnings: Vec<String>,
+    pub done: Progress,
+    pub structures: Vec<StoredStructure>,
+    pub obsolete: Vec<ObsoleteVersions>,
+}

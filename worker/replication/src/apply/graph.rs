@@ -1,0 +1,373 @@
+//! The dependency graph of transactions in flight: which must be committed before which.
+//!
+//! A transaction waits for the last writer of each of its keys, and for changes of the structures that it uses. A
+//! structure change waits for all transactions that use the structure. A transaction is ready when all its predecessors
+//! are *acknowledged*, not only sent (exactly-once.md rule 8). Keys are hashes: if two keys have the same hash, their
+//! transactions wait for each other unnecessarily.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_fence::SequenceNumber;
+
+/// Something that transactions share, identified by a number: a target schema, a target table, or a subject of DDLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Resource(pub u32);
+
+/// How a transaction uses a [`Resource`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Access {
+    /// Writes rows under this structure.
+    Shared,
+    /// Changes the structure.
+    Exclusive,
+    /// Waits for earlier changes of the structure. Later ones do not wait for it.
+    After,
+}
+
+/// What a transaction contains, for choosing among ready ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum TransactionLoad {
+    /// Row changes, which may share a target transaction with others.
+    Rows { n_rows: usize, n_bytes: usize },
+    /// Row changes that are not computed yet, see [`Graph::complete`].
+    Postponed,
+    /// A DDL: it never shares a target transaction.
+    Solo,
+}
+
+/// Which transactions a transaction need not wait for, against the general rule.
+#[derive(Debug, Clone, Default)]
+pub struct Relaxed {
+    /// Keys under which it only inserts rows. It does not wait for others that do the same: two inserts either both
+    /// succeed, as in a table without a key, or one is refused in either order.
+    pub inserted_keys: BTreeSet<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct GraphNode {
+    pub(crate) load: TransactionLoad,
+    /// Uncommitted predecessors.
+    pub(crate) n_waiting: usize,
+    pub(crate) successors: Vec<SequenceNumber>,
+    taken: bool,
+    keys: Vec<u64>,
+    uses: Vec<(Resource, Access)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+struct Holders {
+    exclusive: Option<SequenceNumber>,
+    shared: BTreeSet<SequenceNumber>,
+}
+
+/// Transactions that are read and not yet committed, with their order.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Graph {
+    pub(crate) nodes: BTreeMap<SequenceNumber, GraphNode>,
+    last_writer: BTreeMap<u64, SequenceNumber>,
+    /// Keys with the transactions that only insert under them, since the key's last other writer.
+    inserters: BTreeSet<(u64, SequenceNumber)>,
+    holders: BTreeMap<Resource, Holders>,
+    pub(crate) ready: BTreeSet<SequenceNumber>,
+    ready_solo: BTreeSet<SequenceNumber>,
+    n_ready_rows: usize,
+}
+
+impl Graph {
+    /// Adds a transaction. Numbers must be ascending; one that is already in the graph is ignored.
+    pub fn add(
+        &mut self,
+        transaction: SequenceNumber,
+        load: TransactionLoad,
+        keys: Vec<u64>,
+        uses: Vec<(Resource, Access)>,
+    ) {
+        self.add_relaxed(transaction, load, keys, uses, &Relaxed::default());
+    }
+
+    /// As [`add`](Self::add), with fewer predecessors.
+    pub(crate) fn add_relaxed(
+        &mut self,
+        transaction: SequenceNumber,
+        load: TransactionLoad,
+        keys: Vec<u64>,
+        uses: Vec<(Resource, Access)>,
+        relaxed: &Relaxed,
+    ) {
+        if self.nodes.contains_key(&transaction) {
+            return;
+        }
+        #[cfg(test)]
+        let (keys, uses) = crate::mutants::conflicts(keys, uses);
+        let mut before: Vec<SequenceNumber> = Vec::new();
+        for key in &keys {
+            if relaxed.inserted_keys.contains(key) {
+                before.extend(self.last_writer.get(key));
+                self.inserters.insert((*key, transaction));
+            } else {
+                before.extend(self.last_writer.insert(*key, transaction));
+                before.extend(self.take_inserters(*key, transaction));
+            }
+        }
+        for (resource, access) in &uses {
+            let holders = self.holders.entry(*resource).or_default();
+            before.extend(holders.exclusive);
+            match access {
+                Access::Shared => {
+                    holders.shared.insert(transaction);
+                }
+                Access::Exclusive => {
+                    // Later transactions wait for this one, and so for all of these.
+                    before.extend(std::mem::take(&mut holders.shared));
+                    holders.exclusive = Some(transaction);
+                }
+                Access::After => {}
+            }
+        }
+        before.sort_unstable();
+        before.dedup();
+        let n_waiting = self.put_behind(transaction, before);
+        self.nodes.insert(transaction, GraphNode { load, n_waiting, successors: Vec::new(), taken: false, keys, uses });
+        if n_waiting == 0 {
+            self.make_ready(transaction, load);
+        }
+    }
+
+    /// The changes of a postponed transaction are computed: it waits for the writers of their keys and can be sent
+    /// afterwards.
+    ///
+    /// Transactions with a common key must be completed in ascending order, and none with such a key may be added
+    /// before. If a later transaction has the same key nevertheless, its hash is equal by chance.
+    pub fn complete(&mut self, transaction: SequenceNumber, load: TransactionLoad, keys: Vec<u64>) {
+        if self.nodes.get(&transaction).is_none_or(|node| node.load != TransactionLoad::Postponed) {
+            return;
+        }
+        #[cfg(test)]
+        let (keys, _) = crate::mutants::conflicts(keys, Vec::new());
+        let mut before: Vec<SequenceNumber> = Vec::new();
+        for key in &keys {
+            match self.last_writer.get(key) {
+                Some(writer) if *writer >= transaction => {}
+                writer => {
+                    before.extend(writer);
+                    self.last_writer.insert(*key, transaction);
+                    before.extend(self.take_inserters(*key, transaction));
+                }
+            }
+        }
+        before.sort_unstable();
+        before.dedup();
+        let n_more = self.put_behind(transaction, before);
+        let Some(node) = self.nodes.get_mut(&transaction) else { return };
+        node.load = load;
+        node.n_waiting += n_more;
+        node.keys.extend(keys);
+        if node.n_waiting == 0 {
+            self.make_ready(transaction, load);
+        }
+    }
+
+    /// The earlier inserters of a key. `writer` waits for them, so later transactions only need to wait for `writer`.
+    fn take_inserters(&mut self, key: u64, writer: SequenceNumber) -> Vec<SequenceNumber> {
+        let earlier = self.inserters.range((key, SequenceNumber(0))..(key, writer));
+        let earlier: Vec<SequenceNumber> = earlier.map(|(_, inserter)| *inserter).collect();
+        for inserter in &earlier {
+            self.inserters.remove(&(key, *inserter));
+        }
+        earlier
+    }
+
+    /// Makes a transaction wait for those of `before` that are in flight; returns their number.
+    fn put_behind(&mut self, transaction: SequenceNumber, before: Vec<SequenceNumber>) -> usize {
+        let mut n_waiting = 0;
+        for number in before.into_iter().filter(|number| *number != transaction) {
+            if let Some(node) = self.nodes.get_mut(&number) {
+                node.successors.push(transaction);
+                n_waiting += 1;
+            }
+        }
+        n_waiting
+    }
+
+    /// Takes the first ready solo transaction; it then counts as sent.
+    pub fn take_solo(&mut self) -> Option<SequenceNumber> {
+        let transaction = self.ready_solo.pop_first()?;
+        if let Some(node) = self.nodes.get_mut(&transaction) {
+            node.taken = true;
+        }
+        Some(transaction)
+    }
+
+    /// True when a solo transaction is ready.
+    pub fn has_ready_solo(&self) -> bool {
+        !self.ready_solo.is_empty()
+    }
+
+    /// Marks a row transaction as sent.
+    pub(crate) fn take(&mut self, transaction: SequenceNumber) {
+        if let Some(node) = self.nodes.get_mut(&transaction) {
+            node.taken = true;
+            if self.ready.remove(&transaction)
+                && let TransactionLoad::Rows { n_rows, .. } = node.load
+            {
+                self.n_ready_rows = self.n_ready_rows.saturating_sub(n_rows);
+            }
+        }
+    }
+
+    /// The transaction is committed in the target: its successors wait for one less. Unknown numbers are ignored.
+    pub fn commit(&mut self, transaction: SequenceNumber) {
+        let Some(node) = self.nodes.remove(&transaction) else { return };
+        self.ready.remove(&transaction);
+        self.ready_solo.remove(&transaction);
+        for key in &node.keys {
+            self.inserters.remove(&(*key, transaction));
+            if self.last_writer.get(key) == Some(&transaction) {
+                self.last_writer.remove(key);
+            }
+        }
+        for (resource, _) in &node.uses {
+            if let Some(holders) = self.holders.get_mut(resource) {
+                holders.shared.remove(&transaction);
+                holders.exclusive = holders.exclusive.filter(|number| *number != transaction);
+                if holders.shared.is_empty() && holders.exclusive.is_none() {
+                    self.holders.remove(resource);
+                }
+            }
+        }
+        for successor in node.successors {
+            if let Some(next) = self.nodes.get_mut(&successor) {
+                next.n_waiting = next.n_waiting.saturating_sub(1);
+                if next.n_waiting == 0 && !next.taken {
+                    let load = next.load;
+                    self.make_ready(successor, load);
+                }
+            }
+        }
+    }
+
+    /// True when a transaction in flight changes the structure of `resource`.
+    pub fn is_changing(&self, resource: Resource) -> bool {
+        self.holders.get(&resource).is_some_and(|holders| holders.exclusive.is_some())
+    }
+
+    /// The transactions that wait for this one directly.
+    pub(crate) fn successors(&self, transaction: SequenceNumber) -> &[SequenceNumber] {
+        self.nodes.get(&transaction).map_or(&[], |node| &node.successors)
+    }
+
+    pub(crate) fn uses_any(&self, transaction: SequenceNumber, resources: &BTreeSet<Resource>) -> bool {
+        self.nodes.get(&transaction).is_some_and(|node| node.uses.iter().any(|(it, _)| resources.contains(it)))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    pub fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Rows that could be sent now.
+    pub(crate) fn n_ready_rows(&self) -> usize {
+        self.n_ready_rows
+    }
+
+    /// Checks the invariants: edges point forward, and who waits for nobody is ready or sent.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let mut n_before: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
+        for (transaction, node) in &self.nodes {
+            for successor in &node.successors {
+                if successor <= transaction {
+                    return Err(format!("transaction {transaction} has the earlier transaction {successor} behind it"));
+                }
+                *n_before.entry(*successor).or_default() += 1;
+            }
+        }
+        for (transaction, node) in &self.nodes {
+            if n_before.get(transaction).copied().unwrap_or(0) != node.n_waiting {
+                return Err(format!(
+                    "transaction {transaction} waits for {} transactions, not as many as name it",
+                    node.n_waiting
+                ));
+            }
+            let is_ready = self.ready.contains(transaction) || self.ready_solo.contains(transaction);
+            if is_ready != (node.n_waiting == 0 && !node.taken && node.load != TransactionLoad::Postponed) {
+                return Err(format!("transaction {transaction} is ready or not against its predecessors"));
+            }
+        }
+        Ok(())
+    }
+
+    fn make_ready(&mut self, transaction: SequenceNumber, load: TransactionLoad) {
+        match load {
+            TransactionLoad::Rows { n_rows, .. } => {
+                if self.ready.insert(transaction) {
+                    self.n_ready_rows += n_rows;
+                }
+            }
+            TransactionLoad::Solo => {
+                self.ready_solo.insert(transaction);
+            }
+            TransactionLoad::Postponed => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE_ROW: TransactionLoad = TransactionLoad::Rows { n_rows: 1, n_bytes: 10 };
+
+    fn transaction(number: u64) -> SequenceNumber {
+        SequenceNumber(number)
+    }
+
+    #[test]
+    fn a_transaction_waits_for_the_last_writer_of_its_keys() {
+        let mut graph = Graph::default();
+        graph.add(transaction(1), ONE_ROW, vec![7], vec![]);
+        graph.add(transaction(2), ONE_ROW, vec![8], vec![]);
+        graph.add(transaction(3), ONE_ROW, vec![7, 8], vec![]);
+        assert_eq!(graph.ready, BTreeSet::from([transaction(1), transaction(2)]));
+        graph.commit(transaction(1));
+        graph.validate().unwrap();
+        assert_eq!(graph.ready, BTreeSet::from([transaction(2)]));
+        graph.commit(transaction(2));
+        assert_eq!(graph.ready, BTreeSet::from([transaction(3)]));
+    }
+
+    #[test]
+    fn a_structure_change_waits_for_its_users_and_later_users_wait_for_it() {
+        let mut graph = Graph::default();
+        let (a, b) = (Resource(0), Resource(1));
+        graph.add(transaction(1), ONE_ROW, vec![1], vec![(a, Access::Shared)]);
+        graph.add(transaction(2), ONE_ROW, vec![2], vec![(b, Access::Shared)]);
+        graph.add(transaction(3), TransactionLoad::Solo, vec![], vec![(a, Access::Exclusive)]);
+        graph.add(transaction(4), ONE_ROW, vec![4], vec![(a, Access::Shared)]);
+        graph.add(transaction(5), ONE_ROW, vec![5], vec![(b, Access::Shared)]);
+        assert_eq!(graph.ready, BTreeSet::from([transaction(1), transaction(2), transaction(5)]));
+        assert!(graph.is_changing(a) && !graph.is_changing(b));
+        graph.commit(transaction(1));
+        assert_eq!(graph.take_solo(), Some(transaction(3)));
+        assert!(!graph.ready.contains(&transaction(4)));
+        graph.commit(transaction(3));
+        graph.validate().unwrap();
+        assert!(graph.ready.contains(&transaction(4)));
+        assert!(!graph.is_changing(a));
+    }
+
+    #[test]
+    fn a_change_does_not_wait_for_those_that_only_come_after_earlier_ones() {
+        let mut graph = Graph::default();
+        for (number, access) in [(1, Access::After), (2, Access::Exclusive), (3, Access::After)] {
+            graph.add(transaction(number), TransactionLoad::Solo, vec![], vec![(Resource(0), access)]);
+        }
+        assert_eq!([(); 3].map(|()| graph.take_solo()), [Some(transaction(1)), Some(transaction(2)), None]);
+        graph.commit(transaction(1));
+        assert_eq!(graph.take_solo(), None);
+        graph.commit(transaction(2));
+        assert_eq!(graph.take_solo(), Some(transaction(3)));
+    }
+}

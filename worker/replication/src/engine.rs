@@ -1,0 +1,296 @@
+//! The replication engine: it takes events of the source, and returns target transactions, DDLs and progress.
+//!
+//! There is no I/O here: a driver passes in [`Input`]s, executes [`Command`]s, and owns all connections, retries and
+//! clocks. The engine has two halves. The reader turns events into numbered transactions; the committer commits
+//! transactions in the target. This module passes inputs on to them and decides when a run ends. Nothing is kept
+//! between runs: a new run starts from the progress rows. A run ends with a [`RunError`] once everything before the
+//! error is committed, or at once when an applier cannot continue.
+
+#![allow(clippy::result_large_err, reason = "an error comes once in a run")]
+
+mod command;
+mod committer;
+mod ddl;
+mod input;
+mod long_ddl;
+mod look_ahead;
+mod reader;
+mod status;
+mod streams;
+
+use std::sync::Arc;
+
+use dm_fence::{SequenceNumber, StreamId};
+use dm_model::{Location, UnixMillis};
+use dm_schema::schema_versions::SchemaVersions;
+pub use dm_schema::views::Views;
+
+pub use self::{
+    command::Command,
+    ddl::{MergedStep, merged_steps},
+    input::{DdlOutcome, Input},
+    long_ddl::LongDdl,
+    look_ahead::{LookAhead, RollbackSearch},
+    reader::PrepareSearch,
+    status::{Blocked, Counters, Lag, Status},
+    streams::ReaderPause,
+};
+use self::{
+    committer::{Committer, IdleProgress},
+    reader::{Reader, Server, Turn},
+};
+use crate::name_case::Spelling;
+pub use crate::{
+    apply::watermark::Reached,
+    config::{BeforeCopy, Config, Limits, Merges, SourceCharsets, Start, StreamRole},
+    stop::{Error, EventSpan, RunError},
+};
+
+/// See the module.
+#[derive(Debug)]
+pub struct Engine {
+    reader: Reader,
+    committer: Committer,
+    /// The log now comes from another server, which may have another order. Nothing of it is read before a progress row
+    /// says that everything read until now is committed, so that no committed-above set ever mixes numbers from the
+    /// logs of two servers.
+    is_settling: bool,
+    /// See [`Input::ReadUntil`].
+    limit: Option<SequenceNumber>,
+    /// See [`StreamRole::combines`].
+    combines: bool,
+    ending: Ending,
+    /// `Drained` was not polled yet.
+    is_drained: bool,
+}
+
+/// Whether, and how, the run ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Ending {
+    Running,
+    Draining,
+    /// What was read before the error is committed first.
+    Stopping(Box<RunError>),
+    Ended,
+}
+
+impl Engine {
+    /// An engine that continues after `start.resume`. Nothing happens before the first input.
+    pub fn new(mut config: Config, mut start: Start) -> Self {
+        // This comes first, because it needs the table names as they are stored.
+        let stored = SchemaVersions::new(&start.structures).keeping_drops_of(&config.merges.unseen);
+        Spelling::new(&config).correct_start(&mut start);
+        if start.role.combines {
+            config.limits = Limits { batch_rows: usize::MAX, batch_bytes: usize::MAX, n_appliers: 1, ..config.limits };
+        }
+        let config = Arc::new(config);
+        Self {
+            // A catch-up stream never passes the main stream.
+            limit: (start.role.stream != StreamId::MAIN).then_some(start.resume.low_watermark),
+            combines: start.role.combines,
+            committer: Committer::new(Arc::clone(&config), &start, stored),
+            reader: Reader::new(config, start),
+            is_settling: false,
+            ending: Ending::Running,
+            is_drained: false,
+        }
+    }
+
+    /// Handles one input; the resulting commands are returned by [`poll`](Self::poll).
+    ///
+    /// # Errors
+    /// [`RunError`] ends the run: the driver closes its appliers and reports. Further inputs have no effect.
+    pub fn handle(&mut self, now: UnixMillis, input: Input) -> Result<(), RunError> {
+        if self.ending == Ending::Ended {
+            return Ok(());
+        }
+        self.reader.on_time(now);
+        let outcome = self.pass_on(input).and_then(|()| {
+            self.complete_postponed();
+            self.read();
+            self.complete_postponed();
+            self.commit_what_was_read();
+            self.committer.keeps_history = self.reader.away.is_in_use();
+            if !(self.combines && self.wants_events()) {
+                self.committer.dispatch(now, self.idle_progress());
+            }
+            self.end_if_settled()
+        });
+        if outcome.is_err() {
+            self.ending = Ending::Ended;
+            self.reader.forget_questions();
+            self.committer.forget_commands();
+        }
+        // Not under `debug_assertions`: the cost grows with what is in flight.
+        #[cfg(test)]
+        assert_eq!(self.validate(), Ok(()));
+        outcome
+    }
+
+    fn pass_on(&mut self, input: Input) -> Result<(), RunError> {
+        match input {
+            Input::StreamStarted { location, server_uuid } => return self.stream_started(&location, server_uuid),
+            Input::RawEvent(event) => self.reader.receive(event),
+            Input::ApplierOpened { applier } => self.committer.opened(applier),
+            Input::Ack { applier, batch } => self.committer.acknowledged(applier, batch),
+            Input::ApplierFailed { applier, batch: _, report } => {
+                return Err(self.committer.applier_failed(applier, report));
+            }
+            Input::SourceTable { table, structure, later } => self.reader.source_table(table, structure, later),
+            Input::Consequences { effect, current, later } => self.reader.tracer.answer(effect, current, &later),
+            Input::TargetTable { table, structure } => self.reader.target_table(table, structure),
+            Input::Sharing { object, is_shared } => self.reader.sharing_told(object, is_shared),
+            Input::Rollbacks { start, server_uuid, found } => self.reader.rollbacks_told(&start, &server_uuid, found),
+            Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
+            Input::Operators(operators) => self.reader.set_operators(operators),
+            Input::Archived { number, events } => self.reader.archived(number, events),
+            Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
+            Input::ReadUntil(limit) => self.limit = limit,
+            Input::Returned(tables) => self.reader.take_back(tables),
+            Input::MainWatermark { reached, tables, history } => {
+                self.reader.away.main_has_reached(reached, tables, history)
+            }
+            Input::Behind(tables) => (self.reader.away.behind, self.reader.away.has_foreign_keys) = (tables, true),
+            Input::MergedTarget(table) => self.reader.merged_target_changed(table),
+            Input::ToCheck(tables) => self.reader.unchecked.tell(tables),
+            Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),
+            Input::Drain => self.drain(),
+        }
+        Ok(())
+    }
+
+    /// The next command, in order.
+    pub fn poll(&mut self) -> Option<Command> {
+        let next = self.reader.poll().or_else(|| self.committer.poll());
+        next.or_else(|| std::mem::take(&mut self.is_drained).then_some(Command::Drained))
+    }
+
+    /// False: pass in no more events for now (they would be kept without a limit). Check again after any other input.
+    pub fn wants_events(&self) -> bool {
+        self.ending == Ending::Running && !self.reader.has_more() && self.limit_reached().is_none()
+    }
+
+    /// Where to open the source's log, at first and after every broken connection: the end of the last complete
+    /// transaction that was read. By GTID set where there is one, else by position.
+    pub fn stream_location(&self) -> &Location {
+        self.reader.stream().read()
+    }
+
+    /// The newest watermark of an acknowledged progress row. It is reported, and the source's log may be purged up to
+    /// it.
+    pub fn watermark(&self) -> &Reached {
+        self.committer.reached()
+    }
+
+    /// Checks the invariants; the text says which one is broken.
+    pub fn validate(&self) -> Result<(), String> {
+        self.committer.validate()
+    }
+
+    fn stream_started(&mut self, location: &Location, server_uuid: String) -> Result<(), RunError> {
+        self.committer.set_server(&server_uuid);
+        let low_watermark = self.committer.watermark().low_watermark();
+        self.is_settling |= self.reader.stream_started(location, server_uuid, low_watermark)? == Server::Other;
+        Ok(())
+    }
+
+    fn ddl_done(&mut self, transaction: SequenceNumber, piece: u32, outcome: DdlOutcome) -> Result<(), RunError> {
+        let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else { return Ok(()) };
+        if let Some(part) = step.executed {
+            self.reader.target_changed(&part.targets, &part.target_schemas);
+        }
+        if step.is_last {
+            self.reader.ddl_over(transaction);
+        }
+        Ok(())
+    }
+
+    /// Reads the events that have arrived, as far as possible.
+    fn read(&mut self) {
+        self.commit_what_was_read();
+        while self.ending == Ending::Running {
+            self.is_settling &= !self.committer.is_settled();
+            if self.limit_reached().is_some() {
+                return;
+            }
+            let turn = self.reader.read_event();
+            self.commit_what_was_read();
+            match turn {
+                Ok(Turn::Read) => {}
+                Ok(Turn::Idle) => return,
+                Err(stop) => return self.stop_reading(stop),
+            }
+        }
+    }
+
+    fn complete_postponed(&mut self) {
+        if let Err(stop) = self.reader.complete_postponed() {
+            self.stop_reading(stop);
+        }
+    }
+
+    fn commit_what_was_read(&mut self) {
+        for read in self.reader.take_reads() {
+            self.committer.accept(read);
+        }
+    }
+
+    /// Why no event may be read at the moment because of limited space.
+    fn limit_reached(&self) -> Option<Blocked> {
+        if self.is_settling {
+            return Some(Blocked::TooFarAhead);
+        }
+        if self.is_at_limit() {
+            return Some(Blocked::OtherStream);
+        }
+        self.committer.limit_reached(self.reader.n_bytes())
+    }
+
+    fn idle_progress(&self) -> IdleProgress {
+        match self.ending {
+            Ending::Running if !self.is_settling => IdleProgress::EveryFewSeconds,
+            Ending::Running | Ending::Draining | Ending::Stopping(_) | Ending::Ended => IdleProgress::WhenSettled,
+        }
+    }
+
+    fn drain(&mut self) {
+        if self.ending == Ending::Running {
+            self.ending = Ending::Draining;
+            self.reader.forget();
+        }
+    }
+
+    /// A data error: nothing more is read, and the run ends when everything before it is committed.
+    fn stop_reading(&mut self, stop: RunError) {
+        self.reader.forget();
+        self.ending = Ending::Stopping(Box::new(stop));
+    }
+
+    /// Ends the run when nothing is in flight any more and a progress row says so.
+    fn end_if_settled(&mut self) -> Result<(), RunError> {
+        match &self.ending {
+            Ending::Running | Ending::Ended => Ok(()),
+            // A postponed transaction with an error stays in flight for ever.
+            Ending::Stopping(stop) if self.reader.failed().is_some_and(|it| self.committer.is_settled_before(it)) => {
+                Err((**stop).clone())
+            }
+            Ending::Draining | Ending::Stopping(_) if !self.committer.is_settled() => Ok(()),
+            Ending::Stopping(stop) => Err((**stop).clone()),
+            Ending::Draining => {
+                self.ending = Ending::Ended;
+                self.is_drained = true;
+                self.committer.report_last();
+                Ok(())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod large_tests;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+pub(crate) mod testbed;
+#[cfg(test)]
+mod tests;

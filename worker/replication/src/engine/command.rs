@@ -1,0 +1,60 @@
+//! What the engine asks its driver to do. A driver executes commands in the order in which it polls them; commands of
+//! different appliers run in parallel.
+
+use dm_ddl::effects::Effect;
+use dm_fence::{Progress, SequenceNumber};
+use dm_model::{BinlogPosition, Location, TableName};
+use dm_schema::{ObsoleteVersions, StoredStructure};
+
+use crate::{
+    apply::{
+        batch::{Batch, BatchId, DdlCommand, SkipDdl},
+        watermark::Reached,
+    },
+    source::xa::{UnknownCommit, Xid},
+    tables::sharing::TargetObject,
+};
+
+#[derive(Debug, Clone)]
+pub enum Command {
+    /// Open and register another target connection; answer `ApplierOpened` or `ApplierFailed`. Appliers are asked for in
+    /// ascending order from 0 and never closed by the engine.
+    OpenApplier { applier: u16 },
+    /// One target transaction on a free applier; answer `Ack` or `ApplierFailed`.
+    Run { applier: u16, batch: Batch },
+    /// A transaction that only brings the applier's progress row up to date; answer `Ack` or `ApplierFailed`.
+    IdleProgress {
+        applier: u16,
+        batch: BatchId,
+        progress: Progress,
+        structures: Vec<StoredStructure>,
+        obsolete: Vec<ObsoleteVersions>,
+    },
+    /// Intent, execute, done; answer `DdlDone` or `ApplierFailed`. Boxed: it is large and rare.
+    Ddl(Box<DdlCommand>),
+    /// One transaction with `done` and the structures; answer `DdlDone` (piece 0) or `ApplierFailed`.
+    SkipDdl(Box<SkipDdl>),
+    /// Read a source table's structure, then the log of the server `server_uuid` from `from` to its end; answer `SourceTable`. Asked
+    /// once until answered. An empty table name stands for the defaults of the schema.
+    ReadSource { table: TableName, from: Location, server_uuid: String },
+    /// Read the source's definitions behind an effect of a statement, then the log as for `ReadSource`; answer `Consequences`.
+    ReadConsequences { effect: Effect, from: Location, server_uuid: String },
+    /// Read a target table's structure; answer `TargetTable`. Asked once until answered.
+    ReadTarget { table: TableName },
+    /// Look whether other sources of the task have something that goes there; answer `Sharing`. Asked once until
+    /// answered.
+    ReadSharing { object: TargetObject },
+    /// Read the events that the main stream keeps of a committed XA transaction, once it has; answer `Archived`.
+    ReadArchived { number: SequenceNumber, xid: Xid },
+    /// Give the transaction that begins here in the log of this server to a [`RollbackSearch`](super::RollbackSearch); answer
+    /// `Rollbacks`. Asked once until answered.
+    ReadRollbacks { start: BinlogPosition, server_uuid: String },
+    /// Warn that a DDL, or a part of it, is not executed.
+    LeftOut { why: String },
+    /// Run a [`PrepareSearch`](super::PrepareSearch) over the source's binlog; answer `Prepared`.
+    FindPrepare(UnknownCommit),
+    /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.
+    Report(Reached),
+    /// Everything that was begun before `Drain` is finished; the engine has ended.
+    Drained,
+}

@@ -1,0 +1,265 @@
+//! The committing half of the engine: it commits numbered transactions in the target.
+//!
+//! It keeps the dependencies between transactions, the batches, the appliers, the watermark, and the contents of each
+//! progress row. It does not know events, rules or structures. A transaction is removed when an applier has
+//! acknowledged its commit.
+
+mod answers;
+mod dispatch;
+mod long_ddls;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use dm_fence::{CommittedAbove, SequenceNumber};
+use dm_model::UnixMillis;
+use dm_row::literal::Dialect;
+use dm_schema::{ObsoleteVersions, StoredStructure, schema_versions::SchemaVersions};
+
+pub(super) use self::dispatch::IdleProgress;
+use super::{
+    Blocked, Command, Config, Counters, Reached, Start,
+    reader::{Ddl, Numbered, Read, Work},
+};
+use crate::{
+    apply::{
+        appliers::{Appliers, n_used},
+        batch::Metadata,
+        graph::{Graph, Relaxed, TransactionLoad},
+        watermark::{TransactionOutcome, Watermark},
+    },
+    table_stream::TableStream,
+    transaction::Transaction,
+};
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Committer {
+    config: Arc<Config>,
+    graph: Graph,
+    watermark: Watermark,
+    transactions: BTreeMap<SequenceNumber, Transaction>,
+    /// Transactions whose changes are not computed yet, with the bytes that they use meanwhile.
+    postponed: BTreeMap<SequenceNumber, usize>,
+    ddls: BTreeMap<SequenceNumber, Ddl>,
+    /// Bytes of the transactions that wait or are being written.
+    n_bytes: usize,
+    appliers: Appliers,
+    /// Structures that the next commit stores.
+    unsaved: Vec<StoredStructure>,
+    /// By applier: the pieces of DDLs that are not slow yet, with their start and the unsaved structures that they store.
+    fresh_pieces: BTreeMap<u16, (UnixMillis, Vec<StoredStructure>)>,
+    /// The structures that the target has already.
+    stored: SchemaVersions,
+    /// Another stream may still need old structures.
+    pub(super) keeps_history: bool,
+    /// The tables that each applier is suspending.
+    suspending: BTreeMap<u16, Vec<TableStream>>,
+    committed: Metadata,
+    clock: Clock,
+    counters: Counters,
+    commands: VecDeque<Command>,
+}
+
+/// When something was last done.
+#[derive(Debug, Default)]
+struct Clock {
+    dispatch_at: UnixMillis,
+    progress_at: Option<UnixMillis>,
+    report_at: Option<UnixMillis>,
+    reported: Option<Reached>,
+}
+
+impl Committer {
+    /// An event may end this many transactions before the space for their committed-above set is checked again.
+    const SLICES_PER_EVENT: u64 = 64;
+
+    pub(super) fn new(config: Arc<Config>, start: &Start, stored: SchemaVersions) -> Self {
+        let resume = &start.resume;
+        let reached =
+            Reached { low_watermark: resume.low_watermark, location: resume.location.clone(), src_ts: resume.src_ts };
+        Self {
+            graph: Graph::default(),
+            watermark: Watermark::new(resume.low_watermark, resume.location.clone(), resume.src_ts),
+            transactions: BTreeMap::new(),
+            postponed: BTreeMap::new(),
+            ddls: BTreeMap::new(),
+            n_bytes: 0,
+            appliers: Appliers::new(
+                n_used(config.limits.n_appliers, config.dialect),
+                &start.rows,
+                reached,
+                resume.source_uuid.clone(),
+            ),
+            unsaved: Vec::new(),
+            fresh_pieces: BTreeMap::new(),
+            stored,
+            keeps_history: true,
+            suspending: BTreeMap::new(),
+            committed: Metadata::default(),
+            clock: Clock::default(),
+            counters: Counters::default(),
+            commands: VecDeque::new(),
+            config,
+        }
+    }
+
+    /// Takes what the reader has read, in the order of the source's log.
+    pub(super) fn accept(&mut self, read: Read) {
+        match read {
+            Read::Transaction(numbered) => self.register(numbered),
+            Read::Completed { number, transaction } => self.complete(number, transaction),
+            Read::Passed(position) => self.watermark.pass(position),
+            Read::Learned(structures) => self.unsaved.extend(structures),
+        }
+    }
+
+    fn register(&mut self, numbered: Numbered) {
+        let Numbered { number, boundary, src_ts, work } = numbered;
+        let outcome = match &work {
+            Work::Nothing => TransactionOutcome::Committed,
+            Work::Rows { .. } | Work::Postponed { .. } | Work::Ddl { .. } => TransactionOutcome::Pending,
+        };
+        let registered = self.watermark.register(outcome, boundary, src_ts);
+        debug_assert_eq!(registered, number, "numbers follow each other");
+        match work {
+            Work::Nothing => {}
+            Work::Rows { transaction, uses } => {
+                // The order of inserts matters if they are written as REPLACE, or if the target checks foreign keys.
+                let Config { dialect, mode, parent_keys, .. } = *self.config;
+                let mut relaxed = Relaxed::default();
+                if dialect == Dialect::TiDb && !(transaction.safe || mode.safe || parent_keys) {
+                    relaxed.inserted_keys = transaction.inserted_keys();
+                }
+                self.graph.add_relaxed(number, load(&transaction), transaction.keys(), uses, &relaxed);
+                self.n_bytes += transaction.n_bytes;
+                self.transactions.insert(number, transaction);
+            }
+            Work::Postponed { n_bytes, keys, uses } => {
+                self.graph.add(number, TransactionLoad::Postponed, keys, uses);
+                self.n_bytes += n_bytes;
+                self.postponed.insert(number, n_bytes);
+            }
+            Work::Ddl { ddl, uses } => {
+                self.graph.add(number, TransactionLoad::Solo, Vec::new(), uses);
+                self.ddls.insert(number, *ddl);
+            }
+        }
+    }
+
+    fn complete(&mut self, number: SequenceNumber, transaction: Transaction) {
+        let Some(n_bytes) = self.postponed.remove(&number) else { return };
+        self.n_bytes = self.n_bytes.saturating_sub(n_bytes) + transaction.n_bytes;
+        self.graph.complete(number, load(&transaction), transaction.keys());
+        self.transactions.insert(number, transaction);
+    }
+
+    /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by the transaction that
+    /// is being read.
+    pub(super) fn limit_reached(&self, n_bytes: usize) -> Option<Blocked> {
+        let span = self.watermark.last().0 - self.watermark.low_watermark().0 + Self::SLICES_PER_EVENT;
+        let n_waiting = self.watermark.n_pending() as u64 + Self::SLICES_PER_EVENT;
+        if CommittedAbove::max_bytes(n_waiting, span) > CommittedAbove::MAX_BYTES as u64 {
+            return Some(Blocked::TooFarAhead);
+        }
+        // If nothing is in flight, waiting would free no space, so the transaction is read to its end.
+        let is_full = self.n_bytes > 0 && self.n_bytes + n_bytes >= self.config.limits.memory_bytes;
+        is_full.then_some(Blocked::Memory)
+    }
+
+    /// The next command, in order.
+    pub(super) fn poll(&mut self) -> Option<Command> {
+        self.commands.pop_front()
+    }
+
+    /// Removes commands that the driver has not polled yet.
+    pub(super) fn forget_commands(&mut self) {
+        self.commands.clear();
+    }
+
+    /// True when everything that was read is committed and a progress row says so.
+    pub(super) fn is_settled(&self) -> bool {
+        self.graph.is_empty()
+            && self.appliers.is_idle()
+            && !self.appliers.is_behind(&self.watermark)
+            && self.unsaved.is_empty()
+    }
+
+    /// True when everything before this transaction is committed, and no applier works.
+    pub(super) fn is_settled_before(&self, transaction: SequenceNumber) -> bool {
+        self.watermark.is_settled_before(transaction) && self.appliers.is_idle()
+    }
+
+    pub(super) fn take_committed(&mut self) -> Metadata {
+        std::mem::take(&mut self.committed)
+    }
+
+    /// The applier's transaction is committed, with all that it stores.
+    fn finish(&mut self, applier: u16) {
+        let stored = self.stored.committed(applier);
+        // Written once more, the copy from a slow piece could bring back a version that was removed.
+        self.unsaved.retain(|copy| !stored.contains(copy));
+        self.committed.structures.extend(stored);
+        self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());
+        self.fresh_pieces.remove(&applier);
+        self.appliers.finish(applier);
+    }
+
+    fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
+        if self.keeps_history { Vec::new() } else { self.stored.take_obsolete(low_watermark) }
+    }
+
+    /// The server whose log is read from now on.
+    pub(super) fn set_server(&mut self, uuid: &str) {
+        self.appliers.set_server(uuid, self.watermark.last());
+    }
+
+    pub(super) fn reached(&self) -> &Reached {
+        self.appliers.reached()
+    }
+
+    pub(super) fn watermark(&self) -> &Watermark {
+        &self.watermark
+    }
+
+    pub(super) fn appliers(&self) -> &Appliers {
+        &self.appliers
+    }
+
+    pub(super) fn n_transactions(&self) -> usize {
+        self.graph.len()
+    }
+
+    pub(super) fn n_bytes(&self) -> usize {
+        self.n_bytes
+    }
+
+    pub(super) fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    /// Checks the invariants; the text says which one is broken.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        self.graph.validate()?;
+        self.appliers.validate()?;
+        let (watermark, reached) = (&self.watermark, self.appliers.reached());
+        if reached.low_watermark > watermark.low_watermark() {
+            return Err(format!(
+                "transaction {} is reported, {} is committed",
+                reached.low_watermark,
+                watermark.low_watermark()
+            ));
+        }
+        if watermark.is_settled() != self.graph.is_empty() {
+            return Err("the graph and the watermark disagree on what is in flight".to_owned());
+        }
+        Ok(())
+    }
+}
+
+fn load(transaction: &Transaction) -> TransactionLoad {
+    let n_rows = transaction.changes.len() + usize::from(transaction.xa.is_some());
+    TransactionLoad::Rows { n_rows: n_rows.max(1), n_bytes: transaction.n_bytes }
+}

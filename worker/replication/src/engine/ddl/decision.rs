@@ -1,0 +1,240 @@
+//! What a DDL means: which pieces run in the target, and which change the source's structures.
+//!
+//! The decision depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
+//! earlier piece of the same statement are evaluated on a copy of the structures.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::{
+    ForeignKeyFate, Piece, StatementKind, Treatment, as_given,
+    statement::{Body, TableRole},
+    table::Table,
+};
+use dm_model::TableName;
+use dm_schema::{changed_tables::changed_tables, structures::Trial, views::Views};
+use dm_snapshot::{
+    overlap_filter::OverlapFilter,
+    timeline::{ChangePosition, Rank, Unordered},
+};
+
+use super::{DdlEvent, Part, existing::Existing};
+use crate::{
+    engine::{Config, Error, reader::Text},
+    statement_format::Refusal,
+    tables::{catalog::Catalog, sharing::Sharing},
+};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Decision {
+    /// What runs in the target, in order.
+    pub(super) parts: Vec<Part>,
+    /// How the translation makes the target differ from the source.
+    pub(super) warnings: Vec<String>,
+    /// What is not executed because other tables share its target, in words for the log.
+    pub(super) left_out: Vec<String>,
+    /// The pieces that change the source's structures, executed or not.
+    pub(super) followed: Vec<Piece>,
+    /// What the shard-DDL lock has to decide, by source table.
+    pub(super) shards: BTreeMap<TableName, ShardChange>,
+}
+
+/// See [`ShardDdl`](crate::table_stream::ShardDdl).
+#[derive(Debug)]
+pub(super) struct ShardChange {
+    pub(super) statements: Vec<String>,
+    pub(super) before: Option<Table>,
+    pub(super) after: Table,
+}
+
+/// Why a statement cannot be replicated.
+#[derive(Debug)]
+pub(super) struct DdlRefusal {
+    pub(super) error: Error,
+    /// The statement that caused it: the source's, or one that an operator gave.
+    pub(super) sql: String,
+}
+
+/// What a decision depends on.
+#[derive(Debug)]
+pub(super) struct Judge<'a> {
+    pub(super) config: &'a Config,
+    pub(super) catalog: &'a Catalog,
+    pub(super) sharing: &'a Sharing,
+    pub(super) existing: &'a Existing,
+    pub(super) views: &'a Views,
+    pub(super) overlap: &'a OverlapFilter,
+    /// The position of the DDL among the snapshot positions of the copy.
+    pub(super) rank: Result<Rank, Unordered>,
+    pub(super) place: ChangePosition<'a>,
+    /// The source's structures as of the DDL.
+    pub(super) structures: Trial<'a>,
+}
+
+impl Judge<'_> {
+    pub(super) fn decide(mut self, event: &DdlEvent<'_>) -> Result<Decision, DdlRefusal> {
+        let mut decision = Decision::default();
+        for sql in event.before {
+            decision.parts.extend(self.given_parts(sql, event.text)?);
+        }
+        self.source_pieces(event, &mut decision).map_err(|error| DdlRefusal { error, sql: event.shown() })?;
+        if event.instead.is_some() {
+            for sql in event.text.statements(event.instead) {
+                decision.parts.extend(self.given_parts(sql, event.text)?);
+            }
+        }
+        if let Some(table) = decision.shards.keys().next().cloned()
+            && !(decision.parts.is_empty() && decision.warnings.is_empty())
+        {
+            let error = Error::ShardDdl { table, why: "other statements would have to run with it" };
+            return Err(DdlRefusal { error, sql: event.shown() });
+        }
+        Ok(decision)
+    }
+
+    /// The statement that the source executed. If an operator replaced it, it only changes the structures.
+    fn source_pieces(&mut self, event: &DdlEvent<'_>, decision: &mut Decision) -> Result<(), Error> {
+        let statement = match &event.parsed {
+            Ok(statement) => statement,
+            // The operator decides what to execute; the source's structure has to be read again.
+            Err(_) if event.instead.is_some() => return Ok(()),
+            Err(_) if self.is_unknown_statement_dropped(&event.text.sql)? => return Ok(()),
+            Err(cause) => return Err(Error::ParseDdl(cause.clone())),
+        };
+        if event.instead.is_none() {
+            // An operator injected statements before one that is not replicated.
+            if statement.treatment() != Treatment::Ddl {
+                return Ok(());
+            }
+            if statement.fills_by_query()
+                && let Some(table) = statement.tables.first().map(|it| it.qualified(&event.text.schema))
+                && self.config.block_allow.allows_table(&table)
+            {
+                return Err(Error::StatementFormat(Refusal::Changes { table }));
+            }
+        }
+        if self.structures.found().has_found_view {
+            return Ok(());
+        }
+        let pieces = event.pieces(statement).map_err(Error::ParseDdl)?;
+        let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
+        self.structures.include(named.iter().cloned());
+        let (n_before, mut renames) = (decision.parts.len(), Vec::new());
+        for piece in pieces {
+            if piece.may_find_no_table()
+                && piece.target().is_some_and(|table| self.structures.found().missing_tables.contains(&table))
+            {
+                continue;
+            }
+            let before = piece.target().and_then(|table| self.structures.table(&table));
+            let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
+            let unnamed = self.structures.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
+            let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
+            let ignored = &self.structures.found().ignored_drops;
+            let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
+            if event.instead.is_none() {
+                self.check_exchange(&piece)?;
+            }
+            if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
+                continue;
+            }
+            // The target's defaults are its own: what the source took for granted is said.
+            let schema = piece.target().and_then(|table| self.structures.schema_defaults(&table.schema));
+            let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
+            if event.instead.is_none() {
+                let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
+                let parts = match self.kept(&written_out, sql)? {
+                    Some(kept) => {
+                        let parts = self.parts_of(&kept, &named, decision)?;
+                        renames.extend(Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()));
+                        parts
+                    }
+                    None => Vec::new(),
+                };
+                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && decision.shards.is_empty())
+                {
+                    return Err(Error::Unreadable { charset });
+                }
+                decision.parts.extend(parts);
+            }
+            // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
+            let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
+            let is_known = piece.database().is_some_and(|schema| {
+                self.structures.schema_defaults(schema).is_some()
+                    || self.config.charsets.schemas.iter().any(|(name, _)| name.eq_ignore_ascii_case(schema))
+            });
+            if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
+                continue;
+            }
+            self.structures.follow(&written_out);
+            decision.followed.push(written_out);
+        }
+        if let Some(engine) =
+            self.structures.found().unnamed_engine.filter(|it| it.is_guess && decision.shards.is_empty())
+        {
+            let done = if engine.keys == ForeignKeyFate::Kept { "created" } else { "left out" };
+            decision.warnings.extend(named.last().map(|table| {
+                format!("{table}: the source does not show any more which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
+            }));
+        }
+        let parts = decision.parts.split_off(n_before);
+        decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);
+        decision.parts.extend(self.with_renames_joined(parts)?);
+        decision.parts.extend(self.after_renames(&renames)?);
+        Ok(())
+    }
+
+    /// A statement from an operator is executed as it was given. It uses the source's names.
+    fn given_parts(&self, sql: &str, text: &Text) -> Result<Option<Part>, DdlRefusal> {
+        let refusal = |error| DdlRefusal { error, sql: sql.to_owned() };
+        let statement = text.parse_given(sql, self.config).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
+        let piece = as_given(&statement, &text.schema).map_err(|cause| refusal(Error::ParseDdl(cause)))?;
+        self.given_part(&piece).map_err(refusal)
+    }
+
+    pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
+        let Some(replay) = &self.config.replay else { return false };
+        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.place.end, self.place.gtid))
+    }
+
+    /// DM may have executed the statement, and the user has not accepted that it runs twice.
+    pub(super) fn must_not_repeat(&self) -> bool {
+        self.config
+            .replay
+            .as_ref()
+            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.place.end, self.place.gtid))
+    }
+
+    /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers
+    /// to say nothing.
+    pub(super) fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
+        for table in changed_tables(piece) {
+            if self.is_copied_later(table)? == Some(true) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// If the copy has read one table before an EXCHANGE PARTITION and the other one after it, it has read some rows twice
+    /// and others never. Neither executing the statement nor leaving it out brings those.
+    fn check_exchange(&self, piece: &Piece) -> Result<(), Error> {
+        let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, name)| name);
+        let Some((own, partner)) = piece.target().zip(partner) else { return Ok(()) };
+        match (self.is_copied_later(own.clone())?, self.is_copied_later(partner.clone())?) {
+            (Some(true), Some(false)) => Err(Error::HalfCopied { table: partner, later: own }),
+            (Some(false), Some(true)) => Err(Error::HalfCopied { table: own, later: partner }),
+            _ => Ok(()),
+        }
+    }
+
+    /// `None` if nothing was copied, or the table is not replicated.
+    fn is_copied_later(&self, table: TableName) -> Result<Option<bool>, Error> {
+        if self.overlap.is_empty() {
+            return Ok(None);
+        }
+        let Some(target) = self.target_of(&table)? else { return Ok(None) };
+        let is_held = self.rank.map_err(Into::into).and_then(|rank| self.overlap.holds_ddl(&table, &target, rank));
+        is_held.map(Some).map_err(|source| Error::OverlapFilter { table, source })
+    }
+}

@@ -1,0 +1,79 @@
+//! Translates a piece that the rules have kept into what the target executes.
+
+use dm_ddl::{
+    Piece, SqlMode,
+    alter::Change,
+    statement::Body,
+    translate::{Step, Subject},
+};
+use dm_model::TableName;
+use dm_schema::ddl_findings::Doubt;
+
+use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
+use crate::{apply::batch::DdlSession, engine::Error};
+
+/// What servers answer to a DROP CONSTRAINT that finds nothing.
+const NO_CONSTRAINT: &[u16] = &[1091, 3940];
+
+impl Judge<'_> {
+    pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
+        match self.structures.found().doubts.get(table) {
+            Some(Doubt::Translation(why)) => Err(Error::DdlUndecided { table: table.clone(), why: why.clone() }),
+            Some(Doubt::Result) | None => Ok(()),
+        }
+    }
+
+    /// The routed steps of the piece. The warnings of its translation are added to `warnings`.
+    pub(super) fn translated(&self, piece: &Piece, warnings: &mut Vec<String>) -> Result<Vec<Part>, Error> {
+        let table = piece.target();
+        table.as_ref().map_or(Ok(()), |table| self.refuse_guess(table))?;
+        let target = table.as_ref().map(|table| self.target_of(table)).transpose()?.flatten();
+        let subject = Subject {
+            before: table.as_ref().and_then(|table| self.structures.table(table)),
+            schema: table.as_ref().and_then(|table| self.structures.schema_defaults(&table.schema)),
+            target: target.as_ref(),
+        };
+        if let (Some(table), Some(before)) = (&table, subject.before)
+            && let Some(column) = before.columns.iter().find(|column| column.charset_guessed)
+            && self.config.translator.needs_charsets(piece, before)
+        {
+            let why = format!("the source does not show any more which charset column `{}` had", column.name);
+            return Err(Error::DdlUndecided { table: table.clone(), why });
+        }
+        let translation = self.config.translator.translate(piece, subject)?;
+        let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
+        warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
+        let part = |step: Step| {
+            let mut part = Part {
+                if_unsupported: step.if_unsupported,
+                n_fallbacks: step.n_fallbacks,
+                converts_charset: step.piece.converts_charset(),
+                ..self.routed(&step.piece)?
+            };
+            if step.piece.statement().queried_table().is_some() {
+                // If the column was renamed already, the check of its values fails as the ALTER does.
+                part.ignorable = ignorable(piece);
+            }
+            if matches!(step.piece.clauses(), [only] if may_find_no_constraint(piece, &only.change)) {
+                part.ignorable = NO_CONSTRAINT;
+            }
+            Ok(part)
+        };
+        translation.steps.into_iter().map(part).collect()
+    }
+}
+
+/// Whether the source has said IF EXISTS in this DROP CONSTRAINT. No structure shows whether there was such a check.
+fn may_find_no_constraint(piece: &Piece, change: &Change) -> bool {
+    matches!(change, Change::DropConstraint { .. })
+        && piece.clauses().iter().any(|it| it.is_guarded() && it.change == *change)
+}
+
+/// The session in which the target executes the DDL. ALTER IGNORE cuts values as a session without strict mode does.
+pub(super) fn session(event: &DdlEvent<'_>) -> DdlSession {
+    let mut session = event.text.session.clone();
+    if event.parsed.as_ref().is_ok_and(|statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore)) {
+        session.sql_mode = session.sql_mode.map(|mode| mode & !SqlMode::STRICT.0);
+    }
+    session
+}

@@ -1,0 +1,315 @@
+//! Which tables this stream applies, how it passes the others, and how tables leave it and come back.
+//!
+//! The reader leaves out a table's changes as soon as it has read the DDL that suspends it. Until that is committed,
+//! every transaction that lacks such a change waits for it. Otherwise a successor could find the transaction committed
+//! and the table not suspended.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
+use dm_model::{TableName, UnixMillis, gtid::Gtid};
+use dm_schema::{StoredStructure, is_schema};
+
+use super::{Error, Reader, RunError};
+use crate::{
+    apply::graph::{Access, Resource},
+    config::StreamRole,
+    engine::Reached,
+    table_stream::{Owner, TableState, TableStream},
+    tables::{catalog::is_reached_by_schema, table_list::History},
+};
+
+/// The rows of `dm_table_stream` as of the transaction that is being read.
+#[derive(Debug)]
+pub(in crate::engine) struct AwayTables {
+    stream: StreamId,
+    rows: BTreeMap<TableName, TableStream>,
+    /// Tables whose suspension is not committed, with the resource that it uses.
+    unsaved: BTreeMap<TableName, Resource>,
+    /// The resources by which the source transaction being read keeps its place among suspensions.
+    waits_for: BTreeSet<Resource>,
+    /// A row's numbers were counted in the log of another server.
+    has_other_order: bool,
+    /// In a catch-up stream: how far the main stream has committed.
+    main_watermark: Option<Reached>,
+    /// What all streams had stored when this one began, or when it got `main_watermark`.
+    pub(in crate::engine) history: Arc<History>,
+    /// In a catch-up stream: [`Input::Behind`](crate::engine::Input::Behind). `rows` lacks tables that have left later.
+    pub(in crate::engine) behind: Vec<(TableName, SequenceNumber)>,
+    /// The source has foreign keys, or a DDL has added one.
+    pub(in crate::engine) has_foreign_keys: bool,
+    /// [`StreamRole::sent_ddls`].
+    pub(in crate::engine) sent_ddls: BTreeSet<SequenceNumber>,
+    /// [`StreamRole::begun_ddls`].
+    pub(super) begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
+}
+
+impl AwayTables {
+    pub(super) fn new(role: StreamRole, history: History, has_foreign_keys: bool) -> Self {
+        let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
+        Self {
+            stream: role.stream,
+            rows,
+            unsaved: BTreeMap::new(),
+            waits_for: BTreeSet::new(),
+            has_other_order: false,
+            main_watermark: None,
+            history: Arc::new(history),
+            behind: Vec::new(),
+            has_foreign_keys,
+            sent_ddls: role.sent_ddls,
+            begun_ddls: role.begun_ddls,
+        }
+    }
+
+    pub(in crate::engine) fn stream(&self) -> StreamId {
+        self.stream
+    }
+
+    /// False when this stream applies every table.
+    pub(in crate::engine) fn is_in_use(&self) -> bool {
+        !self.rows.is_empty() || self.stream != StreamId::MAIN
+    }
+
+    pub(in crate::engine) fn owner(&self, table: &TableName, transaction: SequenceNumber) -> Owner {
+        Owner::of(self.rows.get(table), self.stream, transaction)
+    }
+
+    pub(in crate::engine) fn applies(&self, table: &TableName, transaction: SequenceNumber) -> bool {
+        self.owner(table, transaction) == Owner::This
+    }
+
+    /// The tables with a row.
+    pub(in crate::engine) fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.rows.keys()
+    }
+
+    /// The rows of the tables and schemas that are away, and not in this stream.
+    pub(in crate::engine) fn elsewhere(&self) -> impl Iterator<Item = &TableStream> {
+        self.rows.values().filter(|row| row.is_away() && row.stream() != Some(self.stream))
+    }
+
+    /// The tables that a stream applies, or that only wait for one.
+    pub(in crate::engine) fn catching_up(&self) -> impl Iterator<Item = &TableName> {
+        self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
+    }
+
+    /// The tables that are away and may still execute a DDL before this transaction.
+    pub(in crate::engine) fn behind(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
+        let known = self.rows.values().filter_map(|row| Some((&row.table, row.next_transaction()?)));
+        let all = known.chain(self.behind.iter().map(|(table, next)| (table, *next)));
+        all.filter(move |(_, next)| *next <= transaction).map(|(table, _)| table)
+    }
+
+    /// A change of the table is left out.
+    pub(in crate::engine) fn pass(&mut self, table: &TableName) {
+        self.waits_for.extend(self.unsaved.get(table));
+    }
+
+    /// A transaction is left out of which it is not known which tables it changes.
+    pub(in crate::engine) fn pass_all(&mut self) {
+        self.waits_for.extend(self.unsaved.values());
+    }
+
+    /// What the transaction has to wait for because of the changes that were left out.
+    pub(in crate::engine) fn uses(&self) -> impl Iterator<Item = (Resource, Access)> {
+        self.waits_for.iter().map(|resource| (*resource, Access::Shared))
+    }
+
+    pub(super) fn end_transaction(&mut self) {
+        self.waits_for.clear();
+    }
+
+    pub(in crate::engine) fn saved(&mut self, table: &TableName) {
+        self.unsaved.remove(table);
+    }
+
+    /// Takes the rows of other streams' tables. The coordinator may not have heard yet of this stream's suspensions.
+    pub(in crate::engine) fn main_has_reached(
+        &mut self,
+        reached: Reached,
+        mut rows: Vec<TableStream>,
+        history: Arc<History>,
+    ) {
+        let is_own = |row: &TableStream| row.stream() == Some(self.stream);
+        let told: BTreeSet<&TableName> = rows.iter().map(|row| &row.table).collect();
+        // The others have returned.
+        self.rows.retain(|table, row| is_own(row) || told.contains(table));
+        rows.retain(|row| !is_own(row) && !self.rows.get(&row.table).is_some_and(is_own));
+        self.rows.extend(rows.into_iter().map(|row| (row.table.clone(), row)));
+        (self.main_watermark, self.history) = (Some(reached), history);
+    }
+
+    pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
+        self.rows.retain(|_, row| row.is_away() || row.progress.last() > low_watermark);
+    }
+
+    pub(super) fn set_server(&mut self, uuid: &str) {
+        let mut own = self.rows.values().filter(|row| row.stream() == Some(self.stream));
+        self.has_other_order |= own.any(|row| row.progress.may_disagree_with(uuid));
+    }
+}
+
+impl Reader {
+    pub(in crate::engine) fn last_read(&self) -> SequenceNumber {
+        SequenceNumber(self.intake.transaction_first().0.saturating_sub(1))
+    }
+
+    pub(in crate::engine) fn is_between_transactions(&self) -> bool {
+        self.stream.transaction().is_none() && !self.numbering.is_handed_over(self.intake.current())
+    }
+
+    /// The place before the source transaction that is being read.
+    pub(in crate::engine) fn read_point(&self) -> ReadPoint {
+        let source_uuid = self.stream.server_uuid().to_owned();
+        ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
+    }
+
+    /// Whether the table is away in another stream or in none, and has not committed all up to the DDL being read.
+    /// The DDL's own number says nothing: a stream that has nothing to do for it commits it before earlier ones.
+    pub(in crate::engine) fn is_behind_ddl(&self, table: &TableName) -> bool {
+        let is_elsewhere = |row: &&TableStream| row.is_away() && row.stream() != Some(self.away.stream);
+        let row = self.away.rows.get(table).filter(is_elsewhere);
+        row.is_some_and(|row| row.progress.since <= self.intake.current() || self.check_passed(table).is_err())
+    }
+
+    /// The schemas that are behind, and whose earlier DDLs have to come before a DDL of these tables or schemas.
+    pub(in crate::engine) fn schemas_behind(&self, names: &[TableName]) -> Vec<TableName> {
+        // A schema is not dropped or altered in the target while it holds a table of another one.
+        let reaches = |schema: &TableName, name: &TableName| {
+            name.schema == schema.schema
+                || (self.structures.table(name).is_none() && is_reached_by_schema(&self.config, &schema.schema, name))
+        };
+        let behind = self.away.tables().filter(|it| is_schema(it) && self.is_behind_ddl(it));
+        behind.filter(|schema| names.iter().any(|name| reaches(schema, name))).cloned().collect()
+    }
+
+    /// Whether the main stream has committed the DDL being read, or has left it to another stream.
+    pub(in crate::engine) fn has_main_passed_ddl(&self) -> bool {
+        let Some(main) = &self.away.main_watermark else { return false };
+        match main.location.gtid.as_ref().zip(self.stream.place().gtid) {
+            Some((gtids, gtid)) if self.away.has_other_order => gtids.contains(gtid),
+            Some(_) | None => main.low_watermark >= self.intake.current(),
+        }
+    }
+
+    /// What orders the transactions of a source table.
+    pub(in crate::engine) fn resource_of(&mut self, table: &TableName) -> Resource {
+        let target = self.catalog.target_of(&self.config, table).ok().flatten();
+        self.catalog.table_resource(target.as_ref().unwrap_or(table))
+    }
+
+    /// The transaction that is being read is committed before any later suspension of the table.
+    pub(in crate::engine) fn hold_table(&mut self, table: &TableName) {
+        let resource = self.resource_of(table);
+        self.away.waits_for.insert(resource);
+    }
+
+    /// After a failover: what is committed of the tables for which all transactions must keep their numbers, also those
+    /// that do not change them. The row of a returned table is removed by number, and GTIDs say nothing about slices.
+    fn fixed_orders(&self) -> impl Iterator<Item = &TableProgress> {
+        let (away, first) = (&self.away, self.intake.transaction_first());
+        let is_fixed = move |row: &&TableStream| {
+            row.stream() == Some(away.stream) && (!row.is_away() || row.progress.committed_above.last() >= Some(first))
+        };
+        away.rows.values().take_while(|_| away.has_other_order).filter(is_fixed).map(|row| &row.progress)
+    }
+
+    /// A source transaction begins.
+    pub(super) fn check_fixed_orders(&self, gtid: Option<&Gtid>) -> Result<(), RunError> {
+        let transaction = self.intake.current();
+        if gtid.is_none_or(|gtid| self.fixed_orders().all(|progress| progress.agrees(transaction, gtid))) {
+            return Ok(());
+        }
+        Err(self.error(&Error::OtherOrder { transaction }))
+    }
+
+    /// Whether a table may have some slices of this source transaction under the numbers of another server.
+    pub(super) fn has_uncertain_slices(&self) -> bool {
+        self.fixed_orders().any(|progress| !progress.committed_above.is_empty())
+    }
+
+    /// Refuses a change of a table if its number and its GTID disagree on whether it is committed.
+    pub(in crate::engine) fn check_table_order(&self, table: &TableName) -> Result<(), RunError> {
+        let (away, transaction) = (&self.away, self.intake.current());
+        let row = away.rows.get(table).filter(|row| away.has_other_order && row.stream() == Some(away.stream));
+        match row.zip(self.stream.place().gtid) {
+            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
+                Err(self.error(&Error::OtherOrder { transaction }))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// By its number, a table of any stream has this transaction behind it. After a failover its GTIDs must say so, too.
+    pub(in crate::engine) fn check_passed(&self, table: &TableName) -> Result<(), RunError> {
+        let transaction = self.intake.current();
+        let row = self.away.rows.get(table).filter(|row| row.progress.may_disagree_with(self.stream.server_uuid()));
+        match row.zip(self.stream.place().gtid) {
+            Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
+                Err(self.error(&Error::OtherOrder { transaction }))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The table leaves this stream before transaction `since`: the DDL that is being read, or the one after it.
+    pub(in crate::engine) fn suspend(
+        &mut self,
+        table: TableName,
+        since: SequenceNumber,
+        state: TableState,
+        src_ts: Option<UnixMillis>,
+    ) -> TableStream {
+        let mut progress = TableProgress { since, ..TableProgress::at(self.read_point()) };
+        if since > self.intake.current() {
+            progress.gtids = self.stream.span().end.gtid;
+        }
+        let resumed = self.numbering.committed();
+        if resumed.last() >= since {
+            progress = progress.union(&resumed);
+        }
+        if let Some(old) = self.away.rows.get(&table) {
+            progress = progress.union(&old.progress);
+        }
+        let resource = self.resource_of(&table);
+        self.away.unsaved.insert(table.clone(), resource);
+        let row = TableStream::new(table.clone(), progress, state, src_ts.unwrap_or_default());
+        self.away.rows.insert(table, row.clone());
+        row
+    }
+
+    /// Whether the table's row names this stream, also if its changes in this transaction are committed.
+    pub(in crate::engine) fn has_table(&self, table: &TableName) -> bool {
+        self.away.applies(table, SequenceNumber(u64::MAX))
+    }
+
+    /// The structures of the tables whose rows name this stream, as of the last transaction that was read.
+    pub(in crate::engine) fn own_structures(&mut self) -> Vec<StoredStructure> {
+        let number = self.last_read();
+        self.take_structures_until(number);
+        self.away.tables().filter(|table| self.has_table(table)).map(|it| self.structures.entry(it, number)).collect()
+    }
+
+    /// The tables are back. Their stream may have changed them on both sides.
+    pub(in crate::engine) fn take_back(&mut self, tables: Vec<StoredStructure>) {
+        self.take_stored_structures();
+        let mut targets = BTreeSet::new();
+        for entry in tables {
+            self.away.rows.remove(&entry.table);
+            self.catalog.source_changed(&entry.table);
+            targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
+            if entry.existence.is_over() {
+                self.catalog.source_gone(&entry.table);
+            }
+            self.structures.forget(&entry.table);
+            self.structures.set(entry);
+        }
+        self.route_known_tables();
+        targets.iter().for_each(|target| self.catalog.target_changed(target));
+        self.may_complete = true;
+    }
+}

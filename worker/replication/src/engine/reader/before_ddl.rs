@@ -1,0 +1,377 @@
+//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters, renames or copies with LIKE, its implicit keys,
+//! the default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the DDL's place in the binlog, not today's.
+//!
+//! Where nothing tells them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
+
+use std::sync::Arc;
+
+use dm_ddl::{
+    ForeignKeyFate, Piece, StatementKind, Treatment,
+    create_table::{CreateTable, Element},
+    statement::{Body, TableRole},
+    table::Table,
+    tracker::Tracker,
+    translate::{Product, Translator},
+};
+use dm_fence::{Existence, StreamId};
+use dm_model::{Flavor, Location, TableName};
+use dm_schema::{
+    ddl_findings::{DdlFindings, Doubt, UnnamedEngine},
+    history::{
+        keys::lead_apart,
+        lineage::{inherits_charset, names_charset},
+    },
+    structures::{FOREIGN_KEYS_CHANGED, SourceStructure},
+};
+
+use super::{Blocked, Command, DdlEvent, Need, Reader};
+use crate::tables::catalog::Route;
+
+impl Reader {
+    /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
+    pub(in crate::engine) fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
+        let transaction = self.intake.current();
+        // The DDL may wait for something else afterwards, also for another answer about its table. That one must stay.
+        if self.structures.found.complete_for == Some(transaction) {
+            return None;
+        }
+        self.structures.found = DdlFindings::default();
+        if self.structures.is_stored(transaction) || event.rewritten.is_some() {
+            return None;
+        }
+        let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
+        // The last piece needs all that the earlier ones need.
+        let mut pieces = event.pieces(statement).ok()?;
+        if let Err(blocked) = self.learn_missing_tables(&pieces) {
+            return Some(blocked);
+        }
+        pieces.retain(|piece| piece.target().is_none_or(|it| !self.structures.found.missing_tables.contains(&it)));
+        if statement.kind == StatementKind::RenameTable {
+            return self.learn_renamed_children(&pieces).err();
+        }
+        // That of a table that becomes a partition.
+        pieces.retain(|piece| statement.kind != StatementKind::AlterTable || piece.kind() != StatementKind::DropTable);
+        let piece = pieces.pop()?;
+        let table = piece.target().filter(|table| self.is_replicated_from_here(table))?;
+        let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
+        let learned = match (&statement.body, &like) {
+            // The target's table shows the result already.
+            _ if self.numbering.was_committed(transaction) => Ok(()),
+            (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => self
+                .learn_named_default(&table, &piece)
+                .and_then(|()| self.learn_table(&table, &piece))
+                .and_then(|()| self.learn_implicit_keys(&table, &piece)),
+            (Body::CreateTable(create), Some(like)) => {
+                self.learn_table(like, &piece).and_then(|()| self.check_is_new(&table, create, &piece))
+            }
+            (Body::CreateTable(create), None) => {
+                self.learn_schema(&table, create).and_then(|()| self.check_is_new(&table, create, &piece))
+            }
+            _ => Ok(()),
+        };
+        let mut learned = learned.and_then(|()| self.learn_engine(&table, &piece));
+        if !self.numbering.was_committed(transaction) {
+            learned = learned.and_then(|()| self.learn_ignored_drops(&table, &piece, event));
+        }
+        // An operator who replaces the statement says that no key is lost.
+        if event.instead.is_none() && !self.numbering.was_committed(transaction) {
+            learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
+        }
+        if learned.is_ok() {
+            self.structures.found.complete_for = Some(transaction);
+            // The answers are about this place, and must not be used for later ones.
+            for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
+                self.structures.forget_answer(asked);
+            }
+        }
+        learned.err()
+    }
+
+    /// False also where the full copy has read the table after this DDL.
+    fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return false };
+        self.overlap.enter(&self.stream.place()).is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
+    }
+
+    /// MySQL and TiDB have no IF EXISTS for an ALTER or a RENAME. So it is left out if the target has no such table.
+    fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
+        let transaction = self.intake.current();
+        // The target may show the statement's own result.
+        if self.numbering.was_committed(transaction) || self.away.begun_ddls.contains_key(&transaction) {
+            return Ok(());
+        }
+        let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
+        for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
+            let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
+            if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
+                self.structures.found.missing_tables.push(table);
+            }
+        }
+        Ok(())
+    }
+
+    fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        if self.structures.table(table).is_some() {
+            return Ok(());
+        }
+        let Ok(Route::To(routed)) = self.catalog.route(&self.config, table) else { return Ok(()) };
+        if self.is_postponed(&routed) {
+            return Err(Blocked::Ddl(routed.target.clone()));
+        }
+        let mut target = match self.target_structure(&routed.target) {
+            Need::Here(target) => target.as_deref().cloned(),
+            Need::Wait(blocked) => return Err(blocked),
+        };
+        if let Some(target) = &mut target {
+            target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
+        }
+        let answer = self.answer_from(table, self.stream.transaction_location())?;
+        if let Some(blocked) = self.renamed_parent(table) {
+            return Err(blocked);
+        }
+        let found =
+            answer.columns_and_keys(table, target.as_ref(), self.config.history_settings()).and_then(|structure| {
+                let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
+                with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
+            });
+        // If an earlier owner has begun the ALTER, the target may show keys that the ALTER itself has added.
+        let is_begun = self.away.begun_ddls.contains_key(&self.intake.current());
+        let needs = if is_begun { Translator::needs_structure_for_rows } else { Translator::needs_structure };
+        match found {
+            Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
+            Err(why) if target.is_some_and(|target| needs(&self.config.translator, piece, &target)) => {
+                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
+            }
+            Ok(None) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The source's later keys show whether the piece has replaced an implicit key. The result is not stored: a successor
+    /// asks again.
+    fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let Some(before) = self.structures.table(table) else { return Ok(()) };
+        let variants = before.variants_before(piece);
+        if variants.len() < 2 || !lead_apart(&variants, piece) {
+            return Ok(());
+        }
+        let has_open_names = before.leaves_key_names_open(piece);
+        let answer = self.answer_from(table, self.stream.transaction_location())?;
+        match answer.lineage.likeliest(&variants) {
+            Some(variant) => self.structures.learn_before_ddl(table.clone(), Arc::new(variant.clone()), None),
+            None if has_open_names => {
+                let why = "it adds a key without a name, and the source does not show any more whether that has replaced the \
+                           key of a foreign key";
+                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// The names of foreign keys change with those of their tables. MySQL and MariaDB see to that, unless a name is routed.
+    fn learn_renamed_children(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
+        let transaction = self.intake.current();
+        let is_routed = |(_, table): (_, TableName)| {
+            self.catalog.target_of(&self.config, &table).is_ok_and(|it| it.is_some_and(|it| it.table != table.table))
+        };
+        let needs_names = self.config.translator.servers.target.product == Product::TiDb
+            || pieces.iter().flat_map(Piece::tables).any(is_routed);
+        if !needs_names || self.numbering.was_committed(transaction) {
+            return Ok(());
+        }
+        let mut new_names = Vec::new();
+        for (table, piece) in pieces.iter().filter_map(|piece| Some((piece.target()?, piece))) {
+            let is_unknown = self.structures.table(&table).is_none() && !new_names.contains(&table);
+            if is_unknown && self.is_replicated_from_here(&table) && self.has_foreign_keys_in_target(&table)? {
+                self.learn_table(&table, piece)?;
+            }
+            new_names.extend(piece.renamed_to());
+        }
+        self.structures.found.complete_for = Some(transaction);
+        pieces.iter().filter_map(Piece::target).for_each(|table| self.structures.forget_answer(&table));
+        Ok(())
+    }
+
+    fn has_foreign_keys_in_target(&mut self, table: &TableName) -> Result<bool, Blocked> {
+        Ok(self.table_in_target(table)?.is_some_and(|it| !it.foreign_keys.is_empty()))
+    }
+
+    /// After all earlier DDL of it.
+    fn table_in_target(&mut self, table: &TableName) -> Result<Option<Arc<Table>>, Blocked> {
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(None) };
+        if self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource)) {
+            return Err(Blocked::Ddl(target));
+        }
+        match self.target_structure(&target) {
+            Need::Here(structure) => Ok(structure),
+            Need::Wait(blocked) => Err(blocked),
+        }
+    }
+
+    /// The main stream may have executed a later ALTER DATABASE, so a catch-up stream cannot leave `CHARACTER SET DEFAULT`
+    /// to the target.
+    fn learn_named_default(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let is_known = self.structures.schema_defaults(&table.schema).is_some();
+        if self.away.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
+            return Ok(());
+        }
+        let schema = TableName::new(table.schema.as_str(), "");
+        let answer = self.answer_from(&schema, self.after_event())?;
+        match (&answer.now, &answer.change_of_schema) {
+            (Some(defaults), None) => self.keep_for_ddl(schema, Arc::new(defaults.clone())),
+            (Some(_), Some(change)) => {
+                let why = format!("it uses the default charset of its schema, which was changed later ({change})");
+                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
+            }
+            // The table is dropped with its schema.
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// The schema shows its default unless it was changed later. Then the new table may still show it.
+    fn learn_schema(&mut self, table: &TableName, create: &CreateTable) -> Result<(), Blocked> {
+        let tells_charsets = !self.config.charsets.collations.is_empty();
+        let is_known = self.structures.schema_defaults(&table.schema).is_some();
+        let finds_table = create.if_not_exists && self.structures.table(table).is_some();
+        if !tells_charsets || is_known || finds_table || names_charset(&create.options) {
+            return Ok(());
+        }
+        let schema = TableName::new(table.schema.as_str(), "");
+        let of_schema = self.answer_from(&schema, self.after_event())?;
+        if let Some(defaults) = &of_schema.now
+            && of_schema.change_of_schema.is_none()
+        {
+            self.keep_for_ddl(schema, Arc::new(defaults.clone()));
+            return Ok(());
+        }
+        let lineage = &self.answer_from(table, self.after_event())?.lineage;
+        // With IF NOT EXISTS the table may be older than this default.
+        if let Some(last) = lineage.with_same_default().filter(|_| !create.if_not_exists) {
+            let (charset, collation) = (last.charset.clone(), last.collation.clone());
+            self.keep_for_ddl(schema, Arc::new(Table { charset, collation, ..Table::default() }));
+            return Ok(());
+        }
+        let inherits = |element: &Element| matches!(element, Element::Column(def) if inherits_charset(&def.column));
+        if create.elements.iter().any(inherits) || lineage.uses_default() {
+            let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
+            let why = format!("it names no charset, and the default of its schema was changed later ({change})");
+            let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
+            self.structures.found.doubts.insert(table.clone(), doubt);
+        }
+        Ok(())
+    }
+
+    /// Only InnoDB keeps foreign keys, and the binlog does not have the default engine of the session.
+    fn learn_engine(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
+        let is_new = piece.kind() == StatementKind::CreateTable;
+        let n_keys = piece.n_keys_without_engine(self.structures.table(table).filter(|_| !is_new));
+        let by_default = self.config.default_engine.as_deref().map(ForeignKeyFate::in_engine);
+        let Some(by_default) = by_default.filter(|_| n_keys > 0) else { return Ok(()) };
+        // From the same places as the other questions. So an ALTER is the first statement of its own answer.
+        let (from, n_keys) =
+            if is_new { (self.after_event(), n_keys) } else { (self.stream.transaction_location(), 0) };
+        let lineage = &self.answer_from(table, from)?.lineage;
+        let shown = lineage.foreign_keys(n_keys);
+        self.structures.found.unnamed_engine =
+            Some(UnnamedEngine { keys: shown.unwrap_or(by_default), is_guess: shown.is_none() && !lineage.is_dropped });
+        Ok(())
+    }
+
+    /// Servers also log a CREATE TABLE IF NOT EXISTS that has found a table, whose columns may be others.
+    fn check_is_new(&mut self, table: &TableName, create: &CreateTable, piece: &Piece) -> Result<(), Blocked> {
+        if !create.if_not_exists || self.structures.table(table).is_some() {
+            return Ok(());
+        }
+        if self.may_exist_already(table)? {
+            self.structures.found.doubts.insert(table.clone(), Doubt::Result);
+            return Ok(());
+        }
+        let answer = self.answer_from(table, self.after_event())?;
+        // MariaDB does not log the statement if it finds a view.
+        let is_view_now = answer.now.is_none() && self.views.contains(table);
+        if self.config.flavor == Flavor::MySql && answer.is_removed_as_view.unwrap_or(is_view_now) {
+            self.structures.found.has_found_view = true;
+            return Ok(());
+        }
+        let mut tracker = Tracker::new(true);
+        for (_, like) in piece.tables().filter(|(role, _)| *role == TableRole::LikeSource) {
+            self.structures.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
+        }
+        let defaults = self.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
+        tracker.set_schema_defaults(&table.schema, defaults);
+        tracker.apply(piece);
+        let Some(created) = tracker.table(table) else { return Ok(()) };
+        if answer.lineage.contradicts(created) {
+            self.structures.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
+        } else if answer.lineage.redefines_columns_of(created) && self.may_be_older_shard(table, created)? {
+            let why = "the statement may have found a shard with the columns of the merged table, and a later one has \
+                       redefined them";
+            self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Whether the table may have existed with the columns of its merged target, which give rows another meaning.
+    fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
+        let merges = &self.config.merges;
+        let may_exist = !merges.is_listed
+            || self.structures.without_structure().any(|(name, it)| name == table && it == Existence::MayExist);
+        let target = self.catalog.target_of(&self.config, table).ok().flatten();
+        if !may_exist || !target.is_some_and(|it| merges.is_sharded || merges.targets.contains(&it)) {
+            return Ok(false);
+        }
+        let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
+        Ok(self.config.translator.structure(created).is_none_or(|own| !have_same_columns(&own, &merged)))
+    }
+
+    fn is_known_to_exist(&self, table: &TableName) -> bool {
+        self.structures.table(table).is_some()
+            || self.structures.without_structure().any(|(name, it)| name == table && it == Existence::Exists)
+    }
+
+    /// For a table whose structure is not known. The target of shards says nothing about one of them.
+    fn may_exist_already(&mut self, table: &TableName) -> Result<bool, Blocked> {
+        if self.is_known_to_exist(table) {
+            return Ok(true);
+        }
+        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(false) };
+        // A DDL that still runs has removed the table here, or it would be known.
+        let is_running = self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource));
+        if is_running || self.config.merges.is_sharded || self.config.merges.targets.contains(&target) {
+            return Ok(false);
+        }
+        Ok(self.table_in_target(table)?.is_some())
+    }
+
+    pub(super) fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<SourceStructure>, Blocked> {
+        if let Some(answer) = self.structures.answer_of(table) {
+            return Ok(Arc::clone(answer));
+        }
+        if self.structures.ask(table) {
+            let server_uuid = self.stream.server_uuid().to_owned();
+            self.ask(Command::ReadSource { table: table.clone(), from, server_uuid });
+        }
+        Err(Blocked::SourceStructure(table.clone()))
+    }
+
+    /// By position, because the rows of a CREATE TABLE … SELECT follow under the same GTID.
+    pub(super) fn after_event(&self) -> Location {
+        Location::new(self.stream.span().end.position, None)
+    }
+
+    fn keep_for_ddl(&mut self, name: TableName, structure: Arc<Table>) {
+        let earlier = self.running_ddls.last_other_before(self.intake.current());
+        self.structures.learn_before_ddl(name, structure, earlier);
+    }
+}
+
+/// The columns that both tables have are in the same order, and have the same types.
+fn have_same_columns(one: &Table, other: &Table) -> bool {
+    let common = |of: &Table, with: &Table| -> Vec<_> {
+        let columns = of.columns.iter().filter(|it| with.column(&it.name).is_some());
+        columns.map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned)).collect()
+    };
+    common(one, other) == common(other, one)
+}

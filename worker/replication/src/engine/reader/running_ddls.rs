@@ -1,0 +1,40 @@
+//! DDLs that were read and are not committed yet, and the structures that they change in the target.
+
+use std::collections::BTreeMap;
+
+use dm_fence::SequenceNumber;
+
+use crate::apply::graph::{Access, Resource};
+
+#[derive(Debug, Default)]
+pub(super) struct RunningDdls {
+    changes: BTreeMap<SequenceNumber, Vec<Resource>>,
+}
+
+impl RunningDdls {
+    pub(super) fn begin(&mut self, transaction: SequenceNumber, uses: &[(Resource, Access)]) {
+        let changed = uses.iter().filter(|(_, access)| *access == Access::Exclusive).map(|(resource, _)| *resource);
+        self.changes.insert(transaction, changed.collect());
+    }
+
+    /// The last transaction before this one that is no running DDL. `None` if only running DDLs come before it.
+    pub(super) fn last_other_before(&self, transaction: SequenceNumber) -> Option<SequenceNumber> {
+        let found = (0..transaction.0).rev().map(SequenceNumber).find(|number| !self.changes.contains_key(number));
+        found.filter(|number| number.0 > 0 || transaction.0 == 1)
+    }
+
+    /// Repeating it has no effect.
+    pub(super) fn end(&mut self, transaction: SequenceNumber) {
+        self.changes.remove(&transaction);
+    }
+
+    /// True while a DDL before `transaction` is changing one of these structures, or will.
+    pub(super) fn change_before(&self, transaction: SequenceNumber, resources: &[Resource]) -> bool {
+        self.changes.range(..transaction).any(|(_, changed)| resources.iter().any(|it| changed.contains(it)))
+    }
+
+    /// True while a DDL is changing the structure of `resource`, or will.
+    pub(super) fn change(&self, resource: Resource) -> bool {
+        self.changes.values().any(|changed| changed.contains(&resource))
+    }
+}

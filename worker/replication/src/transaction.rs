@@ -1,0 +1,375 @@
+//! Numbered transactions: what is applied as a whole, and how they are made from source transactions.
+//!
+//! Every source transaction and DDL is counted before any filter. A source transaction with more than `slice_rows`
+//! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
+//! fixed sizes, so that the same stream is always numbered in the same way.
+
+pub mod postponed;
+pub mod postponed_row;
+
+use std::collections::BTreeSet;
+
+use dm_fence::SequenceNumber;
+use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
+use dm_row::change::{ChangeKind, RowChange};
+
+use crate::{
+    apply::{
+        batch::Metadata,
+        graph::{Access, Resource},
+    },
+    source::xa::{ArchivedEvents, StoredEvents},
+    transaction::postponed_row::PostponedRow,
+};
+
+/// A transaction of row changes that is not committed yet.
+#[derive(Debug)]
+pub struct Transaction {
+    pub changes: Vec<RowChange>,
+    pub n_bytes: usize,
+    pub safe: bool,
+    pub start: BinlogPosition,
+    pub end: BinlogPosition,
+    pub gtid: Option<Gtid>,
+    pub src_ts: Option<UnixMillis>,
+    /// It is the PREPARE of an XA transaction, or its decision.
+    pub xa: Option<StoredEvents>,
+    pub archived: Option<Box<ArchivedEvents>>,
+    /// It is a DDL for which the target executes nothing here.
+    pub metadata: Option<Box<Metadata>>,
+}
+
+impl Transaction {
+    /// True when the target has nothing to do for it.
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty() && self.xa.is_none()
+    }
+
+    /// The keys that only its inserts have.
+    pub(crate) fn inserted_keys(&self) -> BTreeSet<u64> {
+        let is_insert = |change: &&RowChange| change.kind() == ChangeKind::Insert;
+        let mut keys: BTreeSet<u64> =
+            self.changes.iter().filter(is_insert).flat_map(RowChange::keys).copied().collect();
+        for key in self.changes.iter().filter(|change| !is_insert(change)).flat_map(RowChange::keys) {
+            keys.remove(key);
+        }
+        keys
+    }
+
+    /// Every key of every change, sorted, without duplicates.
+    pub fn keys(&self) -> Vec<u64> {
+        let mut keys: Vec<u64> = self.changes.iter().flat_map(|change| change.keys().iter().copied()).collect();
+        keys.extend(self.xa.as_ref().map(|stored| stored.xid().key()));
+        keys.sort_unstable();
+        keys.dedup();
+        keys
+    }
+}
+
+/// The maximum size of a slice. It determines how a stream is numbered, so it never changes for a subtask.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Slice {
+    pub n_rows: u32,
+    /// Bytes of row images as the source sends them, uncompressed.
+    pub n_bytes: u64,
+}
+
+/// The size of the slice that is being read, including filtered rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct RawSize {
+    n_rows: u32,
+    n_bytes: u64,
+}
+
+/// Continues counting without changing the original: it computes where the following rows would be cut.
+#[derive(Debug, Clone, Copy)]
+pub struct SlicePreview {
+    slice: Slice,
+    raw: RawSize,
+    /// Cuts so far.
+    pub n_cuts: u64,
+}
+
+impl SlicePreview {
+    pub(crate) fn count_row(&mut self, n_bytes: u64) {
+        if is_full(self.slice, self.raw) {
+            self.n_cuts += 1;
+            self.raw = RawSize::default();
+        }
+        self.raw = self.raw.with(n_bytes);
+    }
+}
+
+impl RawSize {
+    fn with(self, n_bytes: u64) -> Self {
+        Self { n_rows: self.n_rows.saturating_add(1), n_bytes: self.n_bytes.saturating_add(n_bytes) }
+    }
+}
+
+fn is_full(slice: Slice, raw: RawSize) -> bool {
+    raw.n_rows >= slice.n_rows || raw.n_bytes >= slice.n_bytes
+}
+
+/// The transaction that is being read, and the counter that numbers transactions.
+#[derive(Debug)]
+pub struct Intake {
+    slice: Slice,
+    next: SequenceNumber,
+    transaction_first: SequenceNumber,
+    raw: RawSize,
+    changes: Vec<RowChange>,
+    postponed: Vec<PostponedRow>,
+    /// Target tables with postponed rows in the transaction that is being read.
+    postponed_tables: BTreeSet<TableName>,
+    n_bytes: usize,
+    /// Events of an XA transaction, whose rows take effect later or never.
+    kept: Vec<u8>,
+    uses: BTreeSet<(Resource, Access)>,
+    safe: bool,
+    /// An earlier slice of this transaction has changes.
+    has_earlier_changes: bool,
+}
+
+/// A point in the transaction that is being read, to which it may be rolled back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Savepoint {
+    /// Its slice.
+    slice: SequenceNumber,
+    n_changes: usize,
+    n_postponed: usize,
+    n_bytes: usize,
+    n_kept_bytes: usize,
+}
+
+/// The changes of a finished transaction or slice.
+#[derive(Debug, Default)]
+pub struct Collected {
+    pub changes: Vec<RowChange>,
+    /// Rows whose changes are not computed yet, in order.
+    pub postponed: Vec<PostponedRow>,
+    pub n_bytes: usize,
+    pub uses: Vec<(Resource, Access)>,
+    /// Some change must be written in safe mode.
+    pub safe: bool,
+}
+
+impl Intake {
+    /// The stream's next transaction is `low_watermark + 1`.
+    pub fn new(low_watermark: SequenceNumber, slice: Slice) -> Self {
+        Self {
+            slice: Slice { n_rows: slice.n_rows.max(1), n_bytes: slice.n_bytes.max(1) },
+            next: low_watermark.next(),
+            transaction_first: low_watermark.next(),
+            raw: RawSize::default(),
+            changes: Vec::new(),
+            postponed: Vec::new(),
+            postponed_tables: BTreeSet::new(),
+            n_bytes: 0,
+            kept: Vec::new(),
+            uses: BTreeSet::new(),
+            safe: false,
+            has_earlier_changes: false,
+        }
+    }
+
+    /// The number of the slice that is being read.
+    pub fn current(&self) -> SequenceNumber {
+        self.next
+    }
+
+    /// The number of the first slice of the transaction that is being read.
+    pub(crate) fn transaction_first(&self) -> SequenceNumber {
+        self.transaction_first
+    }
+
+    /// Returns to the start of the transaction that is being read, because it is sent again.
+    pub fn rewind(&mut self) {
+        self.next = self.transaction_first;
+        self.postponed_tables.clear();
+        self.clear();
+        self.has_earlier_changes = false;
+    }
+
+    /// True when the next row belongs to another slice.
+    pub fn is_full(&self) -> bool {
+        is_full(self.slice, self.raw)
+    }
+
+    /// True when rows of so many bytes certainly fit into this slice. A row has at least one byte.
+    pub(crate) fn has_room_for(&self, n_bytes: u64) -> bool {
+        u64::from(self.raw.n_rows).saturating_add(n_bytes) < u64::from(self.slice.n_rows)
+            && self.raw.n_bytes.saturating_add(n_bytes) < self.slice.n_bytes
+    }
+
+    /// True when it is full because of its bytes, not its rows.
+    pub(crate) fn is_full_of_bytes(&self) -> bool {
+        self.is_full() && self.raw.n_rows < self.slice.n_rows
+    }
+
+    /// Counts one row of the source, whether it is replicated or not; `n_bytes` is the size of its images in the event.
+    pub(crate) fn count_row(&mut self, n_bytes: u64) {
+        self.raw = self.raw.with(n_bytes);
+    }
+
+    /// True when the transaction that is being read has rows, filtered ones included.
+    pub fn has_rows(&self) -> bool {
+        self.raw.n_rows > 0
+    }
+
+    pub(crate) fn preview(&self) -> SlicePreview {
+        SlicePreview { slice: self.slice, raw: self.raw, n_cuts: 0 }
+    }
+
+    /// Memory held by the changes of the transaction that is being read.
+    pub fn n_bytes(&self) -> usize {
+        self.n_bytes + self.kept.len()
+    }
+
+    /// Where events of an XA transaction are kept, as they stand in a transaction payload.
+    pub fn kept(&mut self) -> &mut Vec<u8> {
+        &mut self.kept
+    }
+
+    pub fn push(&mut self, change: RowChange, uses: [Resource; 2], safe: bool) {
+        self.safe |= safe;
+        self.n_bytes += change.n_bytes();
+        self.changes.push(change);
+        self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
+    }
+
+    /// The transaction changes rows of this table that nobody has named: all others on the table come before it or behind it.
+    pub(crate) fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
+        self.uses.extend([(schema, Access::Shared), (table, Access::Exclusive)]);
+    }
+
+    /// Adds a row whose change cannot be computed yet.
+    pub(crate) fn postpone(&mut self, row: PostponedRow, uses: [Resource; 2], safe: bool) {
+        self.safe |= safe;
+        self.n_bytes += row.row.n_bytes() + row.children.as_ref().map_or(0, |children| children.walk.n_bytes());
+        if !self.postponed_tables.contains(&row.routed.target) {
+            self.postponed_tables.insert(row.routed.target.clone());
+        }
+        self.postponed.push(PostponedRow { at: self.changes.len(), ..row });
+        self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
+    }
+
+    /// True when rows of this target table were postponed in the transaction that is being read. Later rows have to
+    /// wait, too, because a slice may end between them.
+    pub(crate) fn postpones(&self, target: &TableName) -> bool {
+        self.postponed_tables.contains(target)
+    }
+
+    pub fn savepoint(&self) -> Savepoint {
+        let (n_changes, n_postponed) = (self.changes.len(), self.postponed.len());
+        Savepoint { slice: self.next, n_changes, n_postponed, n_bytes: self.n_bytes, n_kept_bytes: self.kept.len() }
+    }
+
+    /// The beginning of the transaction that is being read.
+    pub fn beginning(&self) -> Savepoint {
+        Savepoint { slice: self.transaction_first, n_changes: 0, n_postponed: 0, n_bytes: 0, n_kept_bytes: 0 }
+    }
+
+    /// The source tables with changes after a savepoint, with repetitions. `None` when slices were cut since: they are
+    /// being written to the target and cannot be undone.
+    pub(crate) fn changed_since(&self, savepoint: Savepoint) -> Option<impl Iterator<Item = &TableName>> {
+        let changes = self.changes.get(savepoint.n_changes..)?.iter().map(RowChange::source);
+        let postponed = self.postponed.get(savepoint.n_postponed..)?.iter().map(|row| &row.routed.source);
+        (savepoint.slice == self.next).then(|| changes.chain(postponed))
+    }
+
+    /// Removes every change after the savepoint. Its rows stay counted: numbers do not depend on what happens to rows.
+    pub fn roll_back(&mut self, savepoint: Savepoint) {
+        self.changes.truncate(savepoint.n_changes);
+        self.postponed.truncate(savepoint.n_postponed);
+        self.n_bytes = savepoint.n_bytes;
+        self.kept.truncate(savepoint.n_kept_bytes);
+    }
+
+    /// True when this slice has anything to apply so far.
+    pub fn has_changes(&self) -> bool {
+        self.has_earlier_changes || self.is_begun()
+    }
+
+    fn is_begun(&self) -> bool {
+        !self.changes.is_empty() || !self.postponed.is_empty()
+    }
+
+    /// Ends the slice, but not its transaction; the next slice begins.
+    pub fn cut(&mut self) -> (SequenceNumber, Collected) {
+        self.has_earlier_changes |= self.is_begun();
+        let transaction = self.next;
+        self.next = transaction.next();
+        self.postponed_tables.clear();
+        (transaction, self.clear())
+    }
+
+    /// Ends the transaction with its last slice.
+    pub fn end(&mut self) -> (SequenceNumber, Collected) {
+        let ended = self.cut();
+        self.transaction_first = self.next;
+        self.has_earlier_changes = false;
+        ended
+    }
+
+    fn clear(&mut self) -> Collected {
+        self.raw = RawSize::default();
+        self.kept.clear();
+        Collected {
+            changes: std::mem::take(&mut self.changes),
+            postponed: std::mem::take(&mut self.postponed),
+            n_bytes: std::mem::take(&mut self.n_bytes),
+            uses: std::mem::take(&mut self.uses).into_iter().collect(),
+            safe: std::mem::take(&mut self.safe),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SLICE: Slice = Slice { n_rows: 3, n_bytes: 100 };
+
+    #[test]
+    fn slices_are_cut_at_fixed_counts_of_raw_rows() {
+        let mut intake = Intake::new(SequenceNumber(7), SLICE);
+        for _ in 0..3 {
+            assert!(!intake.is_full());
+            intake.count_row(1);
+        }
+        assert!(intake.is_full() && !intake.is_full_of_bytes());
+        assert_eq!(intake.cut().0, SequenceNumber(8));
+        intake.count_row(1);
+        assert_eq!(intake.transaction_first(), SequenceNumber(8));
+        assert_eq!(intake.end().0, SequenceNumber(9));
+        assert_eq!(intake.transaction_first(), SequenceNumber(10));
+    }
+
+    #[test]
+    fn wide_rows_are_cut_by_their_bytes_as_foreseen() {
+        let mut intake = Intake::new(SequenceNumber(0), SLICE);
+        let sizes = [60, 60, 1, 1, 1, 1, 500, 1];
+        let mut preview = intake.preview();
+        let mut n_cuts = 0;
+        for size in sizes {
+            preview.count_row(size);
+            if intake.is_full() {
+                intake.cut();
+                n_cuts += 1;
+            }
+            intake.count_row(size);
+            assert_eq!(preview.n_cuts, n_cuts);
+        }
+        assert_eq!((n_cuts, intake.current()), (3, SequenceNumber(4)));
+    }
+
+    #[test]
+    fn a_transaction_read_again_is_numbered_again() {
+        let mut intake = Intake::new(SequenceNumber(0), SLICE);
+        intake.end();
+        intake.cut();
+        intake.cut();
+        intake.rewind();
+        assert_eq!(intake.current(), SequenceNumber(2));
+    }
+}

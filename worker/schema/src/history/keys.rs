@@ -1,0 +1,175 @@
+//! Tests a guess about a table's keys at a place of the binlog: the later statements have to lead from it to the keys that
+//! the source has today. That tells which keys were implicit, which no server shows (ADR 31).
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{
+    Piece,
+    alter::Change,
+    statement::Body,
+    table::{ForeignKey, Index, Table},
+    tracker::Tracker,
+};
+
+use super::{from_target::columns, lineage::Lineage};
+
+/// Each key in doubt doubles the number of tables that are followed. Real histories have a few.
+const MAX_VARIANTS: usize = 256;
+
+impl Lineage {
+    /// The variant that leads nearest to today's keys. Of equally good ones it is the first. `None` if nothing tells.
+    pub fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
+        let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
+        let possible: Vec<(usize, &Table)> = judged.collect();
+        let &(fewest, best) = possible.iter().min_by_key(|(n_wrong, _)| *n_wrong)?;
+        let is_alone = possible.iter().filter(|(n_wrong, _)| *n_wrong == fewest).count() == 1;
+        (is_alone || self.last.is_some() || self.is_dropped).then_some(best)
+    }
+
+    /// Whether later statements may change the keys of a table that keeps its columns.
+    pub fn changes_keys(&self) -> bool {
+        !self.pieces.is_empty()
+    }
+
+    /// The target's keys, if they lead exactly to today's. Going back from today's does not bring back a replaced implicit key.
+    pub(super) fn keys_of_target(&self, then: &Table, target: &Table) -> Option<Vec<Index>> {
+        let has_foreign_keys = [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty())
+            || self.pieces.iter().any(Piece::adds_foreign_key);
+        let guess =
+            Table { indexes: target.indexes.clone(), foreign_keys: target.foreign_keys.clone(), ..then.clone() };
+        let variants = guess.variants_before(self.pieces.first()?);
+        (has_foreign_keys && self.n_wrong_keys(variants) == Some(0)).then_some(guess.indexes)
+    }
+
+    /// The later pieces as far as they have done something, which the columns of the place and the target's keys tell.
+    /// Undoing an ADD PRIMARY KEY IF NOT EXISTS that has found one would leave the table without its key.
+    pub(super) fn without_idle_clauses(&self, then: &Table, target: Option<&Table>) -> Vec<Piece> {
+        let (mut table, mut pieces) =
+            (Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() }, Vec::new());
+        for piece in &self.pieces {
+            let mut effective = Some(piece.clone());
+            if piece.is_guarded() {
+                let alter = piece.index_as_alter().unwrap_or_else(|| piece.clone());
+                effective = alter.without_guards(Some(&table)).unwrap_or(effective);
+            }
+            // A piece that does not fit the target's keys says nothing about the other ones.
+            table = after(table.clone(), piece).unwrap_or(table);
+            pieces.extend(effective);
+        }
+        pieces
+    }
+
+    /// How many keys differ from today's after the later statements, at best. `None` if these fit none of the tables.
+    /// `variants`: those for the first statement.
+    fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
+        let mut tables: Vec<(usize, Table)> = variants.into_iter().map(|table| (0, table)).collect();
+        for (at, piece) in self.pieces.iter().enumerate() {
+            let mut next = Vec::new();
+            for (n_wrong, table) in tables {
+                // The piece of a DROP INDEX always says IF EXISTS.
+                let misses =
+                    matches!(&piece.statement().body, Body::DropIndex { name, .. } if table.index(name).is_none());
+                let variants = if at == 0 { vec![table] } else { table.variants_before(piece) };
+                next.extend(
+                    variants.into_iter().filter_map(|it| Some((n_wrong + usize::from(misses), after(it, piece)?))),
+                );
+            }
+            next.truncate(MAX_VARIANTS);
+            tables = next;
+        }
+        let at_end = |table| self.last.as_deref().map_or(0, |today| n_other_keys(table, today));
+        tables.iter().map(|(n_wrong, table)| n_wrong + at_end(table)).min()
+    }
+}
+
+/// Whether the variants of a table have different keys after the piece.
+pub fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
+    let all: Vec<Table> = variants.iter().filter_map(|table| after(table.clone(), piece)).collect();
+    all.len() < variants.len() || all.iter().any(|table| n_other_keys(table, &all[0]) > 0)
+}
+
+fn after(mut table: Table, piece: &Piece) -> Option<Table> {
+    // The tracker gives up where IF EXISTS finds no foreign key, but the keys do not depend on that.
+    for change in piece.alter_changes() {
+        if let Change::DropForeignKey { name } = change {
+            table.foreign_keys.push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });
+        }
+    }
+    let (name, mut tracker) = (piece.target()?, Tracker::new(true));
+    tracker.put(name.clone(), table);
+    tracker.apply(piece);
+    tracker.table(&piece.renamed_to().unwrap_or(name)).cloned()
+}
+
+fn n_other_keys(one: &Table, other: &Table) -> usize {
+    let traits = |key: &Index| format!("{} {:?} {:?}", key.name, key.kind, Vec::from_iter(columns(key))).to_lowercase();
+    let [one, other]: [BTreeSet<String>; 2] = [one, other].map(|table| table.indexes.iter().map(traits).collect());
+    one.symmetric_difference(&other).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_ddl::{SqlMode, table::parse_create};
+    use dm_model::TableName;
+
+    use super::*;
+    use crate::history::LaterStatement;
+
+    fn table(keys: &str) -> Table {
+        parse_create(&format!("CREATE TABLE t (p INT, q INT, {keys})"), SqlMode::default()).unwrap().2
+    }
+
+    #[test]
+    fn a_foreign_key_has_its_key_also_if_the_later_statements_cannot_be_followed() {
+        let [target, today] =
+            ["KEY p (p)", "UNIQUE p (p)"].map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
+        let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(LaterStatement::of_sql);
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later);
+        assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
+    }
+
+    #[test]
+    fn the_key_of_a_later_foreign_key_is_undone_also_if_that_is_gone_again() {
+        let (target, today) = (table("KEY q (q)"), table("KEY q (q), KEY p (p)"));
+        let later = ["ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)", "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1"];
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later.map(LaterStatement::of_sql));
+        assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
+    }
+
+    #[test]
+    fn the_keys_of_today_tell_whether_a_key_was_implicit() {
+        const ADD: &str = "ALTER TABLE t ADD UNIQUE (p)";
+        for (later, today, is_implicit) in [
+            ("", Some("UNIQUE p (p)"), Some(true)),
+            ("", Some("KEY p (p), UNIQUE p_2 (p)"), Some(false)),
+            ("DROP INDEX p ON t", Some("UNIQUE p_2 (p)"), Some(false)),
+            ("ALTER TABLE t DROP KEY p, ADD KEY (q)", Some("KEY q (q)"), Some(true)),
+            ("DROP INDEX p_2 ON t; RENAME TABLE t TO old; DROP TABLE old", None, Some(false)),
+            ("ALTER TABLE t DROP FOREIGN KEY IF EXISTS f", Some("UNIQUE p (p)"), Some(true)),
+            ("DROP TABLE t", None, Some(false)),
+            ("RENAME TABLE t TO old; DROP TABLE old", None, None),
+        ] {
+            let statements: Vec<_> =
+                [ADD].into_iter().chain(later.split_terminator("; ")).map(LaterStatement::of_sql).collect();
+            let lineage = Lineage::of(&TableName::new("d", "t"), today.map(table).as_ref(), &statements);
+            let variants = table("KEY p (p)").variants_before(&lineage.pieces[0]);
+            assert!(lead_apart(&variants, &lineage.pieces[0]));
+            assert_eq!(lineage.likeliest(&variants).map(|it| it.indexes[0].implicit), is_implicit, "{later}");
+        }
+    }
+
+    #[test]
+    fn a_guard_that_has_found_nothing_to_do_is_not_undone() {
+        for (clause, then, today) in [
+            ("ADD PRIMARY KEY IF NOT EXISTS (q)", "PRIMARY KEY (p)", "PRIMARY KEY (p)"),
+            ("ADD UNIQUE IF NOT EXISTS u (q)", "UNIQUE u (p)", "UNIQUE u (p)"),
+            ("ADD UNIQUE IF NOT EXISTS u (q)", "KEY (p)", "KEY (p), UNIQUE u (q)"),
+            ("RENAME COLUMN IF EXISTS gone TO p", "UNIQUE u (p)", "UNIQUE u (p)"),
+            ("RENAME KEY IF EXISTS gone TO u", "UNIQUE u (p)", "UNIQUE u (p)"),
+        ] {
+            let (then, later) = (table(then), [LaterStatement::of_sql(&format!("ALTER TABLE t {clause}"))]);
+            let lineage = Lineage::of(&TableName::new("d", "t"), Some(&table(today)), &later);
+            assert_eq!(lineage.keys(&table(today), Some(&then)), then.indexes, "{clause}");
+        }
+    }
+}
