@@ -10,7 +10,7 @@ use std::{
 
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, TableName, name::quote_identifier};
-use tracing::{field::display, info};
+use tracing::info;
 
 use crate::log_field;
 
@@ -44,7 +44,7 @@ impl DdlLog {
         let Some(StartedDdl { targets, position, since }) = self.started().remove(&ddl) else { return };
         let name = |it: &TableName| if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() };
         let (table, duration_ms) = (log_field::list(targets.iter().map(name)), log_field::millis(since.elapsed()));
-        info!(%table, position = position.map(display), duration_ms, "DDL replicated");
+        info!(%table, position = position.map(tracing::field::display), duration_ms, "DDL replicated");
     }
 
     /// Forgets a DDL that the target refused.
