@@ -164,7 +164,7 @@ fn log_panics() {
             .map(|s| (*s).to_owned())
             .or_else(|| payload.downcast_ref::<String>().cloned())
             .unwrap_or_default();
-        tracing::error!(%place, "panic: {text}");
+        tracing::error!(%place, "panicked: {text}");
     }));
 }
 

@@ -72,6 +72,9 @@ fn task_of<'a>(summary: &'a Value, name: &str) -> Result<&'a Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn status_has_dms_shape() -> Result<()> {
     let bench = &start().await?;
+    bench.make_rows("life", 5).await?;
+    bench.start_task("life", "all", &["one"], "life").await?;
+    bench.wait_stage("life", "Running", "Sync").await?;
     let dmctl = bench.dmctl();
     let text = dmctl.run(&["query-status"]).await?.stdout;
     ensure!(text.starts_with("{\n    \"result\": true,\n    \"msg\": \"\",\n    \"tasks\": ["), "{text}");
