@@ -34,12 +34,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{
-    api,
     authorization::{Authority, EveryoneAdmitted},
     cluster::Cluster,
     context::{Context, SESSION_TTL},
     error::Error,
-    evict, leader,
+    grpc,
+    leader::{self, evict},
     metrics::MasterMetrics,
 };
 
@@ -226,7 +226,9 @@ async fn hand_leadership_over(context: &Context) {
     let Some(to) = node.best_successor(&evict::evicted_nodes(&context.cluster)) else { return };
     info!(to, "handing leadership over before the end");
     match timeout(HAND_OVER_LIMIT, node.transfer_leader(to, SlowDisk::Accept)).await {
-        Ok(Ok(transfer)) => info!(leader = transfer.leader, gap = ?transfer.gap, "leadership handed over"),
+        Ok(Ok(transfer)) => {
+            info!(leader = transfer.leader, gap_ms = transfer.gap.as_millis(), "leadership handed over")
+        }
         Ok(Err(error)) => warn!(error = %Chain(&error), "leadership was not handed over, the others elect"),
         Err(_) => warn!("leadership was not handed over in time, the others elect"),
     }
@@ -238,7 +240,7 @@ fn start_server(
     listener: TcpListener,
     tls: Option<Tls>,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
-    let router = api::routes(context).merge(serve::status_routes(metrics)).fallback(api::nobody_answers);
+    let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
     let shutdown = Shutdown::new();
     let server = context.tasks.spawn("api", serve::serve_with(listener, router, tls, shutdown.clone()));
     (server, shutdown)

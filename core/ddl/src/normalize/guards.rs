@@ -1,0 +1,102 @@
+//! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated against the table before it.
+
+use crate::error::Error;
+use crate::piece::Piece;
+use crate::syntax::alter::{AlterClause, Change};
+use crate::syntax::create_table::Element;
+use crate::syntax::index::Constraint;
+use crate::syntax::lexer::Span;
+use crate::syntax::statement::{Body, parse};
+use crate::table::{ForeignKey, Table};
+
+impl Piece {
+    /// Whether the piece, or a clause of it, may have done nothing. A CREATE or DROP does not tell: its piece always has a guard.
+    pub fn is_guarded(&self) -> bool {
+        self.may_find_no_table()
+            || self.clauses().iter().any(AlterClause::is_guarded)
+            || matches!(&self.statement.body, Body::CreateIndex { def, .. } if def.if_not_exists)
+    }
+
+    /// What the clauses of an ALTER change in this table: without those whose guard has found nothing to do.
+    pub fn changes_of<'a>(&'a self, before: &Table) -> Vec<&'a Change> {
+        let is_idle = |clause: &AlterClause| match &clause.change {
+            _ if !clause.is_guarded() => false,
+            // A foreign key that the source has named may be known under the target's name.
+            Change::DropForeignKey { .. } if before.foreign_keys.iter().any(ForeignKey::may_have_other_name) => false,
+            // MariaDB adds some keys of a column that it has found.
+            Change::AddColumn { .. } | Change::AddList { .. } => false,
+            change => !takes_effect(change, before),
+        };
+        self.clauses().iter().filter(|clause| !is_idle(clause)).map(|clause| &clause.change).collect()
+    }
+
+    /// An ALTER without IF EXISTS and IF NOT EXISTS in its clauses: clauses that did nothing in the source are left out.
+    /// Only a DROP CONSTRAINT that may mean a check keeps its guard. `None`: nothing is left of it.
+    ///
+    /// # Errors
+    /// As [`parse`]; it does not fail for a statement that was parsed before.
+    pub fn without_guards(&self, before: Option<&Table>) -> Result<Option<Self>, Error> {
+        let Body::AlterTable(alter) = &self.statement.body else { return Ok(Some(self.clone())) };
+        if alter.clauses.iter().all(|clause| self.guard(clause).is_none()) {
+            return Ok(Some(self.clone()));
+        }
+        let did_something = |clause: &&AlterClause| {
+            self.guard(clause).is_none() || before.is_none_or(|table| takes_effect(&clause.change, table))
+        };
+        let kept: Vec<&AlterClause> = alter.clauses.iter().filter(did_something).collect();
+        let Some(rest) = self.with_clauses(&kept)? else { return Ok(None) };
+        let Body::AlterTable(alter) = &rest.statement.body else { return Ok(Some(rest)) };
+        // The names of checks are not known, so only the target can find that there is none.
+        let may_drop_check = |clause: &&AlterClause| {
+            matches!(&clause.change, Change::DropConstraint { name }
+                if before.is_none_or(|it| it.foreign_key(name).is_none() && it.key_of_constraint(name).is_none()))
+        };
+        let guards = alter.clauses.iter().filter(|it| !may_drop_check(it)).filter_map(|clause| rest.guard(clause));
+        let mut edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
+        let listed = alter.clauses.iter().flat_map(|clause| match &clause.change {
+            Change::AddList { if_not_exists: true, elements } => elements.as_slice(),
+            _ => &[],
+        });
+        let found = listed.filter(|it| before.is_some_and(|table| is_there(&it.element, table)));
+        edits.extend(rest.removals(found.map(|it| it.run.clone())));
+        edits.sort_by_key(|(span, _)| span.start);
+        Ok(Some(Self { statement: parse(&rest.edited(&edits), &rest.statement.source.context)? }))
+    }
+
+    fn guard(&self, clause: &AlterClause) -> Option<Span> {
+        let tokens = self.statement.source.lexed.tokens.get(clause.guard.clone()?)?;
+        Some(Span { start: tokens.first()?.span.start, end: tokens.last()?.span.end })
+    }
+}
+
+impl ForeignKey {
+    fn may_have_other_name(&self) -> bool {
+        self.name.as_deref().is_none_or(|name| name.contains("_ibfk_"))
+    }
+}
+
+fn is_there(element: &Element, table: &Table) -> bool {
+    matches!(element, Element::Column(def) if table.column(&def.column.name).is_some())
+}
+
+/// Whether a clause with IF EXISTS or IF NOT EXISTS had an effect on the table.
+fn takes_effect(change: &Change, table: &Table) -> bool {
+    match change {
+        Change::AddColumn { if_not_exists: true, def, .. } => table.column(&def.column.name).is_none(),
+        Change::AddList { if_not_exists: true, elements } => !elements.iter().all(|it| is_there(&it.element, table)),
+        Change::DropColumn { if_exists: true, name } => table.column(name).is_some(),
+        Change::ModifyColumn { if_exists: true, def, .. } => table.column(&def.column.name).is_some(),
+        Change::ChangeColumn { if_exists: true, old, .. } => table.column(old).is_some(),
+        Change::DropIndex { if_exists: true, name } => table.index(name).is_some(),
+        Change::AddConstraint(Constraint::Index(def)) if def.if_not_exists => table.index(def.guarded_name()).is_none(),
+        Change::RenameColumn { from: name, .. } | Change::SetDefault { column: name, .. } => {
+            table.column(name).is_some()
+        }
+        Change::RenameIndex { from: name, .. } | Change::IndexVisibility { name, .. } => table.index(name).is_some(),
+        Change::DropForeignKey { name } => table.foreign_key(name).is_some(),
+        Change::AddConstraint(Constraint::ForeignKey(key)) => {
+            key.name.as_deref().is_none_or(|name| table.foreign_key(name).is_none())
+        }
+        _ => true,
+    }
+}

@@ -1,0 +1,246 @@
+//! Decides whether a whole ALTER needs steps as its fallback in TiDB. If no clause is in the way of another one, steps cannot
+//! help. Then an ALTER that fails leaves the table as it was.
+//!
+//! TiDB checks each clause against the table as it was before, and refuses a statement that names a column or a key twice.
+//! A needless fallback does no harm: it runs only if TiDB refuses the whole.
+//! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::Piece;
+use dm_ddl::alter::{Change, ColumnPosition};
+use dm_ddl::create_table::TableOption;
+use dm_ddl::index::Constraint;
+use dm_ddl::table::{Column, ForeignKey, Index, IndexOn, Table};
+
+use crate::capabilities::Feature;
+use crate::expression::mentions;
+use crate::implicit_keys::ImplicitKeys;
+use crate::index::{begins_with, columns, has};
+use crate::source_ddl::SourceDdl;
+use crate::text::table_of;
+
+/// The clauses so far. Names are in lower case.
+struct Whole<'a> {
+    ddl: SourceDdl<'a>,
+    implicit_keys: &'a ImplicitKeys,
+    translated: &'a Piece,
+    before: &'a Table,
+    after: &'a Table,
+    /// Added, dropped, or the old or new name of a renamed one.
+    named_columns: BTreeSet<String>,
+    modified_columns: BTreeSet<String>,
+    /// By a key or an expression.
+    used_columns: BTreeSet<String>,
+    /// By AFTER.
+    neighbours: BTreeSet<String>,
+    keys: BTreeSet<String>,
+}
+
+/// Whether TiDB may refuse the statement and take its steps. `translated`: the whole ALTER, as TiDB gets it.
+pub(super) fn needs_fallback(ddl: SourceDdl<'_>, implicit_keys: &ImplicitKeys, translated: &Piece) -> bool {
+    let (Some(before), Some(after)) = (ddl.before, ddl.after) else { return true };
+    let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
+    let mut whole = Whole {
+        ddl,
+        implicit_keys,
+        translated,
+        before,
+        after,
+        named_columns,
+        modified_columns,
+        used_columns,
+        neighbours,
+        keys,
+    };
+    let is_taken = translated.alter_changes().all(|change| whole.takes(change))
+        && whole.named_columns.is_disjoint(&whole.modified_columns)
+        && whole.named_columns.is_disjoint(&whole.neighbours)
+        && whole.named_columns.is_disjoint(&whole.used_columns)
+        && whole.modified_columns.is_disjoint(&whole.used_columns)
+        && !before
+            .indexes
+            .iter()
+            .any(|key| ddl.mapping.missing_kind(key).is_none() && ddl.is_in_the_way(key, before, after));
+    !is_taken
+}
+
+/// Whether TiDB takes this kind of clause together with others.
+fn may_have_company(change: &Change) -> bool {
+    match change {
+        Change::AddColumn { .. }
+        | Change::DropColumn { .. }
+        | Change::ModifyColumn { .. }
+        | Change::ChangeColumn { .. }
+        | Change::RenameColumn { .. }
+        | Change::SetDefault { .. }
+        | Change::AddConstraint(Constraint::Index(_) | Constraint::ForeignKey(_))
+        | Change::DropIndex { .. }
+        | Change::DropPrimaryKey
+        | Change::DropForeignKey { .. }
+        | Change::RenameIndex { .. }
+        | Change::IndexVisibility { .. }
+        | Change::ConvertCharset { .. } => true,
+        Change::Options(options) => {
+            !options.iter().any(|it| matches!(it, TableOption::Engine(_) | TableOption::Other(_)))
+        }
+        Change::AddList { .. }
+        | Change::AddConstraint(Constraint::Check { .. } | Constraint::Other)
+        | Change::SetVisibility { .. }
+        | Change::DropConstraint { .. }
+        | Change::Check
+        | Change::RenameTable { .. }
+        | Change::Partition(_)
+        | Change::Ttl { .. }
+        | Change::Hint
+        | Change::Inert
+        | Change::NotModelled => false,
+    }
+}
+
+impl<'a> Whole<'a> {
+    fn takes(&mut self, change: &Change) -> bool {
+        let before = self.before;
+        match change {
+            Change::AddColumn { def, place, .. } => {
+                self.define(&def.column, place);
+                self.add_name(&def.column.name)
+            }
+            Change::DropColumn { name, .. } => {
+                before.columns.len() > 1
+                    && !self.is_computed_from(name)
+                    && !self.is_in_foreign_key(name)
+                    && self.named_columns.insert(name.to_lowercase())
+            }
+            Change::ModifyColumn { def, place, .. } => {
+                self.define(&def.column, place);
+                self.change(&def.column.name, &def.column.name)
+            }
+            Change::ChangeColumn { old, def, place, .. } => {
+                self.define(&def.column, place);
+                self.change(old, &def.column.name)
+            }
+            Change::RenameColumn { from, to } => self.change(from, to),
+            Change::SetDefault { column, .. } => {
+                before.column(column).is_some() && self.modified_columns.insert(column.to_lowercase())
+            }
+            Change::AddConstraint(Constraint::Index(def)) => self.add_key(&def.index),
+            Change::AddConstraint(Constraint::ForeignKey(key)) => self.add_foreign_key(key),
+            Change::DropIndex { name, .. } => before.index(name).is_some_and(|key| self.drop_key(key)),
+            Change::DropPrimaryKey => before.primary_key().is_some_and(|key| self.drop_key(key)),
+            Change::DropForeignKey { .. } => !self.ddl.servers.target_lacks(Feature::DropWithOtherClauses),
+            Change::RenameIndex { from, to } => {
+                before.index(to).is_none()
+                    && self.keys.insert(from.to_lowercase())
+                    && self.keys.insert(to.to_lowercase())
+            }
+            Change::IndexVisibility { name, .. } => self.keys.insert(name.to_lowercase()),
+            other => may_have_company(other),
+        }
+    }
+
+    fn add_name(&mut self, column: &str) -> bool {
+        self.before.column(column).is_none() && self.named_columns.insert(column.to_lowercase())
+    }
+
+    fn change(&mut self, old: &str, new: &str) -> bool {
+        let column =
+            |table: &'a Table, name| table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable));
+        let Some(was) = column(self.before, old) else { return false };
+        // A constraint forbids a new type also if the statement drops it.
+        let is_in_dropped_primary_key =
+            self.before.primary_key().is_some_and(|key| self.ddl.is_dropped(key) && has(key, old));
+        let is_held =
+            Some(was) != column(self.after, new) && (is_in_dropped_primary_key || self.is_in_foreign_key(old));
+        if is_held || self.is_computed_from(old) {
+            return false;
+        }
+        if old.eq_ignore_ascii_case(new) {
+            return self.modified_columns.insert(old.to_lowercase());
+        }
+        self.add_name(new) && self.named_columns.insert(old.to_lowercase())
+    }
+
+    fn define(&mut self, column: &Column, place: &ColumnPosition) {
+        if let ColumnPosition::After(other) = place {
+            self.neighbours.insert(other.to_lowercase());
+        }
+        if let Some(generated) = &column.generated {
+            self.use_expression(&generated.expression);
+        }
+    }
+
+    fn add_key(&mut self, key: &Index) -> bool {
+        for part in &key.parts {
+            match &part.on {
+                IndexOn::Column(name) => self.used_columns.extend([name.to_lowercase()]),
+                IndexOn::Expression(text) => self.use_expression(text),
+            }
+        }
+        // TiDB builds the key first, and then refuses to change its collation.
+        let is_reordered =
+            |(old, new): (&Column, &Column)| has(key, &old.name) && self.ddl.gets_other_collation(old, new);
+        if self.ddl.kept_columns().any(is_reordered) {
+            return false;
+        }
+        let name = self.before.name_for(key);
+        self.before.index(&name).is_none() && self.keys.insert(name.to_lowercase())
+    }
+
+    fn add_foreign_key(&mut self, key: &ForeignKey) -> bool {
+        let is_own = key.parent(&table_of(self.translated)) == table_of(self.translated);
+        let parent_columns = if is_own { key.parent_columns.as_slice() } else { &[] };
+        self.used_columns.extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
+        let name = key.name.as_deref().unwrap_or_default();
+        // Without a key for it in the old table, TiDB adds one, also where another clause does.
+        let n_alike = self.after.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first()).count();
+        let gets_own_key = n_alike == 1
+            && self.before.index(name).is_none()
+            && self
+                .implicit_keys
+                .to_build()
+                .any(|(own, new)| own == name && self.after.index(name).is_none_or(|it| it == new))
+            && !self.before.indexes.iter().any(|index| begins_with(index, &key.columns));
+        self.before.foreign_key(name).is_none()
+            && (!is_own || self.keeps_key_for(parent_columns))
+            && (gets_own_key || self.keeps_key_for(&key.columns))
+    }
+
+    fn drop_key(&mut self, key: &Index) -> bool {
+        let is_needed_for = |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
+        // The structure does not show the foreign keys of other tables. If one needs the key, a new key replaces it.
+        let own = columns(key);
+        let is_added = |new: &&Index| !self.before.indexes.contains(new);
+        let is_replaced = self.after.indexes.iter().filter(is_added).any(|new| columns(new).first() == own.first());
+        let has_counter = self.ddl.servers.target_lacks(Feature::DropWithOtherClauses)
+            && self.before.columns.iter().any(|it| it.auto_increment && has(key, &it.name));
+        let is_free = !self.before.foreign_keys.iter().any(|it| is_needed_for(&it.columns));
+        is_free
+            && !has_counter
+            && (!is_replaced || self.keeps_key_for(&own))
+            && self.keys.insert(key.name.to_lowercase())
+    }
+
+    fn use_expression(&mut self, expression: &str) {
+        let all = self.before.columns.iter().chain(&self.after.columns);
+        self.used_columns.extend(all.filter(|it| mentions(expression, &it.name)).map(|it| it.name.to_lowercase()));
+    }
+
+    /// Whether a key that begins with these columns is there before and after the statement.
+    fn keeps_key_for(&self, columns: &[String]) -> bool {
+        self.before.indexes.iter().any(|key| begins_with(key, columns) && !self.ddl.is_dropped(key))
+    }
+
+    fn is_computed_from(&self, column: &str) -> bool {
+        let keys = self.before.indexes.iter().filter(|key| self.ddl.mapping.missing_kind(key).is_none());
+        let mut generated = self.before.columns.iter().filter_map(|it| it.generated.as_ref());
+        generated.any(|it| mentions(&it.expression, column))
+            || keys
+                .flat_map(|key| &key.parts)
+                .any(|part| matches!(&part.on, IndexOn::Expression(text) if mentions(text, column)))
+    }
+
+    fn is_in_foreign_key(&self, column: &str) -> bool {
+        self.before.foreign_keys.iter().flat_map(|key| &key.columns).any(|name| name.eq_ignore_ascii_case(column))
+    }
+}

@@ -1,0 +1,163 @@
+//! Chooses the substitute for a collation that the target lacks.
+//!
+//! Texts that differ in the source must differ in the target, or two rows would have one key. So a substitute has the
+//! same rules or is binary. Outside keys it may also have the same rules for another version of Unicode.
+//! `latin1_swedish_ci` does not become
+//! `utf8mb4_general_ci`, which takes `a` and `ä` for equal. `tests/cases/servers/substitutes.rs` checks the choices.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::fold::Fold;
+use dm_ddl::table::{Table, is_no_pad, of_collation, standard_name};
+use dm_model::Flavor;
+
+use crate::capabilities::{Capabilities, Product, Servers};
+
+/// The task's `collation_compatible`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CollationPolicy {
+    /// A collation that the target lacks gets a substitute.
+    Loose,
+    /// It is refused.
+    Strict,
+}
+
+/// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of them names them.
+/// Swedish, Turkish and the others take different letters for equal in the two.
+const LANGUAGES: [(&str, &str); 10] = [
+    ("", ""),
+    ("cs_", "czech_"),
+    ("de_pb_", "german2_"),
+    ("eo_", "esperanto_"),
+    ("es_", "spanish_"),
+    ("es_trad_", "spanish2_"),
+    ("hr_", "croatian_"),
+    ("is_", "icelandic_"),
+    ("pl_", "polish_"),
+    ("ro_", "romanian_"),
+];
+
+/// Charsets whose collations compare as the utf8mb4 collation of the same name does.
+const UNICODE: [&str; 7] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf16le", "utf32", "ascii"];
+
+pub(crate) fn charset_of(collation: &str) -> &str {
+    of_collation(collation).unwrap_or("utf8mb4")
+}
+
+impl Capabilities {
+    /// The collation of a text column in a table of this server.
+    pub(crate) fn collation_of(&self, table: &Table, column: &str) -> Option<String> {
+        let (at, _) = table.column(column)?;
+        let default = self.charsets.get(&standard_name(table.column_charset(at)?));
+        table.column_collation(at).map(standard_name).or_else(|| default.cloned())
+    }
+
+    /// The collation itself if this server has it, otherwise its nearest substitute.
+    pub fn nearest_collation(&self, collation: &str) -> Option<String> {
+        // TiDB's latin1 columns hold UTF-8, but its functions and key prefixes count their bytes.
+        let is_usable = self.product != Product::TiDb || charset_of(collation) != "latin1";
+        if is_usable && self.collations.contains(collation) {
+            return Some(collation.to_owned());
+        }
+        self.substitute(collation, if is_usable { charset_of(collation) } else { "utf8mb4" })
+    }
+
+    /// As [`nearest_collation`](Self::nearest_collation), but never for another version of Unicode.
+    pub fn nearest_collation_for_keys(&self, collation: &str) -> Option<String> {
+        let nearest = self.nearest_collation(collation)?;
+        let rules = |name: &str| name.split_once('_').map(|(_, rules)| rules.replace("nopad_", ""));
+        if nearest.ends_with("_bin") || rules(&nearest) == rules(collation) {
+            return Some(nearest);
+        }
+        let charset = charset_of(&nearest);
+        self.substitute(&format!("{charset}_{}bin", if is_no_pad(collation) { "nopad_" } else { "" }), charset)
+    }
+
+    /// The nearest collation of `charset` or of utf8mb4.
+    pub(crate) fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
+        let (own, rules) = collation.split_once('_')?;
+        let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
+        candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
+        // One that ignores trailing spaces is the last choice for one that does not. MySQL 5.7 has no others.
+        candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
+        let mut names = candidates.iter().flat_map(|rules| [format!("{charset}_{rules}"), format!("utf8mb4_{rules}")]);
+        names.find(|name| self.collations.contains(name))
+    }
+}
+
+impl Servers {
+    /// The charsets that the source's column may have if the target's has this charset and collation: the charset
+    /// itself, and those for which it is the substitute.
+    pub fn charsets_behind(&self, charset: &str, collation: Option<&str>) -> BTreeSet<String> {
+        let (charset, target) = (standard_name(charset), &self.target);
+        let there = collation.map(standard_name).or_else(|| target.charsets.get(&charset).cloned());
+        let leads_there = |own: &&String| {
+            there.is_some() && [target.nearest_collation(own), target.nearest_collation_for_keys(own)].contains(&there)
+        };
+        let own = self.source.collations.iter().filter(leads_there).map(|own| charset_of(own).to_owned());
+        own.chain([charset]).collect()
+    }
+}
+
+/// The warning for a substitute.
+pub(crate) fn describe(from: &str, to: &str) -> String {
+    let mut text = format!("collation {from} becomes {to}");
+    if to.ends_with("_bin") && !from.ends_with("_bin") {
+        text.push_str(", which compares and sorts by code point ('a' and 'A' differ)");
+    }
+    if is_no_pad(from) && !is_no_pad(to) {
+        text.push_str("; keys that differ only in trailing spaces stop the task");
+    }
+    text
+}
+
+/// Whether both have the same rules, perhaps for other versions of Unicode.
+pub(crate) fn is_similar(from: &str, to: &str) -> bool {
+    let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else { return from == to };
+    from == to || (UNICODE.contains(&own) && similar(rules).iter().any(|it| it == other))
+}
+
+/// The rules of a Unicode collation (its name without the charset), and those that are like them, nearest first.
+fn similar(rules: &str) -> Vec<String> {
+    let mut all = vec![rules.to_owned(), rules.replace("nopad_", "")];
+    for (short, long) in LANGUAGES {
+        for strength in ["ai_ci", "as_ci", "as_cs"] {
+            let family = [
+                format!("{short}0900_{strength}"),
+                format!("uca1400_{long}nopad_{strength}"),
+                format!("uca1400_{long}{strength}"),
+            ];
+            if !family.iter().any(|member| member == rules) {
+                continue;
+            }
+            let has_older = short.is_empty() && strength == "ai_ci";
+            all.extend(has_older.then(|| "unicode_520_ci".to_owned()));
+            all.extend(family);
+            all.extend(has_older.then(|| "unicode_520_nopad_ci".to_owned()));
+        }
+    }
+    all
+}
+
+/// `CHARACTER SET … COLLATE …` for a collation. Older servers know utf8mb3 only as utf8.
+pub(crate) fn charset_clause(collation: &str) -> String {
+    format!("CHARACTER SET {} COLLATE {collation}", charset_of(collation)).replace("utf8mb3", "utf8")
+}
+
+/// Whether TiDB would refuse the members in this collation.
+pub(crate) fn has_equal_members(members: &[String], collation: &str) -> bool {
+    let fold = fold_of(collation, Flavor::MySql);
+    let keys: BTreeSet<Vec<u8>> = members.iter().map(|text| folded(fold, text)).collect();
+    !collation.ends_with("_bin") && fold != Fold::Uncertain && keys.len() < members.len()
+}
+
+pub(crate) fn fold_of(collation: &str, flavor: Flavor) -> Fold {
+    Fold::of_collation(collation, Some(charset_of(collation)), flavor)
+}
+
+/// Servers cut the trailing spaces of members.
+pub(crate) fn folded(fold: Fold, text: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    fold.push(text.trim_end_matches(' '), &mut bytes);
+    bytes
+}

@@ -1,0 +1,74 @@
+//! Finds the columns and functions that an expression uses.
+
+use dm_ddl::ParseContext;
+use dm_ddl::lexer::{TokenKind, lex, unquote_name};
+
+/// Functions whose result differs from call to call or from server to server.
+const VOLATILE: [&str; 14] = [
+    "connection_id",
+    "current_user",
+    "database",
+    "next",
+    "nextval",
+    "rand",
+    "random_bytes",
+    "sys_guid",
+    "sysdate",
+    "user",
+    "uuid",
+    "uuid_short",
+    "uuid_v4",
+    "uuid_v7",
+];
+
+/// The functions that an expression calls, in lower case. `NEXT VALUE FOR` counts as `next`.
+pub(crate) fn functions(expression: &str) -> Vec<String> {
+    let tokens = tokens(expression);
+    let is_call = |pair: &&[(TokenKind, String)]| pair[0].0 == TokenKind::Word && ["(", "value"].contains(&&*pair[1].1);
+    tokens.windows(2).filter(is_call).map(|pair| pair[0].1.clone()).collect()
+}
+
+pub(crate) fn is_volatile(expression: &str) -> bool {
+    functions(expression).iter().any(|name| VOLATILE.contains(&name.as_str()))
+}
+
+/// Whether its value depends on `default_week_format` or `block_encryption_mode`, which the binlog does not have.
+pub(crate) fn needs_unlogged_setting(expression: &str) -> bool {
+    let tokens = tokens(expression);
+    // For each open parenthesis: whether it belongs to a WEEK() that has no second argument so far.
+    let mut lacks_mode: Vec<bool> = Vec::new();
+    for (at, (_, text)) in tokens.iter().enumerate() {
+        match (text.as_str(), lacks_mode.last_mut()) {
+            ("(", _) => lacks_mode.push(tokens[..at].last().is_some_and(|(_, name)| name == "week")),
+            (",", Some(lacks)) => *lacks = false,
+            (")", Some(true)) => return true,
+            (")", _) => _ = lacks_mode.pop(),
+            _ => {}
+        }
+    }
+    functions(expression).iter().any(|name| name.starts_with("aes_"))
+}
+
+/// Whether a name or a keyword is in the text, outside of strings.
+pub(crate) fn mentions(text: &str, name: &str) -> bool {
+    let name = name.to_lowercase();
+    let is_name = |kind: &TokenKind| matches!(kind, TokenKind::Word | TokenKind::QuotedName);
+    // Callers ask for every column of a table, and most names are not in the text at all.
+    let may_occur = !name.is_ascii() || name.contains('`') || text.to_lowercase().contains(&name);
+    may_occur && tokens(text).iter().any(|(kind, text)| is_name(kind) && unquote_name(text) == name)
+}
+
+/// The text up to a keyword, or all of it.
+pub(crate) fn text_before<'a>(text: &'a str, keyword: &str) -> &'a str {
+    let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;
+    let found = tokens
+        .iter()
+        .find(|it| text.get(it.span.start..it.span.end).is_some_and(|word| word.eq_ignore_ascii_case(keyword)));
+    found.and_then(|it| text.get(..it.span.start)).unwrap_or(text)
+}
+
+/// In lower case.
+fn tokens(text: &str) -> Vec<(TokenKind, String)> {
+    let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;
+    tokens.iter().map(|it| (it.kind, text.get(it.span.start..it.span.end).unwrap_or_default().to_lowercase())).collect()
+}

@@ -1,0 +1,152 @@
+//! Why a statement has no translation, and what an operator can do then.
+
+use dm_ddl::Piece;
+use dm_ddl::alter::Change;
+use dm_ddl::table::Table;
+use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
+
+use crate::capabilities::Product;
+
+const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
+pub(crate) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
+
+/// The error with which the check before an ALTER says that it has found a value: "Subquery returns more than 1 row".
+pub const VALUE_FOUND: u16 = 1242;
+
+const COLLATION: Code = Code::new(
+    60500,
+    Class::Functional,
+    Scope::Downstream,
+    Level::High,
+    "Set `collation_compatible: loose` in the task, or create the schema or table in the target yourself",
+);
+const UNSUPPORTED: Code = Code::new(
+    60501,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Copy the table again: `dmctl table copy <task> <schema.table>`",
+);
+const UNREADABLE: Code = Code::new(
+    60502,
+    Class::Functional,
+    Scope::Internal,
+    Level::High,
+    "Create or change the table in the target yourself, and report the statement",
+);
+/// The errors with which the target says that it cannot make a change that the source has made.
+const NOT_SUPPORTED: [u16; 14] =
+    [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
+/// Those with which it refuses a row that ALTER IGNORE deletes: a duplicate, and one that fits no partition.
+pub(crate) const ROW_REFUSED: [u16; 2] = [1062, 1526];
+
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("the target lacks the collation {name}, and `collation_compatible: strict` forbids {nearest} instead")]
+    Collation { name: String, nearest: String },
+    #[error("{}", .0.message)]
+    Unsupported(Unsupported),
+    #[error("cannot translate the statement")]
+    Unreadable(#[from] dm_ddl::Error),
+}
+
+/// A change that the target cannot make to an existing table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unsupported {
+    /// "TiDB cannot …", with the place in its manual.
+    pub message: String,
+    /// What the operator can do.
+    pub advice: String,
+    /// Errors of the target that have this meaning only for this statement.
+    pub(crate) own_errors: &'static [u16],
+}
+
+impl Coded for Refusal {
+    fn code(&self) -> Code {
+        match self {
+            Self::Collation { .. } => COLLATION,
+            Self::Unsupported(_) => UNSUPPORTED,
+            Self::Unreadable(_) => UNREADABLE,
+        }
+    }
+}
+
+impl Unsupported {
+    /// Whether this is what an error of the target means.
+    pub fn explains(&self, error_number: u16) -> bool {
+        NOT_SUPPORTED.contains(&error_number) || self.own_errors.contains(&error_number)
+    }
+
+    pub fn to_report(&self) -> Report {
+        Report { workaround: self.advice.clone(), ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone()) }
+    }
+
+    /// Without advice so far. `page` is a place in TiDB's manual.
+    fn tidb_cannot(what: &str, page: &str) -> Self {
+        Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new(), own_errors: &[] }
+    }
+
+    /// The same for any target.
+    pub(crate) fn cannot(target: Product, what: &str, tidb_page: &str) -> Self {
+        match target {
+            Product::TiDb => Self::tidb_cannot(what, tidb_page),
+            Product::MySql | Product::MariaDb => {
+                Self { message: format!("this {target} cannot {what}"), advice: String::new(), own_errors: &[] }
+            }
+        }
+    }
+
+    /// What it means if TiDB does not support a step.
+    pub(crate) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
+        let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
+        // Of the clauses that share a step, TiDB most likely refuses the first in this order.
+        let rank = |change: &&Change| match change {
+            Change::DropPrimaryKey => 0,
+            Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. }
+                if def.column.auto_increment && !had_counter =>
+            {
+                1
+            }
+            Change::ModifyColumn { .. } | Change::ChangeColumn { .. } => 2,
+            Change::ConvertCharset { .. } => 3,
+            Change::AddColumn { .. } | Change::RenameColumn { .. } => 4,
+            _ => 5,
+        };
+        let (what, page) = match step.alter_changes().min_by_key(rank) {
+            Some(Change::DropPrimaryKey) => {
+                ("drop or change a clustered primary key", "clustered-indexes/#limitations")
+            }
+            Some(
+                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. },
+            ) if def.column.auto_increment && !had_counter => {
+                ("add AUTO_INCREMENT to an existing table", "auto-increment/#restrictions")
+            }
+            Some(
+                Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. },
+            ) if def.column.generated.is_some() => {
+                ("make this change to a generated column", "generated-columns/#limitations")
+            }
+            Some(Change::AddColumn { .. }) => ("add a column with this default", DEFAULT_VALUES),
+            Some(Change::ModifyColumn { .. } | Change::ChangeColumn { .. } | Change::RenameColumn { .. }) => {
+                ("change this column in place", "sql-statement-modify-column/#mysql-compatibility")
+            }
+            Some(Change::ConvertCharset { .. }) => {
+                ("convert a table between these charsets", "sql-statement-alter-table/#mysql-compatibility")
+            }
+            Some(Change::Partition(_)) => {
+                ("make this change to partitions", "partitioned-table/#restrictions-and-limitations-on-partitions")
+            }
+            Some(_) | None => ("make this change to an existing table", "mysql-compatibility/#ddl-operations"),
+        };
+        Self::tidb_cannot(what, page)
+    }
+}
+
+/// The command that executes these statements in place of the refused one.
+pub(crate) fn replace_command(statements: &[String]) -> String {
+    format!("dmctl binlog replace <task> {}", shell_word(&statements.join("; ")))
+}
+
+pub(crate) fn shell_word(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,68 @@
+//! Edits the text of a statement so that the target accepts its column, index and table definitions.
+
+pub(crate) mod clauses;
+mod column;
+mod create;
+mod default_value;
+mod expression;
+mod key;
+mod options;
+
+use std::collections::BTreeSet;
+
+use dm_ddl::Editor;
+use dm_ddl::table::{of_collation, standard_name};
+
+use crate::collation::{CollationPolicy, charset_of, describe};
+use crate::refusal::Refusal;
+use crate::source_ddl::SourceDdl;
+
+/// The edits to the definitions in one statement.
+pub(crate) struct Rewrite<'a> {
+    ddl: SourceDdl<'a>,
+    editor: Editor<'a>,
+    warnings: &'a mut BTreeSet<String>,
+    /// Names that were written into definitions of keys without one.
+    given_names: BTreeSet<&'a str>,
+}
+
+impl<'a> Rewrite<'a> {
+    pub(crate) fn new(ddl: SourceDdl<'a>, warnings: &'a mut BTreeSet<String>) -> Self {
+        Self { ddl, editor: Editor::new(ddl.piece), warnings, given_names: BTreeSet::new() }
+    }
+
+    fn warn(&mut self, text: impl Into<String>) {
+        self.warnings.insert(text.into());
+    }
+
+    /// As [`in_target`](crate::mapping::Mapping::in_target), with the warning or the refusal for a substitute.
+    fn choose(&mut self, collation: &str, old: Option<&str>) -> Result<String, Refusal> {
+        let chosen = self.ddl.mapping.in_target(collation, old);
+        match self.ddl.mapping.policy() {
+            _ if chosen == collation => {}
+            CollationPolicy::Loose => self.warn(describe(collation, &chosen)),
+            CollationPolicy::Strict => return Err(Refusal::Collation { name: collation.to_owned(), nearest: chosen }),
+        }
+        Ok(chosen)
+    }
+
+    /// The collation to write instead of a charset and a collation; `None` if they mean the same in the target.
+    fn collation_to_write(
+        &mut self,
+        (charset, collation): (Option<&str>, Option<&str>),
+        old: Option<&str>,
+    ) -> Result<Option<String>, Refusal> {
+        let Some(meant) = self.ddl.mapping.resolve(charset, collation).filter(|name| name != "binary") else {
+            return Ok(None);
+        };
+        let chosen = self.choose(&meant, old)?;
+        let understood = match collation {
+            Some(name) if of_collation(name).is_none() && self.ddl.servers.is_to_mariadb() => Some(meant),
+            Some(name) => Some(standard_name(name)),
+            // The default of utf8mb4 depends on the target's session.
+            None if self.ddl.servers.is_to_tidb() || charset_of(&meant) == "utf8mb4" => None,
+            None => self.ddl.servers.target.charsets.get(charset_of(&meant)).cloned(),
+        };
+        Ok(Some(chosen).filter(|chosen| understood.as_ref() != Some(chosen)))
+    }
+}

@@ -1,0 +1,322 @@
+//! The entry points of the crate. Runs the stages of a translation in order, and turns their results into steps.
+
+pub(crate) mod check_names;
+pub(crate) mod renamed_tables;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use dm_ddl::alter::{Change, PartitionChange};
+use dm_ddl::lexer::without_comments;
+use dm_ddl::statement::Body;
+use dm_ddl::table::{Column, DataType, Table, parse_create};
+use dm_ddl::{ParseContext, Piece, SqlMode, alter_for_index, pieces};
+use dm_model::TableName;
+
+use crate::advice::copy_again;
+use crate::advice::rebuild::{Conversions, Rebuild};
+use crate::alter::AlterPlanner;
+use crate::alter::added_columns::with_final_columns;
+use crate::alter::correction::needs_keys_added_again;
+use crate::capabilities::{Product, Servers};
+use crate::check::conversion::ConvertedColumns;
+use crate::check::doubt::{Doubt, StopsIf};
+use crate::check::duplicates::Duplicates;
+use crate::check::numbering::{NewNumbers, Numbering};
+use crate::check::own_results::OwnResults;
+use crate::check::value_check::ValueCheck;
+use crate::collation::{CollationPolicy, is_similar};
+use crate::expression::mentions;
+use crate::implicit_keys::ImplicitKeys;
+use crate::mapping::is_bytes;
+use crate::refusal::{Refusal, Unsupported};
+use crate::rewrite::Rewrite;
+use crate::source_ddl::{SourceDdl, Subject};
+use crate::text::{table_of, without_version_comments};
+
+/// The translation compares an ALTER's clauses pairwise, and servers accept any number of redundant ones. This is MySQL's
+/// limit for the columns of a table.
+const MAX_CLAUSES: usize = 4096;
+
+/// What the target executes for one piece of DDL.
+#[derive(Debug, Clone, Default)]
+pub struct Translation {
+    /// In order. Empty if the piece means nothing in the target.
+    pub steps: Vec<Step>,
+    /// How the target's table differs from the source's. They name no table, so that a report can group tables by them.
+    pub warnings: BTreeSet<String>,
+}
+
+/// One statement for the target. A DDL still has the source's table names.
+#[derive(Debug, Clone)]
+pub struct Step {
+    pub piece: Piece,
+    /// What to tell the operator if the target answers that it does not support the statement.
+    pub if_unsupported: Option<Unsupported>,
+    /// So many of the next steps do the same as this one. They run only if the target refuses this one.
+    pub n_fallbacks: u32,
+}
+
+/// Translates between two servers.
+#[derive(Debug, Clone)]
+pub struct Translator {
+    pub servers: Servers,
+    pub policy: CollationPolicy,
+}
+
+impl Translator {
+    /// Translates a piece of the source's binlog.
+    ///
+    /// # Errors
+    /// The target has nothing that gives the same rows, or the policy forbids a substitute.
+    pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        match &piece.statement().body {
+            Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
+            Body::AlterTable(_) => self.alter(piece, subject),
+            Body::CreateIndex { .. } => self.create_index(piece, subject),
+            Body::DropIndex { name, .. } if self.servers.is_to_tidb() && name.eq_ignore_ascii_case("PRIMARY") => {
+                self.alter(&piece.sibling(&format!("ALTER TABLE {} DROP PRIMARY KEY", table_of(piece)))?, subject)
+            }
+            Body::DropIndex { .. }
+            | Body::DropTable { .. }
+            | Body::RenameTable { .. }
+            | Body::TruncateTable
+            | Body::Head => Ok(Translation::of(Some(piece.clone()), BTreeSet::new())),
+        }
+    }
+
+    /// Translates what SHOW CREATE says in the source about an object of `schema`. Returns the statement and its warnings.
+    ///
+    /// # Errors
+    /// As [`translate`](Self::translate).
+    pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
+        let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
+        let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(dm_ddl::Error::Empty)?;
+        let Translation { steps, warnings } = self.definition(&piece, None)?;
+        Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
+    }
+
+    /// The structure that the target gets for a table of the source; `None` if the translation is refused.
+    pub fn structure(&self, table: &Table) -> Option<Table> {
+        let (piece, _) = self.translate_create(&table.to_create_sql(&TableName::new("s", "t")), "s").ok()?;
+        parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
+    }
+
+    /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's structure.
+    /// `target`: the table that it changes there.
+    pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
+        let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
+        (self.servers.is_to_tidb() && (has_unnamed || needs_keys_added_again(piece, target)))
+            || target.leaves_key_names_open(piece)
+            || self.needs_structure_for_rows(piece, target)
+    }
+
+    /// As [`needs_structure`](Self::needs_structure), without the keys.
+    pub fn needs_structure_for_rows(&self, piece: &Piece, target: &Table) -> bool {
+        let values = ValueCheck::new(self.source_ddl(piece, None, None));
+        let is_padded = |old: &str, new: &Column| {
+            target.column(old).is_some_and(|(_, old)| values.padded_in_source(old, new).is_some())
+        };
+        let pads = |change: &Change| match change {
+            Change::ModifyColumn { def, .. } => is_padded(&def.column.name, &def.column),
+            Change::ChangeColumn { old, def, .. } => is_padded(old, &def.column),
+            _ => false,
+        };
+        piece.alter_changes().any(pads)
+            || self.depends_on_source(piece, target, |old, new| !values.doubtful_conversions(old, new).is_empty())
+    }
+
+    /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.
+    pub fn needs_charsets(&self, piece: &Piece, table: &Table) -> bool {
+        self.depends_on_source(piece, table, |_, _| false)
+    }
+
+    fn depends_on_source(&self, piece: &Piece, target: &Table, is_doubtful: impl Fn(&Column, &Column) -> bool) -> bool {
+        let converts = |old: &str, new: &Column| {
+            let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
+            let recodes = |text: &Column, bytes: &Column| text.data_type.has_charset() && is_bytes(bytes);
+            let differs = |old| recodes(old, new) || recodes(new, old) || is_doubtful(old, new);
+            is_address || target.column(old).is_some_and(|(_, old)| differs(old))
+        };
+        let partitioning = target.partitioning();
+        let is_partitioned_by_text = mentions(&partitioning, "key")
+            || target.columns.iter().any(|it| it.data_type.has_charset() && mentions(&partitioning, &it.name));
+        let needs = |change: &Change| match change {
+            Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
+            Change::ChangeColumn { old, def, .. } => converts(old, &def.column),
+            // It may be JSON in the source.
+            Change::ConvertCharset { .. } => {
+                self.servers.is_to_mariadb() && target.columns.iter().any(|it| it.data_type == DataType::LongText)
+            }
+            Change::Partition(PartitionChange::Drop { .. }) => is_partitioned_by_text,
+            Change::Partition(change) => change.removes_rows() && (self.servers.is_to_tidb() || is_partitioned_by_text),
+            _ => false,
+        };
+        self.servers.source.product != self.servers.target.product
+            && (piece.is_alter_ignore() || piece.alter_changes().any(needs))
+    }
+
+    /// Whether the column of `target` may tell texts apart that are equal for the same column of `source`.
+    pub fn compares_stricter(&self, source: &Table, target: &Table, column: &str) -> bool {
+        let Servers { source: from, target: to } = &self.servers;
+        let both = from.collation_of(source, column).zip(to.collation_of(target, column));
+        both.is_some_and(|(own, there)| !own.ends_with("_bin") && !is_similar(&own, &there))
+    }
+
+    /// The target's collation that compares a key column as the source does, if the column itself gets a binary one there.
+    pub fn comparison_of_key(&self, table: &Table, column: &str) -> Option<String> {
+        let (own, target) = (self.servers.source.collation_of(table, column)?, &self.servers.target);
+        target
+            .nearest_collation(&own)
+            .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
+    }
+
+    /// `None` if the piece numbers no rows, or if its translation checks that. Without the structure `before` it, only a new
+    /// column counts.
+    pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
+        let after = before.and_then(|_| piece.structure_after(before, None));
+        Numbering::new(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table))).new_numbers()
+    }
+
+    fn source_ddl<'a>(
+        &'a self,
+        piece: &'a Piece,
+        before: Option<&'a Table>,
+        after: Option<&'a Table>,
+    ) -> SourceDdl<'a> {
+        SourceDdl::new(&self.servers, self.policy, piece, before, after)
+    }
+
+    /// `target`: the name of a new table there, if it has another one.
+    fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, Refusal> {
+        let piece = without_version_comments(piece, self.servers.target.product)?;
+        let (after, keys) = piece.structure_after(None, None).unzip();
+        let ddl = self.source_ddl(&piece, None, after.as_ref());
+        let (keys, mut warnings) = (ImplicitKeys::new(keys.unwrap_or_default()), BTreeSet::new());
+        let mut rewrite = Rewrite::new(ddl, &mut warnings);
+        let text = match &piece.statement().body {
+            Body::Database(database) => rewrite.database(database)?,
+            Body::CreateTable(create) => Some(rewrite.create_table(create)?),
+            _ => Some(piece.text().to_owned()),
+        };
+        let Some(plain) = text.map(|text| piece.sibling(&text)).transpose()? else {
+            return Ok(Translation::of(None, warnings));
+        };
+        let steps = match keys.with_foreign_keys(ddl, &mut warnings, &plain, target)? {
+            None => vec![Step::of(plain)],
+            Some(named) if self.servers.is_to_tidb() => vec![Step::of(named)],
+            // In MySQL and MariaDB, another table of the schema may have a foreign key with this name.
+            Some(named) => vec![Step { n_fallbacks: 1, ..Step::of(named) }, Step::of(plain)],
+        };
+        Ok(Translation { steps: self.with_unnamed_checks(steps), warnings })
+    }
+
+    /// CREATE INDEX is translated as the ALTER that means the same. If that needs no change, it stays as it is.
+    fn create_index(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        let plain = without_version_comments(piece, self.servers.target.product)?;
+        let (text, is_portable) = alter_for_index(&plain);
+        let translation = self.alter(&piece.sibling(&text)?, subject)?;
+        let is_same = matches!(translation.steps.as_slice(), [step] if step.piece.text() == text);
+        if is_same && (is_portable || self.servers.source.product == self.servers.target.product) {
+            return Ok(Translation::of(Some(plain), translation.warnings));
+        }
+        Ok(translation)
+    }
+
+    fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        let n_clauses = |it: &Change| if let Change::AddList { elements, .. } = it { elements.len() } else { 1 };
+        if piece.alter_changes().map(n_clauses).sum::<usize>() > MAX_CLAUSES {
+            let message = format!("DM does not translate an ALTER TABLE with more than {MAX_CLAUSES} clauses");
+            return Err(Refusal::Unsupported(Unsupported {
+                message,
+                advice: copy_again::advice(piece),
+                own_errors: &[],
+            }));
+        }
+        let piece = match self.servers.target.product {
+            Product::MariaDb => Some(piece.clone()),
+            Product::MySql | Product::TiDb if self.servers.leaves_mariadb() => {
+                piece.without_guards(subject.before)?.map(with_final_columns).transpose()?
+            }
+            Product::MySql | Product::TiDb => piece.without_guards(subject.before)?,
+        };
+        let Some(piece) = piece else { return Ok(Translation::default()) };
+        let piece = without_version_comments(&piece, self.servers.target.product)?;
+        let (after, keys) = piece.structure_after(subject.before, subject.schema).unzip();
+        let (mut keys, mut before) = (ImplicitKeys::new(keys.unwrap_or_default()), subject.before.cloned());
+        let set_aside = match (&mut before, &after) {
+            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.set_aside(before, after),
+            _ => Vec::new(),
+        };
+        let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
+        let converted = ConvertedColumns::new(ddl);
+        let rebuild = |conversions: &Conversions| {
+            Rebuild::new(&piece, subject, after.as_ref(), conversions, |create| {
+                self.definition(create, None).ok()?.steps.into_iter().next().map(|step| step.piece)
+            })
+        };
+        let (converting, table) = (rebuild(&converted.conversions()), table_of(&piece));
+        let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
+        let planned = AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, set_aside);
+        let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
+        let (texts, last_doubt) = match planned {
+            Ok(texts) => (texts, converted.conversion_check()),
+            // The rebuild, too, may only be offered for values that have passed their check.
+            Err(Refusal::Unsupported(reason)) if converting.is_possible() && !doubts.is_empty() => {
+                (Vec::new(), Some(Doubt { reason, stops_if: StopsIf::Always }))
+            }
+            Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(converting.offer(reason))),
+            Err(other) => return Err(other),
+        };
+        let step = |(text, n_fallbacks): &(String, u32)| {
+            piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
+        };
+        let changes = self.with_unnamed_checks(texts.iter().map(step).collect::<Result<_, _>>()?);
+        // An operator's statements have no fallback.
+        let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
+        let advice = if OwnResults::new(ddl).can_be_offered() {
+            copy_again::advice_or_accept(&piece, offered)
+        } else {
+            copy_again::advice(&piece)
+        };
+        let mut steps = Vec::new();
+        let mut check = |stops_if: StopsIf, reason| {
+            let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
+            steps.push(Step { if_unsupported: Some(reason), ..Step::of(query) });
+            Ok::<(), Refusal>(())
+        };
+        for Doubt { reason, stops_if } in doubts {
+            check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
+        }
+        if let Some(Doubt { reason, stops_if }) = last_doubt {
+            check(stops_if, converting.offer(reason))?;
+        }
+        // The values have passed all checks, so none needs an expression.
+        let mut rebuild = rebuild(&Conversions::new());
+        let has_deleted = changes.iter().any(|step| step.piece.statement().written_table().is_some());
+        let of_ignore = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted);
+        for step in changes {
+            let in_tidb =
+                || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step.piece, subject.before)));
+            let if_unsupported = of_ignore.clone().or_else(in_tidb);
+            if step.n_fallbacks == 0 {
+                rebuild.follow(&step.piece);
+            }
+            steps.push(Step { if_unsupported, ..step });
+        }
+        Ok(Translation { steps, warnings })
+    }
+}
+
+impl Translation {
+    fn of(piece: Option<Piece>, warnings: BTreeSet<String>) -> Self {
+        Self { steps: piece.into_iter().map(Step::of).collect(), warnings }
+    }
+}
+
+impl Step {
+    fn of(piece: Piece) -> Self {
+        Self { piece, if_unsupported: None, n_fallbacks: 0 }
+    }
+}

@@ -1,0 +1,143 @@
+//! All requests of dmctl, with one row for each. The row says who may ask, whether only the leader or any master
+//! answers, and which function handles it. A new command needs its messages in `dm.proto`, a handler, a row
+//! here, and its `DmResponse`.
+
+use dm_proto::pb;
+use futures::{StreamExt, stream};
+use tonic::{Request, Response, Status};
+
+use super::{
+    ApiService, READ_LIMIT, StateLookup, check_size,
+    cutover::{self, CutoverStream},
+    is_unreachable, marked, member_config, no_leader,
+    response::{DmRequest, respond},
+};
+use crate::{
+    api::{
+        backup, binlog, binlog_schema, config, encrypt,
+        locks::{self, unlock},
+        member::{self, leader},
+        placement, source, status, table,
+        task::{self, start_task, update_task},
+    },
+    authorization::{Role, Rpc},
+    error::Error,
+    forward::{self, ForwardRetries, RequestRoute},
+};
+
+type BackupStream = stream::BoxStream<'static, Result<pb::BackupChunk, Status>>;
+
+macro_rules! commands {
+    (
+        $($rpc:ident $role:ident $kind:ident $method:ident($request:ident) -> $response:ident = $handler:path;)*
+        @others { $($other:ident $other_role:ident;)* }
+        @by_hand { $($by_hand:tt)* }
+    ) => {
+        /// Everything that can be asked of a master.
+        #[allow(non_upper_case_globals, reason = "they are named as the requests are")]
+        impl Rpc {
+            $(pub const $rpc: Self = Self { name: stringify!($rpc), role: Role::$role };)*
+            $(pub const $other: Self = Self { name: stringify!($other), role: Role::$other_role };)*
+        }
+
+        #[tonic::async_trait]
+        impl pb::master_server::Master for ApiService {
+            $(async fn $method(&self, request: Request<pb::$request>) -> Result<Response<pb::$response>, Status> {
+                $kind!(self, request, Rpc::$rpc, $method, $handler)
+            })*
+
+            $($by_hand)*
+        }
+    };
+}
+
+commands! {
+    // rpc         role     kind   method, messages                                                     handler
+    StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse                   = start_task::start;
+    UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse                = update_task::update;
+    OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse             = task::operate;
+    CheckTask      Reader   write check_task(CheckTaskRequest) -> CheckTaskResponse                   = start_task::check;
+    CheckProgress  Reader   read  check_progress(CheckProgressRequest) -> CheckProgressResponse       = start_task::progress;
+    QueryStatus    Reader   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse     = status::query;
+    OfflineMember  Operator write offline_member(OfflineMemberRequest) -> OfflineMemberResponse       = member::offline;
+    ListMember     Reader   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
+    ListConfigs    Operator write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
+    HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
+    OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse       = binlog_schema::operate;
+    TransferLeader Operator write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
+    DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;
+    TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse    = placement::transfer;
+    Rebalance      Operator write rebalance(RebalanceRequest) -> RebalanceResponse                    = placement::rebalance;
+    ShowDDLLocks   Reader   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
+    UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;
+    OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse          = table::operate;
+
+    // requests that are written by hand below, and those of other services
+    @others {
+        OperateSource Operator;
+        GetCfg        Reader;
+        ShowSource    Reader;
+        OperateLeader Operator;
+        // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
+        Encrypt       Operator;
+        Backup        Operator;
+        Cutover       Operator;
+        MetaPut       Operator;
+        MetaCas       Operator;
+        MetaGet       Reader;
+        Attach        Operator;
+        AskLock       Operator;
+    }
+
+    @by_hand {
+        async fn operate_source(
+            &self,
+            request: Request<pb::OperateSourceRequest>,
+        ) -> Result<Response<pb::OperateSourceResponse>, Status> {
+            if request.get_ref().op() == pb::SourceOp::ShowSource {
+                return read!(self, request, Rpc::ShowSource, operate_source, source::show);
+            }
+            write!(self, request, Rpc::OperateSource, operate_source, source::operate)
+        }
+
+        async fn get_cfg(&self, request: Request<pb::GetCfgRequest>) -> Result<Response<pb::GetCfgResponse>, Status> {
+            if matches!(request.get_ref().r#type(), pb::CfgType::MasterType | pb::CfgType::WorkerType) {
+                self.admit(request.extensions(), Rpc::GetCfg)?;
+                return Ok(respond(pb::GetCfgResponse::default(), member_config::get(self, request).await));
+            }
+            read!(self, request, Rpc::GetCfg, get_cfg, config::get)
+        }
+
+        async fn encrypt(&self, request: Request<pb::EncryptRequest>) -> Result<Response<pb::EncryptResponse>, Status> {
+            self.admit(request.extensions(), Rpc::Encrypt)?;
+            check_size(request.get_ref())?;
+            Ok(respond(pb::EncryptResponse::default(), encrypt::encrypt(&self.context, request.get_ref())))
+        }
+
+        async fn operate_leader(
+            &self,
+            mut request: Request<pb::OperateLeaderRequest>,
+        ) -> Result<Response<pb::OperateLeaderResponse>, Status> {
+            if request.get_ref().name.is_empty() {
+                request.get_mut().name = self.context.name.to_string();
+            }
+            write!(self, request, Rpc::OperateLeader, operate_leader, leader::operate)
+        }
+
+        type CutoverStream = CutoverStream;
+
+        async fn cutover(&self, request: Request<pb::CutoverRequest>) -> Result<Response<CutoverStream>, Status> {
+            self.admit(request.extensions(), Rpc::Cutover)?;
+            check_size(request.get_ref())?;
+            cutover::run(self.clone(), request).await
+        }
+
+        type BackupStream = BackupStream;
+
+        async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupStream>, Status> {
+            self.admit(request.extensions(), Rpc::Backup)?;
+            let chunks = backup::backup(&self.context).await?;
+            Ok(Response::new(stream::iter(chunks).map(Ok).boxed()))
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! `dm.meta.Meta`: a small replicated key-value space. Reads and writes are linearizable through any master.
+//!
+//! If a client repeats a request, it gets the first answer again and nothing changes. The size is limited, because
+//! every snapshot contains it.
+
+use dm_proto::meta::{CasRequest, CasResponse, GetRequest, GetResponse, PutRequest, PutResponse, meta_server::Meta};
+use dm_state::{
+    ClientId, ClientSeq, Command, Rejection, State,
+    command::{CasMeta, PutMeta},
+    state::limits::MAX_KEYS,
+};
+use tonic::{Request, Response, Status, metadata::MetadataMap};
+
+use super::{ApiService, check_size, marked, no_leader};
+use crate::{
+    authorization::Rpc,
+    error::Error,
+    forward::{self, ForwardRetries, RequestRoute},
+};
+
+/// The limit of all keys and values together. A snapshot can have eight times as much: requests that arrive at the same
+/// time do not see each other and may pass the limit.
+const MAX_BYTES: u64 = 64 << 20;
+/// The rest is for requests that arrive at the same time.
+const MAX_CLIENT_KEYS: usize = MAX_KEYS - 4096;
+
+fn client(client: &str, seq: u64) -> Option<(String, u64)> {
+    (!client.is_empty()).then(|| (client.to_owned(), seq))
+}
+
+/// Refuses a value for which there is no room. This is checked before the log, because all versions must apply an entry
+/// of the log in the same way.
+fn check_room(state: &State, client: Option<&(String, u64)>, key: &str, value: &str) -> Result<(), Error> {
+    let request = client.map(|(id, seq)| ClientSeq { client: ClientId(id.clone()), seq: *seq });
+    if request.is_some_and(|request| state.is_answered(&request)) {
+        return Ok(());
+    }
+    let present = state.meta(key).map(|present| present.value.len());
+    let (n_bytes, n_keys) = (state.meta_bytes(), state.meta_keys().len());
+    let grows_by = match present {
+        Some(present) => value.len().saturating_sub(present),
+        None => key.len() + value.len(),
+    };
+    let is_full = grows_by > 0 && n_bytes + grows_by as u64 > MAX_BYTES;
+    if is_full || (present.is_none() && n_keys >= MAX_CLIENT_KEYS) {
+        return Err(Error::SpaceFull { n_bytes, n_keys, max_bytes: MAX_BYTES, max_keys: MAX_CLIENT_KEYS });
+    }
+    Ok(())
+}
+
+/// The request may have been carried out. Only a client that the state recognizes may repeat it, or a reader.
+fn is_unsure(status: &Status) -> bool {
+    matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled)
+}
+
+fn text(value: &[u8]) -> String {
+    String::from_utf8_lossy(value).into_owned()
+}
+
+#[tonic::async_trait]
+impl Meta for ApiService {
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        self.admit(&extensions, Rpc::MetaPut)?;
+        check_size(&request)?;
+        let mut retries = ForwardRetries::new(&metadata);
+        loop {
+            let outcome = self.try_put(&metadata, request.clone()).await;
+            let Err(status) = &outcome else { return outcome };
+            let may_repeat = forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
+            if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
+                return outcome;
+            }
+        }
+    }
+
+    async fn cas(&self, request: Request<CasRequest>) -> Result<Response<CasResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        self.admit(&extensions, Rpc::MetaCas)?;
+        check_size(&request)?;
+        let mut retries = ForwardRetries::new(&metadata);
+        loop {
+            let outcome = self.try_cas(&metadata, request.clone()).await;
+            let Err(status) = &outcome else { return outcome };
+            let may_repeat = forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
+            if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
+                return outcome;
+            }
+        }
+    }
+
+    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        self.admit(&extensions, Rpc::MetaGet)?;
+        let mut retries = ForwardRetries::new(&metadata);
+        loop {
+            let outcome = self.try_get(&metadata, request.clone()).await;
+            let Err(status) = &outcome else { return outcome };
+            // a read may always be repeated
+            let may_repeat = forward::is_not_done(status) || is_unsure(status);
+            if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
+                return outcome;
+            }
+        }
+    }
+}
+
+impl ApiService {
+    async fn try_put(&self, metadata: &MetadataMap, request: PutRequest) -> Result<Response<PutResponse>, Status> {
+        match self.route(metadata).await? {
+            RequestRoute::Here(leading) => {
+                let client = client(&request.client, request.seq);
+                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
+                let command = Command::PutMeta(PutMeta { key: request.key, value: request.value.into_bytes() });
+                let done = leading.cluster.propose_for(client, command).await?;
+                Ok(Response::new(PutResponse { revision: done.revision.0 }))
+            }
+            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.put(marked(request)).await,
+            RequestRoute::Nowhere { .. } => Err(no_leader()),
+        }
+    }
+
+    async fn try_cas(&self, metadata: &MetadataMap, request: CasRequest) -> Result<Response<CasResponse>, Status> {
+        match self.route(metadata).await? {
+            RequestRoute::Here(leading) => {
+                let client = client(&request.client, request.seq);
+                check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
+                let key = request.key.clone();
+                let command = Command::CasMeta(CasMeta {
+                    key: request.key,
+                    expect: request.expect.map(String::into_bytes),
+                    value: request.value.clone().into_bytes(),
+                });
+                match leading.cluster.propose_for(client, command).await {
+                    Ok(done) => Ok(Response::new(CasResponse {
+                        swapped: true,
+                        current: Some(request.value),
+                        revision: done.revision.0,
+                    })),
+                    Err(Error::Rejected(Rejection::MetaDiffers { present })) => {
+                        // the value that was found instead; if it is gone by now, only its revision
+                        let state = leading.cluster.local();
+                        let same = state.meta(&key).filter(|now| Some(now.revision) == present);
+                        Ok(Response::new(CasResponse {
+                            swapped: false,
+                            current: same.map(|present| text(&present.value)),
+                            revision: present.map_or(0, |revision| revision.0),
+                        }))
+                    }
+                    Err(error) => Err(error.into()),
+                }
+            }
+            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.cas(marked(request)).await,
+            RequestRoute::Nowhere { .. } => Err(no_leader()),
+        }
+    }
+
+    async fn try_get(&self, metadata: &MetadataMap, request: GetRequest) -> Result<Response<GetResponse>, Status> {
+        match self.route(metadata).await? {
+            RequestRoute::Here(leading) => {
+                let state = leading.read().await?;
+                let present = state.meta(&request.key);
+                Ok(Response::new(GetResponse {
+                    value: present.map(|present| text(&present.value)),
+                    revision: present.map_or(0, |present| present.revision.0),
+                }))
+            }
+            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.get(marked(request)).await,
+            RequestRoute::Nowhere { .. } => Err(no_leader()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::{Revision, UnixMillis};
+    use dm_state::{EntryMetadata, apply, command::Bootstrap, state::limits::MAX_VALUE_BYTES};
+
+    use super::*;
+
+    fn put(state: &mut State, client: Option<ClientSeq>, key: &str, n_bytes: usize) {
+        let command = Command::PutMeta(PutMeta { key: key.to_owned(), value: vec![b'x'; n_bytes] });
+        let metadata = EntryMetadata { index: Revision(state.applied().0 + 1), time: UnixMillis(0), client };
+        assert_eq!(apply(state, metadata, command).reply.rejection(), None);
+    }
+
+    #[test]
+    fn a_full_space_takes_no_more_from_clients_but_lets_them_make_room() {
+        let mut state = State::default();
+        let boot = Command::Bootstrap(Bootstrap { cluster_id: dm_model::ClusterId("c".into()), founders: Vec::new() });
+        apply(&mut state, EntryMetadata::new(Revision(1), UnixMillis(0)), boot);
+        let repeated = ("me".to_owned(), 7);
+        put(&mut state, Some(ClientSeq { client: ClientId("me".into()), seq: 7 }), "mine", 9);
+        put(&mut state, None, "mine", 1);
+        let value = "x".repeat(MAX_VALUE_BYTES);
+        let mut n_values = 0;
+        while check_room(&state, None, &format!("k{n_values:04}"), &value).is_ok() {
+            put(&mut state, None, &format!("k{n_values:04}"), MAX_VALUE_BYTES);
+            n_values += 1;
+            assert!(n_values < 1024, "the keys count as well");
+        }
+        assert_eq!(n_values, 1023);
+        let refused = check_room(&state, None, "new", &value).unwrap_err();
+        assert!(refused.text().starts_with("[code=60319:") && refused.text().contains("empty"), "{}", refused.text());
+        assert!(check_room(&state, None, "mine", &value).is_err(), "a value that grows");
+        assert!(check_room(&state, None, "k0000", &value).is_ok(), "a value that does not");
+        assert!(check_room(&state, Some(&repeated), "mine", &value).is_ok(), "carried out before there was no room");
+        put(&mut state, None, "k0000", 0);
+        assert!(check_room(&state, None, "new", &value[..1000]).is_ok());
+    }
+}

@@ -1,0 +1,50 @@
+//! The service for workers. The leader serves a worker's stream; other masters refuse it and name the leader.
+
+use dm_proto::session::{
+    LeaderMessage, LockRequest, LockResponse, WorkerMessage, rejected::Reason, session_server::Session,
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::ApiService;
+use crate::{
+    authorization::Rpc,
+    error::Error,
+    forward::RequestRoute,
+    leader::{
+        locks,
+        worker_stream::{self, OUTBOX},
+    },
+};
+
+#[tonic::async_trait]
+impl Session for ApiService {
+    type AttachStream = ReceiverStream<Result<LeaderMessage, Status>>;
+
+    async fn ask_lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+        self.admit(request.extensions(), Rpc::AskLock)?;
+        let leading = self.context.leading.borrow().clone().ok_or(Error::LeadershipLost)?;
+        let answer = locks::answer(&self.context, &leading, request.into_inner()).await;
+        answer.map(Response::new).map_err(Status::from)
+    }
+
+    async fn attach(&self, request: Request<Streaming<WorkerMessage>>) -> Result<Response<Self::AttachStream>, Status> {
+        self.admit(request.extensions(), Rpc::Attach)?;
+        let (outbox, queue) = mpsc::channel(OUTBOX);
+        let refusal = match self.route(request.metadata()).await? {
+            RequestRoute::Here(leading) => {
+                let (context, inbox) = (self.context.clone(), request.into_inner());
+                self.context.tasks.spawn("session", worker_stream::serve(context, leading, inbox, outbox));
+                return Ok(Response::new(ReceiverStream::new(queue)));
+            }
+            RequestRoute::There(leader) => {
+                worker_stream::rejected(&self.context, Reason::NotLeader, format!("the leader is {}", leader.name))
+            }
+            RequestRoute::Nowhere { .. } => worker_stream::rejected(&self.context, Reason::NotReady, "no leader"),
+        };
+        // the queue is new and has room
+        let _ = outbox.try_send(Ok(refusal));
+        Ok(Response::new(ReceiverStream::new(queue)))
+    }
+}
