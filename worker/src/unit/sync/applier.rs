@@ -4,6 +4,8 @@
 //! deadlock), the applier tries again. If the target has lost commits, the applier ends, and the target
 //! ownership with it.
 
+mod cascade;
+mod divergence;
 mod left_ddl;
 
 use std::{
@@ -13,13 +15,14 @@ use std::{
 };
 
 use dm_ddl::{Timestamps, ZoneUse};
-use dm_fence::{Continuation, DdlRun, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber};
+use dm_fence::{
+    Continuation, DdlRun, Fallback, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber,
+};
 use dm_model::{
     BinlogPosition, Pauses, TableName,
     error::{Report, Retry, Scope},
 };
 use dm_mysql::{
-    error_number::may_work_in_steps,
     fence::{
         Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart, prepared_xa,
     },
@@ -40,14 +43,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-pub(super) use self::left_ddl::LeftDdl;
-use super::{
-    cascade,
-    config::BUG,
-    divergence::{self, Diverged},
-    running_ddls::DdlStatuses,
-    structures,
-};
+use self::divergence::Diverged;
+pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
+use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, structures};
 
 /// How often one transaction is tried. With the pauses below that takes about two minutes. Then the subtask pauses, and
 /// the supervisor tries again with its own backoff.
@@ -131,6 +129,7 @@ pub(super) struct Shared {
     pub(super) kill: CancellationToken,
     /// Takes the appliers that are killed while they wait for a DDL.
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
+    pub(super) ddl_log: Arc<DdlLog>,
 }
 
 /// An applier's task.
@@ -343,17 +342,19 @@ impl ApplierTask {
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
         let tell = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
+        let targets = command.targets.iter().chain([&piece.target]).cloned();
+        shared.ddl_log.start(command.transaction, Some(&command.start), targets);
         let found = shared.intents.get(&(command.transaction, command.piece));
         let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
         if continuation.gives_up_later_pieces {
             self.give_up_later_pieces(&piece, &update).await?;
         }
-        let was_refused = command.has_fallback && continuation.was_skipped;
+        let fallback = Fallback { has_steps: command.has_fallback, converts_charset: command.converts_charset };
         let mut run = DdlRun::new(continuation.intent.cloned());
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
         let outcome = loop {
-            if was_refused {
+            if fallback.was_taken(&continuation) {
                 break DdlOutcome::FallBack;
             }
             match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
@@ -364,9 +365,7 @@ impl ApplierTask {
                     self.row.apply(&update, Some(batch_crc));
                     break DdlOutcome::Committed;
                 }
-                ApplierOutcome::Data { number, .. }
-                    if command.has_fallback && may_work_in_steps(number, command.converts_charset) =>
-                {
+                ApplierOutcome::Data { number, .. } if fallback.follows_error(number) => {
                     info!(table = %piece.target, error_number = number, "the target refused a whole ALTER: sending it in steps");
                     break DdlOutcome::FallBack;
                 }
@@ -385,8 +384,13 @@ impl ApplierTask {
             }
         };
         self.shared.running_ddls.end(number);
-        if outcome == DdlOutcome::FallBack {
-            self.pass_over(&piece, None, &update, &also).await?;
+        match outcome {
+            DdlOutcome::FallBack => self.pass_over(&piece, None, &update, &also).await?,
+            DdlOutcome::Committed if command.piece + 1 == command.n_pieces => {
+                shared.ddl_log.finish(command.transaction)
+            }
+            DdlOutcome::Committed => {}
+            DdlOutcome::Refused(_) => shared.ddl_log.discard(command.transaction),
         }
         Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
     }
@@ -423,6 +427,10 @@ impl ApplierTask {
         let update = self.update(None, skip.done.clone())?;
         self.give_up_later_pieces(&piece, &update).await?;
         self.pass_over(&piece, found, &update, &also).await?;
+        // A DDL whose fallback steps were not needed ends with a skip.
+        if skip.piece > 0 {
+            shared.ddl_log.finish(skip.transaction);
+        }
         let (transaction, outcome) = (skip.transaction, DdlOutcome::Committed);
         Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })
     }

@@ -19,7 +19,7 @@ use dm_mysql::{
 };
 use dm_replication::{
     engine::Config,
-    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, unrepaired},
+    table_copy::{CopyOrder, DueTable, Error, Method, TargetKind, parents, state_after_repair},
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
@@ -30,11 +30,14 @@ use tokio::sync::{Mutex, watch};
 use tracing::info;
 
 use super::structures;
-use crate::unit::{
-    end::EarlyEnd,
-    ownership::Ownership,
-    table_snapshot::{Snapshots, SourceTables},
-    target::writer::{WriteRefusal, Writer},
+use crate::{
+    log_field,
+    unit::{
+        end::EarlyEnd,
+        ownership::Ownership,
+        table_snapshot::{Snapshots, SourceTables},
+        target::writer::{WriteRefusal, Writer},
+    },
 };
 
 /// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Those before it apply the binlog.
@@ -131,14 +134,14 @@ impl CopyJob {
         }
         drop(snapshot);
         self.write(&complete).await?;
-        info!(tables = ?family, location = %point.location, "tables are copied");
+        info!(tables = log_field::list(family), location = %point.location, "tables are copied");
         for plan in plans {
             self.remove_batches(plan, u64::MAX).await?;
         }
         Ok(())
     }
 
-    /// A repair deletes no row that the source lacks, so an operator has to decide about them.
+    /// After a repair, this counts the target's rows.
     async fn state_after(&self, plan: &TableCopyPlan, n_rows: u64) -> Result<TableState, EarlyEnd> {
         if plan.method != Method::Repair {
             return Ok(TableState::Ready);
@@ -147,8 +150,7 @@ impl CopyJob {
         let counted = conn.query_first::<u64, _>(&sql).await;
         let n_there = counted.map_err(|source| dm_mysql::Error::Execute { sql, source })?.unwrap_or_default();
         let _closed = conn.disconnect().await;
-        let why = format!("after all {n_rows} rows of the source were copied, the target has {n_there}");
-        Ok(if n_there == n_rows { TableState::Ready } else { unrepaired(&plan.due.row.table, why) })
+        Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))
     }
 
     /// A DDL of an earlier try must not take effect after the rows of this one.

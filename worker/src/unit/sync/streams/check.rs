@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dm_fence::{SequenceNumber, StreamId};
+use dm_fence::SequenceNumber;
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -14,7 +14,7 @@ use dm_replication::{
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
-use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Equality, Scan};
+use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Scan};
 use tokio::task::JoinSet;
 use tracing::{Instrument, info, warn};
 
@@ -35,10 +35,10 @@ impl Streams {
         {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the comparison of a table ended unexpectedly"));
             let result = ended.unwrap_or_else(panicked).unwrap_or_else(CheckResult::Failed);
-            info!(table = %comparison.table, ?result, "a table with new numbers was compared with its source");
+            log_result(&comparison.table, &result);
             self.core.compared(&comparison, result, clock::wall());
         }
-        let Some(main) = self.running.get(&StreamId::MAIN) else { return Ok(()) };
+        let Some(main) = self.running.main() else { return Ok(()) };
         let step = {
             let end = self.source_end.borrow();
             let source = SourceAnswer { end: &end.location, at: end.answered_at };
@@ -60,7 +60,8 @@ impl Streams {
                 self.end_check(&table, ddl).await?;
             }
             Some(CheckStep::Suspend(table, state)) => {
-                warn!(%table, ?state, "the table may have other numbers than its source");
+                let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
+                warn!(%table, repairs = error.is_none(), error, "the table may have other numbers than its source");
                 self.begin_control().await?;
                 // A table that has reached a DDL in between keeps its reason, and is compared again later.
                 let change = |row: &mut TableStream| {
@@ -85,7 +86,7 @@ impl Streams {
 
     /// A stream has to know them when it reads a RENAME.
     pub(super) fn tell_checks(&self) {
-        self.feed_all(&Input::ToCheck(self.core.tables_to_check()));
+        self.running.feed_all(&Input::ToCheck(self.core.tables_to_check()));
     }
 }
 
@@ -109,11 +110,7 @@ async fn compare(
         checksums(&config.target, std::slice::from_ref(&plan.target))
     );
     let (of_source, of_target) = both.map_err(|error| Report::of(&error, error.retry()))?;
-    Ok(match plan.verdict(of_source, of_target) {
-        Equality::Different(_) => CheckResult::Different,
-        // The target lacks columns, and all others are equal.
-        Equality::Equal | Equality::NotCompared(_) => CheckResult::Equal,
-    })
+    Ok(if plan.verdict(of_source, of_target).proves_difference() { CheckResult::Different } else { CheckResult::Equal })
 }
 
 async fn checksums(server: &dm_config::db::DbConfig, scans: &[Scan]) -> dm_mysql::Result<Checksums> {
@@ -122,4 +119,14 @@ async fn checksums(server: &dm_config::db::DbConfig, scans: &[Scan]) -> dm_mysql
         inspector.scan(scan, &mut checksums, || {}).await?;
     }
     Ok(checksums)
+}
+
+fn log_result(table: &TableName, result: &CheckResult) {
+    let (result, error) = match result {
+        CheckResult::Equal => ("equal", None),
+        CheckResult::Different => ("different", None),
+        CheckResult::NotInSource => ("not-in-source", None),
+        CheckResult::Failed(report) => ("failed", Some(report.to_string())),
+    };
+    info!(%table, result, error, "a table with new numbers was compared with its source");
 }

@@ -13,17 +13,14 @@ use std::{
 };
 
 use dm_config::task::OnRefused;
-use dm_fence::{Intent, IntentState, ProgressRow, StreamId, as_row_step};
+use dm_fence::{Fallback, Intent, ProgressRow, Resumption, StreamId};
 use dm_model::{
     BinlogPosition, TableName,
     error::{Chain, Report, Retry},
 };
-use dm_mysql::{
-    error_number::may_work_in_steps,
-    fence::{DdlPiece, intent, merged_table, stream},
-};
+use dm_mysql::fence::{DdlPiece, intent, merged_table, stream};
 use dm_replication::{
-    coordinator::{MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
+    coordinator::{Coordinator, MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
     engine::{Input, merged_steps},
     source::binlog_operator::Operators,
     table_copy::give_up_binlog,
@@ -31,13 +28,17 @@ use dm_replication::{
 };
 use dm_shard::{Execution, LockAnswer, MergedTable};
 use tokio::{task::JoinSet, time::Instant};
-use tracing::{Instrument, info, warn};
+use tracing::{Instrument, warn};
 
-use super::{BUG, Streams, config};
-use crate::unit::{
-    end::{EarlyEnd, Failure},
-    sync::{applier, running_ddls::DdlStatuses},
-    target::writer::{WriteRefusal, Writer},
+use super::{BUG, Streams};
+use crate::{
+    log_field,
+    unit::{
+        end::{EarlyEnd, Failure},
+        ownership::Ownership,
+        sync::{applier, running_ddls::DdlStatuses},
+        target::writer::{WriteRefusal, Writer},
+    },
 };
 
 /// Between two questions: while a table waits or the report has changed, and otherwise.
@@ -92,6 +93,30 @@ impl LockWork {
         texts
     }
 
+    /// Sends the coordinator's report to the leader if that is due and no request is in flight.
+    pub(super) fn ask(&mut self, core: &Coordinator, ownership: &Arc<Ownership>) {
+        let Some(answered_at) = self.answered_at else { return };
+        let (revision, last) = &mut self.report;
+        let is_changed = *revision != core.revision();
+        if answered_at.elapsed() < if is_changed || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
+            return;
+        }
+        if is_changed {
+            *revision = core.revision();
+            let report = dm_shard::ShardReport { version: last.version, ..core.report() };
+            if report != **last || report.version == 0 {
+                *last =
+                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
+            }
+        }
+        let (ownership, report) = (Arc::clone(ownership), Arc::clone(last));
+        self.answered_at = None;
+        self.tasks.spawn(async move {
+            let context = &ownership.context;
+            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
+        });
+    }
+
     /// Cancel safe.
     pub(super) async fn next(&mut self) -> LockEvent {
         match self.tasks.join_next().await {
@@ -106,29 +131,6 @@ impl LockWork {
 }
 
 impl Streams {
-    pub(super) fn ask_lock(&mut self) {
-        let Some(answered_at) = self.lock.answered_at.filter(|_| self.config.merges.is_sharded) else { return };
-        let (revision, last) = &mut self.lock.report;
-        let is_changed = *revision != self.core.revision();
-        if answered_at.elapsed() < if is_changed || self.core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
-            return;
-        }
-        if is_changed {
-            *revision = self.core.revision();
-            let report = dm_shard::ShardReport { version: last.version, ..self.core.report() };
-            if report != **last || report.version == 0 {
-                *last =
-                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
-            }
-        }
-        let (ownership, report) = (Arc::clone(&self.ownership), Arc::clone(last));
-        self.lock.answered_at = None;
-        self.lock.tasks.spawn(async move {
-            let context = &ownership.context;
-            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
-        });
-    }
-
     pub(super) async fn on_lock(&mut self, event: LockEvent) -> Result<(), EarlyEnd> {
         match event {
             LockEvent::Answered(answer) => {
@@ -161,13 +163,13 @@ impl Streams {
 
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
-        changes.changed.into_iter().for_each(|target| self.feed_all(&Input::MergedTarget(target)));
+        changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
         // What runs is finished first. The leader repeats what it still wants then.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
         if !changes.set_aside.is_empty() {
             let tables: Vec<TableName> = changes.set_aside.keys().cloned().collect();
-            warn!(?tables, "shards are set aside until they are copied again");
+            warn!(tables = log_field::list(&tables), "shards are set aside until they are copied again");
             let set_aside = |row: &mut TableStream| {
                 let why = changes.set_aside.get(&row.table).cloned().unwrap_or_default();
                 give_up_binlog(row, TableState::SetAside(why));
@@ -216,7 +218,7 @@ impl Streams {
     }
 
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
-        let operators = Operators::new(config::operators(&self.desired.borrow().operators));
+        let operators = Operators::new(self.commands.operators());
         let operators = self.core.operators_for(&execution, &operators);
         let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
             Ok(translated) => translated,
@@ -227,21 +229,23 @@ impl Streams {
         };
         applier::log_translation(&warnings);
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
-        let fallbacks: Vec<_> = steps.iter().map(|step| (step.n_fallbacks as usize, step.converts_charset)).collect();
         let pieces: Vec<_> = steps
             .into_iter()
-            .map(|step| DdlPiece {
-                transaction,
-                piece: step.number,
-                statement: step.sql,
-                target: step.table.unwrap_or_else(|| execution.target.clone()),
-                effect: step.effect,
-                position: BinlogPosition::default(),
-                gtid: None,
-                settings: applier::settings(&session, step.zone_use, &self.source_zone),
-                ignorable: step.ignorable,
+            .map(|step| MergedPiece {
+                fallback: Fallback { has_steps: step.n_fallbacks > 0, converts_charset: step.converts_charset },
+                n_fallbacks: step.n_fallbacks as usize,
+                piece: DdlPiece {
+                    transaction,
+                    piece: step.number,
+                    statement: step.sql,
+                    target: step.table.unwrap_or_else(|| execution.target.clone()),
+                    effect: step.effect,
+                    position: BinlogPosition::default(),
+                    gtid: None,
+                    settings: applier::settings(&session, step.zone_use, &self.source.system_zone),
+                    ignorable: step.ignorable,
+                },
             })
-            .zip(fallbacks)
             .collect();
         let mut conn = self.control.connect().await?;
         let intents = intent::read(&mut conn, &self.ownership.target).await?;
@@ -249,6 +253,10 @@ impl Streams {
         let row = self.free_row().await?;
         let (mut writer, shown) = (self.ownership.writer(row), Arc::clone(&self.lock.running_ddls));
         self.lock.executing.insert(execution.target.clone(), Instant::now());
+        if !pieces.is_empty() {
+            let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
+            self.ddl_log.start(transaction, position, [execution.target.clone()]);
+        }
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;
             LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }
@@ -258,13 +266,15 @@ impl Streams {
     }
 
     async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), EarlyEnd> {
+        let number = execution_number(&execution.target);
         match &refusal {
-            Some(error) => warn!(table = %execution.target, %error, "the target refused the DDL of a merged table"),
-            None => {
-                info!(table = %execution.target, version = execution.record.version, "DDL of a merged table executed")
+            Some(error) => {
+                self.ddl_log.discard(number);
+                warn!(table = %execution.target, %error, "the target refused the DDL of a merged table");
             }
+            None => self.ddl_log.finish(number),
         }
-        self.feed_all(&Input::MergedTarget(execution.target.clone()));
+        self.running.feed_all(&Input::MergedTarget(execution.target.clone()));
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
     }
 
@@ -281,36 +291,34 @@ impl Streams {
     }
 }
 
-/// Executes the pieces that are not done yet, in order. Each comes with the number of its fallbacks, and whether it
-/// has the clause CONVERT TO.
+/// One statement of a merged table's DDL.
+struct MergedPiece {
+    piece: DdlPiece,
+    fallback: Fallback,
+    /// How many of the following pieces are skipped if this one succeeds.
+    n_fallbacks: usize,
+}
+
+/// Executes the pieces that are not done yet, in order.
 async fn run(
     writer: &mut Writer,
-    pieces: &[(DdlPiece, (usize, bool))],
+    pieces: &[MergedPiece],
     intents: &[Intent],
     shown: &DdlStatuses,
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     let mut rest = pieces.iter();
-    while let Some((piece, (n_fallbacks, converts))) = rest.next() {
-        let is_it = |it: &&Intent| {
-            (it.transaction, it.piece, &it.statement) == (piece.transaction, piece.piece, &piece.statement)
-        };
-        let found = intents.iter().find(is_it);
-        // A step that writes rows is done before any progress row shows it.
-        if found.is_none_or(|intent| intent.state != IntentState::Done || as_row_step(&intent.statement).is_some()) {
-            // The intent of a later piece shows that the target has refused this one.
-            if *n_fallbacks > 0
-                && intents.iter().any(|it| it.transaction == piece.transaction && it.piece > piece.piece)
-            {
-                continue;
-            }
-            let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
-            shown.end(applier);
-            match executed {
-                Err(WriteRefusal::Data { number, .. }) if *n_fallbacks > 0 && may_work_in_steps(number, *converts) => {
-                    continue;
+    while let Some(MergedPiece { piece, fallback, n_fallbacks }) = rest.next() {
+        match fallback.resume_merged(piece.transaction, piece.piece, &piece.statement, intents) {
+            Resumption::Done => {}
+            Resumption::FallBack => continue,
+            Resumption::Execute(found) => {
+                let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
+                shown.end(applier);
+                match executed {
+                    Err(WriteRefusal::Data { number, .. }) if fallback.follows_error(number) => continue,
+                    executed => executed?,
                 }
-                executed => executed?,
             }
         }
         rest.by_ref().take(*n_fallbacks).for_each(drop);

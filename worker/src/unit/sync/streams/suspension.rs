@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use super::{StreamEnd, Streams, structures};
 use crate::{
     assignment::{TableAction, TableCommand},
+    log_field,
     unit::end::{EarlyEnd, UnitEnd},
 };
 
@@ -31,10 +32,7 @@ impl Streams {
     /// Returns the stream's error unless the other tables can go on.
     pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), EarlyEnd> {
         let failure = match end.outcome {
-            Ok(_) => {
-                self.drained.insert(stream);
-                return Ok(());
-            }
+            Ok(_) => return Ok(()),
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure,
             Err(early_end) => return Err(early_end),
         };
@@ -55,7 +53,7 @@ impl Streams {
             Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
             Reaction::Fail => return Err(failure.into()),
         };
-        warn!(?tables, error = %failure.report, "tables are suspended");
+        warn!(tables = log_field::list(&tables), error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;
         // A table that has reached a DDL in between keeps its reason.
         let tables: Vec<TableName> = tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
@@ -68,10 +66,8 @@ impl Streams {
 
     /// Executes each new command for a table once.
     pub(super) async fn obey_commands(&mut self) -> Result<(), EarlyEnd> {
-        let is_new = |command: &&TableCommand| Some(command.id) > self.last_command;
-        let commands: Vec<TableCommand> = self.desired.borrow().table_commands.iter().filter(is_new).cloned().collect();
-        for TableCommand { id, table, action } in commands {
-            info!(%table, ?action, "command for a table");
+        for TableCommand { id, table, action } in self.commands.pending() {
+            info!(%table, action = action.as_str(), "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
             let done = vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
@@ -81,7 +77,7 @@ impl Streams {
                 TableAction::Copy => self.copy_again(table, done).await?,
                 TableAction::Add => self.add_table(table, done).await?,
             }
-            self.last_command = Some(id);
+            self.commands.mark_done(id);
         }
         Ok(())
     }

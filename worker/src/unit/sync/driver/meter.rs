@@ -14,8 +14,10 @@ use dm_row::{
 };
 use prometheus_client::metrics::histogram::Histogram;
 
-use super::applier::{ApplierAnswer, ApplierJob, Spent};
-use crate::counters::SubtaskMetrics;
+use crate::{
+    counters::SubtaskMetrics,
+    unit::sync::applier::{ApplierAnswer, ApplierJob, Spent},
+};
 
 /// One for each target ownership. The counters belong to the subtask and continue.
 #[derive(Debug)]
