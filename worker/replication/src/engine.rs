@@ -12,9 +12,12 @@ mod command;
 mod committer;
 mod ddl;
 mod input;
+mod interrupt;
 mod long_ddl;
 mod look_ahead;
+mod read;
 mod reader;
+mod state;
 mod status;
 mod streams;
 
@@ -104,7 +107,7 @@ impl Engine {
         if self.ending == Ending::Ended {
             return Ok(());
         }
-        self.reader.on_time(now);
+        self.reader.sequencer.on_time(now);
         let outcome = self.pass_on(input).and_then(|()| {
             self.complete_postponed();
             self.read();
@@ -140,19 +143,21 @@ impl Engine {
             Input::Consequences { effect, current, later } => self.reader.tracer.answer(effect, current, &later),
             Input::TargetTable { table, structure } => self.reader.target_table(table, structure),
             Input::Sharing { object, is_shared } => self.reader.sharing_told(object, is_shared),
-            Input::Rollbacks { start, server_uuid, found } => self.reader.rollbacks_told(&start, &server_uuid, found),
+            Input::Rollbacks { start, server_uuid, found } => {
+                self.reader.sequencer.rollbacks.rollbacks_told(&start, &server_uuid, found)
+            }
             Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
             Input::Operators(operators) => self.reader.set_operators(operators),
-            Input::Archived { number, events } => self.reader.archived(number, events),
+            Input::Archived { number, events } => self.reader.xa.archived(number, events),
             Input::Prepared { commit, found } => self.reader.prepare_found(&commit, found),
             Input::ReadUntil(limit) => self.limit = limit,
             Input::Returned(tables) => self.reader.take_back(tables),
             Input::MainWatermark { reached, tables, history } => {
                 self.reader.away.main_has_reached(reached, tables, history)
             }
-            Input::Behind(tables) => (self.reader.away.behind, self.reader.away.has_foreign_keys) = (tables, true),
+            Input::Behind(tables) => self.reader.away.set_behind(tables),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
-            Input::ToCheck(tables) => self.reader.unchecked.tell(tables),
+            Input::ToCheck(tables) => self.reader.schemas.unchecked.tell(tables),
             Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),
             Input::Drain => self.drain(),
         }
@@ -197,10 +202,10 @@ impl Engine {
     fn ddl_done(&mut self, transaction: SequenceNumber, piece: u32, outcome: DdlOutcome) -> Result<(), RunError> {
         let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else { return Ok(()) };
         if let Some(part) = step.executed {
-            self.reader.target_changed(&part.targets, &part.target_schemas);
+            self.reader.schemas.target_changed(&part.targets, &part.target_schemas);
         }
         if step.is_last {
-            self.reader.ddl_over(transaction);
+            self.reader.sequencer.pending.ddl_over(transaction);
         }
         Ok(())
     }

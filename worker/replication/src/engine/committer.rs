@@ -21,7 +21,7 @@ use dm_schema::{ObsoleteVersions, StoredStructure, schema_versions::SchemaVersio
 pub(super) use self::dispatch::IdleProgress;
 use super::{
     Blocked, Command, Config, Counters, Reached, Start,
-    reader::{Ddl, Numbered, Read, Work},
+    read::{Ddl, Numbered, Read, Work},
 };
 use crate::{
     apply::{

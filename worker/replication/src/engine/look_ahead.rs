@@ -10,7 +10,7 @@ use dm_ddl::{Statement, StatementKind, Treatment, split};
 use dm_model::{BinlogPosition, TableName};
 use dm_schema::history::LaterStatement;
 
-use super::{Config, reader::Text};
+use super::{Config, ddl::Text};
 use crate::{
     source::savepoints::{Rollback, Savepoints},
     tables::table_list::FirstEvents,

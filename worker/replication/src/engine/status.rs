@@ -66,7 +66,7 @@ pub struct Counters {
 
 impl Counters {
     /// Adds the counts of both halves. No number is counted by both except that of skipped DDLs.
-    fn plus(&self, other: &Self) -> Self {
+    pub(super) fn plus(&self, other: &Self) -> Self {
         Self {
             n_events: self.n_events + other.n_events,
             n_bytes: self.n_bytes + other.n_bytes,
@@ -117,9 +117,16 @@ impl Engine {
             n_bytes_in_flight: self.committer.n_bytes(),
             n_appliers_open: appliers.n_open(),
             n_appliers_busy: appliers.n_busy(),
-            safe_mode: self.reader.is_in_safe_mode(),
-            has_foreign_keys: self.reader.away.has_foreign_keys,
-            prepared: self.reader.prepared().names().take(Status::MAX_PREPARED).map(ToString::to_string).collect(),
+            safe_mode: self.reader.sequencer.is_in_safe_mode(),
+            has_foreign_keys: self.reader.away.has_foreign_keys(),
+            prepared: self
+                .reader
+                .sequencer
+                .prepared()
+                .names()
+                .take(Status::MAX_PREPARED)
+                .map(ToString::to_string)
+                .collect(),
             blocked_on: self.blocked_on(),
             stopping,
         }

@@ -21,7 +21,7 @@ pub struct ReaderPause {
 impl Engine {
     /// The last source transaction that was read to its end.
     pub fn last_read(&self) -> SequenceNumber {
-        self.reader.last_read()
+        self.reader.cursor.last_read()
     }
 
     /// `Some` when the limit of `ReadUntil` is reached, or another stream has to act before that. A catch-up stream has
@@ -32,8 +32,8 @@ impl Engine {
             && self.ending == Ending::Running
             && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
         is_held.then(|| ReaderPause {
-            point: self.reader.read_point(),
-            resumed: self.reader.numbering.committed().committed_above,
+            point: self.reader.cursor.read_point(),
+            resumed: self.reader.cursor.numbering.committed().committed_above,
             structures: self.reader.own_structures(),
             waits_for_main,
         })
@@ -52,7 +52,8 @@ impl Engine {
     }
 
     pub(super) fn is_at_limit(&self) -> bool {
-        self.limit.is_some_and(|limit| self.last_read() >= limit || self.reader.has_reached_snapshot())
-            && self.reader.is_between_transactions()
+        self.limit.is_some_and(|limit| {
+            self.last_read() >= limit || self.reader.away.has_reached_snapshot(&self.reader.cursor)
+        }) && self.reader.cursor.is_between_transactions()
     }
 }

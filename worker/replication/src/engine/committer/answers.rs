@@ -6,7 +6,7 @@ use dm_model::{Location, error::Report};
 use super::Committer;
 use crate::{
     apply::{appliers::ApplierWork, batch::BatchId},
-    engine::{DdlOutcome, EventSpan, RunError, reader::Part},
+    engine::{DdlOutcome, EventSpan, RunError, read::Part},
 };
 
 impl Committer {

@@ -7,25 +7,26 @@ use dm_model::{TableName, UnixMillis};
 use dm_rules::online_ddl::TableKind;
 use dm_schema::{changed_tables::changed_tables, structures::Runs};
 
-use super::{DdlEvent, Reader, RunError, streams::pieces};
-use crate::{apply::batch::Metadata, engine::Error, source::binlog_operator::Instead, table_copy::keys};
+use super::{DdlPipeline, parse::DdlEvent};
+use crate::{
+    apply::batch::Metadata,
+    engine::{Error, RunError, read::Work},
+    source::binlog_operator::Instead,
+    table_copy::keys,
+};
 
-impl Reader {
-    pub(in crate::engine) fn has_reached_snapshot(&self) -> bool {
-        self.before_copy.as_ref().is_some_and(|it| it.is_reached(self.stream.server_of_read(), self.stream.read()))
-    }
-
+impl DdlPipeline<'_> {
     pub(super) fn follow_before_copy(
         &mut self,
         event: DdlEvent<'_>,
         src_ts: Option<UnixMillis>,
-    ) -> Result<(), RunError> {
-        let (number, pieces) = (self.intake.current(), pieces(&event));
-        let is_ahead_of_main = self.before_copy.as_ref().is_some_and(|it| number > it.main_watermark);
+    ) -> Result<Work, RunError> {
+        let (number, pieces) = (self.cursor.number(), event.ddl_pieces());
+        let is_ahead_of_main = self.away.before_copy().is_some_and(|it| number > it.main_watermark);
         let (mut structures, mut is_altered) = (Vec::new(), false);
-        self.structures.expect_result();
+        self.schemas.structures.expect_result();
         for table in self.away.tables().cloned().collect::<Vec<_>>() {
-            let stop = || self.ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql);
+            let stop = || self.cursor.ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql);
             let is_dropped = pieces
                 .iter()
                 .any(|it| it.kind() == StatementKind::DropDatabase && it.database() == Some(table.schema.as_str()));
@@ -33,7 +34,7 @@ impl Reader {
             let may_be_named =
                 event.parsed.is_err() && event.text.sql.to_lowercase().contains(&table.table.to_lowercase());
             if !own.is_empty() {
-                self.check_table_order(&table)?;
+                self.away.check_table_order(self.cursor, &table)?;
             }
             if !self.away.applies(&table, number) {
                 // The main stream would drop the copy together with the schema.
@@ -42,12 +43,12 @@ impl Reader {
                 }
             } else if self.is_online_swap(&table, &own) {
                 // Its next row looks the new structure up.
-                self.structures.forget(&table);
-                self.catalog.source_changed(&table);
-                structures.push(self.structures.entry(&table, number));
+                self.schemas.structures.forget(&table);
+                self.schemas.catalog.source_changed(&table);
+                structures.push(self.schemas.structures.entry(&table, number));
             } else if is_dropped
                 || may_be_named
-                || !own.iter().all(|it| keys::are_kept_by(it, self.structures.table(&table)))
+                || !own.iter().all(|it| keys::are_kept_by(it, self.schemas.structures.table(&table)))
             {
                 return Err(stop().about([table.clone()]));
             } else {
@@ -56,12 +57,11 @@ impl Reader {
             }
         }
         if is_altered {
-            let decision = self.decide(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
-            structures.extend(self.follow(&decision, &[], number, Runs::AsInSource));
+            let plan = self.plan(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
+            structures.extend(self.executor().follow(&plan, &[], number, Runs::AsInSource));
             structures.retain(|entry| self.away.applies(&entry.table, number));
         }
-        self.end_without_statement(Metadata { structures, suspended: Vec::new() }, src_ts);
-        Ok(())
+        Ok(self.executor().metadata_only(Metadata { structures, suspended: Vec::new() }, src_ts))
     }
 
     /// A ghost table with the same rows takes the table's place.

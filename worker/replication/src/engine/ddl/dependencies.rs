@@ -6,101 +6,96 @@ use dm_ddl::{Piece, SqlMode, StatementKind, table::Table};
 use dm_model::TableName;
 use dm_schema::StoredStructure;
 
-use super::{Ddl, DdlEvent, Reader, decision::Decision};
+use super::{parse::DdlEvent, plan::DdlPlan};
 use crate::{
     apply::{
         ddl_scope::{DdlScope, DdlSubject},
         graph::{Access, Resource},
     },
+    engine::{Config, read::Ddl, state::Schemas},
     name_case::Spelling,
     source::binlog_operator::Instead,
 };
 
-impl Reader {
-    /// What the statements and the old structures tell. Call it before the structures follow the DDL.
-    pub(super) fn scope_before(&self, decision: &Decision, event: &DdlEvent<'_>) -> DdlScope {
-        let mut scope = DdlScope::new(self.config.dialect);
-        let sql_mode = SqlMode(event.text.session.sql_mode.unwrap_or_default());
-        for part in &decision.parts {
-            scope.add_statement(&part.sql, sql_mode, &part.targets, &part.target_schemas);
-        }
-        // An operator's statements may be about any table.
-        let mut is_known = event.before.is_empty() && !matches!(event.instead, Some(Instead::Statements(_)));
-        let mut new_names = BTreeSet::new();
-        for piece in decision.followed.iter().filter(|piece| piece.kind() != StatementKind::TruncateTable) {
-            let Some(table) = piece.target().filter(|table| self.target_name(table).is_some()) else { continue };
-            match self.structures.table(&table) {
-                Some(structure) => self.add_foreign_keys(&mut scope, &table, structure),
-                None => is_known &= piece.kind() == StatementKind::CreateTable || new_names.contains(&table),
-            }
-            new_names.extend(piece.renamed_to());
-        }
-        let dropped = decision.followed.iter().filter(|piece| piece.kind() == StatementKind::DropDatabase);
-        for routed in dropped.filter_map(Piece::database).flat_map(|schema| self.catalog.tables_of(schema)) {
-            match self.structures.table(&routed.source) {
-                Some(structure) => self.add_foreign_keys(&mut scope, &routed.source, structure),
-                None => is_known = false,
-            }
-        }
-        if !is_known && !decision.parts.is_empty() {
-            scope.add(DdlSubject::UnknownForeignKeys, Access::Exclusive);
-        }
-        scope
+/// What the statements and the old structures tell. Call it before the structures follow the DDL.
+pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, event: &DdlEvent<'_>) -> DdlScope {
+    let mut scope = DdlScope::new(config.dialect);
+    let sql_mode = SqlMode(event.text.session.sql_mode.unwrap_or_default());
+    for part in &plan.parts {
+        scope.add_statement(&part.sql, sql_mode, &part.targets, &part.target_schemas);
     }
-
-    /// Adds the source tables that the DDL names, and their new structures.
-    pub(super) fn scope_after(
-        &self,
-        mut scope: DdlScope,
-        named: &[TableName],
-        changed: &[StoredStructure],
-    ) -> DdlScope {
-        let in_target = |table: &TableName| self.target_name(table).unwrap_or_else(|| table.clone());
-        named.iter().for_each(|table| scope.add_table(&in_target(table), Access::Shared));
-        let mut has_foreign_keys = false;
-        for StoredStructure { table, structure, .. } in changed.iter().filter(|it| !it.table.table.is_empty()) {
-            scope.add_table(&in_target(table), Access::Exclusive);
-            if let Some(structure) = structure {
-                self.add_foreign_keys(&mut scope, table, structure);
-                has_foreign_keys |= !structure.foreign_keys.is_empty();
-            }
+    // An operator's statements may be about any table.
+    let mut is_known = event.before.is_empty() && !matches!(event.instead, Some(Instead::Statements(_)));
+    let mut new_names = BTreeSet::new();
+    for piece in plan.followed.iter().filter(|piece| piece.kind() != StatementKind::TruncateTable) {
+        let Some(table) = piece.target().filter(|table| schemas.target_name(table).is_some()) else { continue };
+        match schemas.structures.table(&table) {
+            Some(structure) => add_foreign_keys(config, schemas, &mut scope, &table, structure),
+            None => is_known &= piece.kind() == StatementKind::CreateTable || new_names.contains(&table),
         }
-        // The name of the new key is not known. An earlier DDL may have to free it.
-        if scope.adds_foreign_key && !has_foreign_keys {
-            scope.add(DdlSubject::Everything, Access::Exclusive);
-        }
-        scope
+        new_names.extend(piece.renamed_to());
     }
-
-    /// Rows use their table and its schema shared. So they wait for a DDL that uses one of these exclusively.
-    pub(super) fn resources(&mut self, ddl: &Ddl) -> Vec<(Resource, Access)> {
-        let mut uses = Vec::new();
-        let access = if ddl.scope.stops_rows { Access::Exclusive } else { Access::Shared };
-        for part in &ddl.pieces {
-            for table in &part.targets {
-                uses.push((self.catalog.schema_resource(&table.schema), Access::Shared));
-                uses.push((self.catalog.table_resource(table), access));
-            }
-            for schema in &part.target_schemas {
-                uses.push((self.catalog.schema_resource(schema), access));
-            }
-        }
-        uses.extend(ddl.scope.subjects.iter().map(|(subject, access)| (self.catalog.ddl_resource(subject), *access)));
-        uses.sort_unstable();
-        uses.dedup();
-        uses
-    }
-
-    fn add_foreign_keys(&self, scope: &mut DdlScope, table: &TableName, structure: &Table) {
-        let Some(child) = self.target_name(table) else { return };
-        for key in &structure.foreign_keys {
-            let parent = Spelling::new(&self.config).of_table(&key.parent(table));
-            scope.add_foreign_key(&child, key.name.as_deref(), &self.target_name(&parent).unwrap_or(parent));
+    let dropped = plan.followed.iter().filter(|piece| piece.kind() == StatementKind::DropDatabase);
+    for routed in dropped.filter_map(Piece::database).flat_map(|schema| schemas.catalog.tables_of(schema)) {
+        match schemas.structures.table(&routed.source) {
+            Some(structure) => add_foreign_keys(config, schemas, &mut scope, &routed.source, structure),
+            None => is_known = false,
         }
     }
+    if !is_known && !plan.parts.is_empty() {
+        scope.add(DdlSubject::UnknownForeignKeys, Access::Exclusive);
+    }
+    scope
+}
 
-    /// `None` for a table that is not replicated. A missing route stops the run elsewhere.
-    pub(super) fn target_name(&self, table: &TableName) -> Option<TableName> {
-        self.catalog.target_of(&self.config, table).ok().flatten()
+/// Adds the source tables that the DDL names, and their new structures.
+pub(super) fn scope_after(
+    config: &Config,
+    schemas: &Schemas,
+    mut scope: DdlScope,
+    named: &[TableName],
+    changed: &[StoredStructure],
+) -> DdlScope {
+    let in_target = |table: &TableName| schemas.target_name(table).unwrap_or_else(|| table.clone());
+    named.iter().for_each(|table| scope.add_table(&in_target(table), Access::Shared));
+    let mut has_foreign_keys = false;
+    for StoredStructure { table, structure, .. } in changed.iter().filter(|it| !it.table.table.is_empty()) {
+        scope.add_table(&in_target(table), Access::Exclusive);
+        if let Some(structure) = structure {
+            add_foreign_keys(config, schemas, &mut scope, table, structure);
+            has_foreign_keys |= !structure.foreign_keys.is_empty();
+        }
+    }
+    // The name of the new key is not known. An earlier DDL may have to free it.
+    if scope.adds_foreign_key && !has_foreign_keys {
+        scope.add(DdlSubject::Everything, Access::Exclusive);
+    }
+    scope
+}
+
+/// Rows use their table and its schema shared. So they wait for a DDL that uses one of these exclusively.
+pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Access)> {
+    let mut uses = Vec::new();
+    let access = if ddl.scope.stops_rows { Access::Exclusive } else { Access::Shared };
+    for part in &ddl.pieces {
+        for table in &part.targets {
+            uses.push((schemas.catalog.schema_resource(&table.schema), Access::Shared));
+            uses.push((schemas.catalog.table_resource(table), access));
+        }
+        for schema in &part.target_schemas {
+            uses.push((schemas.catalog.schema_resource(schema), access));
+        }
+    }
+    uses.extend(ddl.scope.subjects.iter().map(|(subject, access)| (schemas.catalog.ddl_resource(subject), *access)));
+    uses.sort_unstable();
+    uses.dedup();
+    uses
+}
+
+fn add_foreign_keys(config: &Config, schemas: &Schemas, scope: &mut DdlScope, table: &TableName, structure: &Table) {
+    let Some(child) = schemas.target_name(table) else { return };
+    for key in &structure.foreign_keys {
+        let parent = Spelling::new(config).of_table(&key.parent(table));
+        scope.add_foreign_key(&child, key.name.as_deref(), &schemas.target_name(&parent).unwrap_or(parent));
     }
 }

@@ -11,9 +11,15 @@ use dm_ddl::{Piece, StatementKind};
 use dm_fence::{Existence, StreamId};
 use dm_model::TableName;
 use dm_schema::changed_tables::changed_tables;
+use dm_snapshot::overlap_filter::OverlapFilter;
 
-use super::Reader;
-use crate::table_stream::TableState;
+use crate::{
+    engine::{
+        Config,
+        state::{AwayTables, Cursor, Schemas},
+    },
+    table_stream::TableState,
+};
 
 /// Why a table counts for its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +103,16 @@ impl Existing {
     }
 }
 
-impl Reader {
+/// Collects [`Existing`] from what this stream and the others know.
+pub(super) struct TableCensus<'a> {
+    pub(super) config: &'a Config,
+    pub(super) cursor: &'a Cursor,
+    pub(super) away: &'a AwayTables,
+    pub(super) schemas: &'a Schemas,
+    pub(super) overlap: &'a OverlapFilter,
+}
+
+impl TableCensus<'_> {
     /// For all targets that decide about these pieces.
     pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
         let needs_all = |it: &Piece| matches!(it.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase);
@@ -105,38 +120,43 @@ impl Reader {
             return self.existing(|_| true);
         }
         let targets: BTreeSet<TableName> =
-            pieces.iter().flat_map(changed_tables).filter_map(|table| self.target_name(&table)).collect();
+            pieces.iter().flat_map(changed_tables).filter_map(|table| self.schemas.target_name(&table)).collect();
         self.existing(|target| targets.contains(target))
     }
 
     /// For the targets that are wanted. In a catch-up stream it is only complete when the main stream has passed the DDL.
     pub(super) fn existing(&self, is_wanted: impl Fn(&TableName) -> bool) -> Existing {
-        let (number, mut existing) = (self.intake.current(), Existing::default());
-        let target_of = |table: &TableName| self.target_name(table).filter(&is_wanted);
+        let (number, mut existing) = (self.cursor.number(), Existing::default());
+        let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
         existing.merged = self.merged_for_good().filter(&is_wanted).collect();
-        for routed in self.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
+        for routed in self.schemas.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
-        for (table, existence) in self.structures.without_structure() {
+        for (table, existence) in self.schemas.structures.without_structure() {
             target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
         }
-        if self.numbering.was_committed(number) {
+        if self.cursor.numbering.was_committed(number) {
             // All that decided about it was stored before this stream began.
             return existing;
         }
         // The main stream follows every table, or gets it back with its structure.
         if self.away.stream() != StreamId::MAIN {
-            for (table, existence) in self.away.history.before(number).filter(|(table, _)| !self.has_table(table)) {
+            for (table, existence) in
+                self.away.history().before(number).filter(|(table, _)| !self.away.has_table(table))
+            {
                 target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
             }
         }
         let copied = self.away.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
-        for table in self.away.history.existing_after(number).chain(copied) {
+        for table in self.away.history().existing_after(number).chain(copied) {
             let Some(target) = target_of(table) else { continue };
             existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
         }
         for row in self.away.elsewhere() {
-            let Some(target) = target_of(&row.table).filter(|_| self.is_behind_ddl(&row.table)) else { continue };
+            let Some(target) = target_of(&row.table).filter(|_| self.away.is_behind_ddl(self.cursor, &row.table))
+            else {
+                continue;
+            };
             let presence = if row.next_transaction().is_some() { Presence::Behind } else { Presence::Stuck };
             existing.tables(target).insert(row.table.clone(), presence);
         }
@@ -149,8 +169,8 @@ impl Reader {
         let merges = &self.config.merges;
         let at_start = merges.targets.iter().take_while(|_| merges.is_sharded || !merges.is_listed);
         let at_lock = self.away.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
-        let known = at_start.chain(self.catalog.merged()).chain(self.overlap.merged());
-        known.cloned().chain(at_lock.filter_map(|row| self.target_name(&row.table)))
+        let known = at_start.chain(self.schemas.catalog.merged()).chain(self.overlap.merged());
+        known.cloned().chain(at_lock.filter_map(|row| self.schemas.target_name(&row.table)))
     }
 }
 

@@ -3,6 +3,10 @@
 //!
 //! Where nothing tells them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
 
+mod ignored_drops;
+mod lost_foreign_keys;
+mod sharing;
+
 use std::sync::Arc;
 
 use dm_ddl::{
@@ -13,39 +17,69 @@ use dm_ddl::{
     tracker::Tracker,
 };
 use dm_fence::{Existence, StreamId};
-use dm_model::{Flavor, Location, TableName};
+use dm_model::{Flavor, TableName};
 use dm_schema::{
     ddl_findings::{DdlFindings, Doubt, UnnamedEngine},
     history::{
         keys::lead_apart,
         lineage::{inherits_charset, names_charset},
     },
-    structures::{FOREIGN_KEYS_CHANGED, SourceStructure},
+    structures::FOREIGN_KEYS_CHANGED,
 };
+use dm_snapshot::overlap_filter::OverlapFilter;
 use dm_translate::{Product, Translator};
 
-use super::{Blocked, Command, DdlEvent, Need, Reader};
-use crate::tables::catalog::Route;
+use super::{existing::TableCensus, parse::DdlEvent};
+use crate::{
+    engine::{
+        Blocked, Config,
+        state::{AwayTables, Cursor, ForeignKeys, PendingWork, Schemas},
+    },
+    tables::catalog::Route,
+};
 
-impl Reader {
+/// The lookup stage. It leaves its results in [`Schemas`].
+pub(super) struct DdlLookup<'a> {
+    pub(super) config: &'a Config,
+    pub(super) cursor: &'a Cursor,
+    pub(super) away: &'a AwayTables,
+    pub(super) pending: &'a PendingWork,
+    pub(super) foreign_keys: &'a ForeignKeys,
+    pub(super) schemas: &'a mut Schemas,
+    pub(super) overlap: &'a mut OverlapFilter,
+}
+
+impl DdlLookup<'_> {
+    /// Succeeds once everything that the planner needs is known. Until then it requests what is missing.
+    pub(super) fn complete(&mut self, event: &DdlEvent<'_>) -> Result<(), Blocked> {
+        let blocked = self
+            .unknown_sharing(event)
+            .map(Blocked::OtherSources)
+            .or_else(|| self.learn_before_ddl(event))
+            .or_else(|| self.unknown_target_of_new_shard(event));
+        blocked.map_or(Ok(()), Err)
+    }
+
     /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
-    pub(in crate::engine) fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
-        let transaction = self.intake.current();
+    fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
+        let transaction = self.cursor.number();
         // The DDL may wait for something else afterwards, also for another answer about its table. That one must stay.
-        if self.structures.found.complete_for == Some(transaction) {
+        if self.schemas.structures.found.complete_for == Some(transaction) {
             return None;
         }
-        self.structures.found = DdlFindings::default();
-        if self.structures.is_stored(transaction) || event.rewritten.is_some() {
+        self.schemas.structures.found = DdlFindings::default();
+        if self.schemas.structures.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
         // The last piece needs all that the earlier ones need.
-        let mut pieces = event.pieces(statement).ok()?;
+        let mut pieces = event.pieces().ok()?.to_vec();
         if let Err(blocked) = self.learn_missing_tables(&pieces) {
             return Some(blocked);
         }
-        pieces.retain(|piece| piece.target().is_none_or(|it| !self.structures.found.missing_tables.contains(&it)));
+        pieces.retain(|piece| {
+            piece.target().is_none_or(|it| !self.schemas.structures.found.missing_tables.contains(&it))
+        });
         if statement.kind == StatementKind::RenameTable {
             return self.learn_renamed_children(&pieces).err();
         }
@@ -56,7 +90,7 @@ impl Reader {
         let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
         let learned = match (&statement.body, &like) {
             // The target's table shows the result already.
-            _ if self.numbering.was_committed(transaction) => Ok(()),
+            _ if self.cursor.numbering.was_committed(transaction) => Ok(()),
             (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => self
                 .learn_named_default(&table, &piece)
                 .and_then(|()| self.learn_table(&table, &piece))
@@ -70,18 +104,18 @@ impl Reader {
             _ => Ok(()),
         };
         let mut learned = learned.and_then(|()| self.learn_engine(&table, &piece));
-        if !self.numbering.was_committed(transaction) {
+        if !self.cursor.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_ignored_drops(&table, &piece, event));
         }
         // An operator who replaces the statement says that no key is lost.
-        if event.instead.is_none() && !self.numbering.was_committed(transaction) {
+        if event.instead.is_none() && !self.cursor.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
         }
         if learned.is_ok() {
-            self.structures.found.complete_for = Some(transaction);
+            self.schemas.structures.found.complete_for = Some(transaction);
             // The answers are about this place, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
-                self.structures.forget_answer(asked);
+                self.schemas.structures.forget_answer(asked);
             }
         }
         learned.err()
@@ -89,58 +123,64 @@ impl Reader {
 
     /// False also where the full copy has read the table after this DDL.
     fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
-        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return false };
-        self.overlap.enter(&self.stream.place()).is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
+        let Ok(Some(target)) = self.schemas.target_of(table) else { return false };
+        self.overlap.enter(&self.cursor.stream.place()).is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
     }
 
     /// MySQL and TiDB have no IF EXISTS for an ALTER or a RENAME. So it is left out if the target has no such table.
     fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
-        let transaction = self.intake.current();
+        let transaction = self.cursor.number();
         // The target may show the statement's own result.
-        if self.numbering.was_committed(transaction) || self.away.begun_ddls.contains_key(&transaction) {
+        if self.cursor.numbering.was_committed(transaction) || self.away.was_begun(transaction) {
             return Ok(());
         }
         let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
         for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
             let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
             if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
-                self.structures.found.missing_tables.push(table);
+                self.schemas.structures.found.missing_tables.push(table);
             }
         }
         Ok(())
     }
 
     fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        if self.structures.table(table).is_some() {
+        if self.schemas.structures.table(table).is_some() {
             return Ok(());
         }
-        let Ok(Route::To(routed)) = self.catalog.route(&self.config, table) else { return Ok(()) };
-        if self.is_postponed(&routed) {
+        let Ok(Route::To(routed)) = self.schemas.route(table) else { return Ok(()) };
+        if self.pending.is_postponed(self.cursor, &routed) {
             return Err(Blocked::Ddl(routed.target.clone()));
         }
-        let mut target = match self.target_structure(&routed.target) {
-            Need::Here(target) => target.as_deref().cloned(),
-            Need::Wait(blocked) => return Err(blocked),
-        };
+        let mut target = self.schemas.target_structure(&routed.target)?.as_deref().cloned();
         if let Some(target) = &mut target {
             target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
         }
-        let answer = self.answer_from(table, self.stream.transaction_location())?;
-        if let Some(blocked) = self.renamed_parent(table) {
+        let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
+        if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, table) {
             return Err(blocked);
         }
         let found =
             answer.columns_and_keys(table, target.as_ref(), self.config.history_settings()).and_then(|structure| {
-                let with_keys = structure.map(|it| self.with_foreign_keys(&routed, &it, &answer, target.as_ref()));
+                let with_keys = structure.map(|it| {
+                    self.foreign_keys.with_foreign_keys(
+                        self.cursor,
+                        self.schemas,
+                        &routed,
+                        &it,
+                        &answer,
+                        target.as_ref(),
+                    )
+                });
                 with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
             });
         // If an earlier owner has begun the ALTER, the target may show keys that the ALTER itself has added.
-        let is_begun = self.away.begun_ddls.contains_key(&self.intake.current());
+        let is_begun = self.away.was_begun(self.cursor.number());
         let needs = if is_begun { Translator::needs_structure_for_rows } else { Translator::needs_structure };
         match found {
             Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
             Err(why) if target.is_some_and(|target| needs(&self.config.translator, piece, &target)) => {
-                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
+                self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             Ok(None) | Err(_) => {}
         }
@@ -150,19 +190,19 @@ impl Reader {
     /// The source's later keys show whether the piece has replaced an implicit key. The result is not stored: a successor
     /// asks again.
     fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        let Some(before) = self.structures.table(table) else { return Ok(()) };
+        let Some(before) = self.schemas.structures.table(table) else { return Ok(()) };
         let variants = before.variants_before(piece);
         if variants.len() < 2 || !lead_apart(&variants, piece) {
             return Ok(());
         }
         let has_open_names = before.leaves_key_names_open(piece);
-        let answer = self.answer_from(table, self.stream.transaction_location())?;
+        let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
         match answer.lineage.likeliest(&variants) {
-            Some(variant) => self.structures.learn_before_ddl(table.clone(), Arc::new(variant.clone()), None),
+            Some(variant) => self.schemas.structures.learn_before_ddl(table.clone(), Arc::new(variant.clone()), None),
             None if has_open_names => {
                 let why = "it adds a key without a name, and the source does not show any more whether that has replaced the \
                            key of a foreign key";
-                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
             }
             None => {}
         }
@@ -171,25 +211,25 @@ impl Reader {
 
     /// The names of foreign keys change with those of their tables. MySQL and MariaDB see to that, unless a name is routed.
     fn learn_renamed_children(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
-        let transaction = self.intake.current();
+        let transaction = self.cursor.number();
         let is_routed = |(_, table): (_, TableName)| {
-            self.catalog.target_of(&self.config, &table).is_ok_and(|it| it.is_some_and(|it| it.table != table.table))
+            self.schemas.target_of(&table).is_ok_and(|it| it.is_some_and(|it| it.table != table.table))
         };
         let needs_names = self.config.translator.servers.target.product == Product::TiDb
             || pieces.iter().flat_map(Piece::tables).any(is_routed);
-        if !needs_names || self.numbering.was_committed(transaction) {
+        if !needs_names || self.cursor.numbering.was_committed(transaction) {
             return Ok(());
         }
         let mut new_names = Vec::new();
         for (table, piece) in pieces.iter().filter_map(|piece| Some((piece.target()?, piece))) {
-            let is_unknown = self.structures.table(&table).is_none() && !new_names.contains(&table);
+            let is_unknown = self.schemas.structures.table(&table).is_none() && !new_names.contains(&table);
             if is_unknown && self.is_replicated_from_here(&table) && self.has_foreign_keys_in_target(&table)? {
                 self.learn_table(&table, piece)?;
             }
             new_names.extend(piece.renamed_to());
         }
-        self.structures.found.complete_for = Some(transaction);
-        pieces.iter().filter_map(Piece::target).for_each(|table| self.structures.forget_answer(&table));
+        self.schemas.structures.found.complete_for = Some(transaction);
+        pieces.iter().filter_map(Piece::target).for_each(|table| self.schemas.structures.forget_answer(&table));
         Ok(())
     }
 
@@ -199,30 +239,27 @@ impl Reader {
 
     /// After all earlier DDL of it.
     fn table_in_target(&mut self, table: &TableName) -> Result<Option<Arc<Table>>, Blocked> {
-        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(None) };
-        if self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource)) {
+        let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(None) };
+        if self.pending.changes_any(&self.schemas.catalog.uses(&target)) {
             return Err(Blocked::Ddl(target));
         }
-        match self.target_structure(&target) {
-            Need::Here(structure) => Ok(structure),
-            Need::Wait(blocked) => Err(blocked),
-        }
+        self.schemas.target_structure(&target)
     }
 
     /// The main stream may have executed a later ALTER DATABASE, so a catch-up stream cannot leave `CHARACTER SET DEFAULT`
     /// to the target.
     fn learn_named_default(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        let is_known = self.structures.schema_defaults(&table.schema).is_some();
+        let is_known = self.schemas.structures.schema_defaults(&table.schema).is_some();
         if self.away.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
             return Ok(());
         }
         let schema = TableName::new(table.schema.as_str(), "");
-        let answer = self.answer_from(&schema, self.after_event())?;
+        let answer = self.schemas.answer_from(self.cursor, &schema, self.cursor.after_event())?;
         match (&answer.now, &answer.change_of_schema) {
             (Some(defaults), None) => self.keep_for_ddl(schema, Arc::new(defaults.clone())),
             (Some(_), Some(change)) => {
                 let why = format!("it uses the default charset of its schema, which was changed later ({change})");
-                self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
+                self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             // The table is dropped with its schema.
             (None, _) => {}
@@ -233,20 +270,20 @@ impl Reader {
     /// The schema shows its default unless it was changed later. Then the new table may still show it.
     fn learn_schema(&mut self, table: &TableName, create: &CreateTable) -> Result<(), Blocked> {
         let tells_charsets = !self.config.charsets.collations.is_empty();
-        let is_known = self.structures.schema_defaults(&table.schema).is_some();
-        let finds_table = create.if_not_exists && self.structures.table(table).is_some();
+        let is_known = self.schemas.structures.schema_defaults(&table.schema).is_some();
+        let finds_table = create.if_not_exists && self.schemas.structures.table(table).is_some();
         if !tells_charsets || is_known || finds_table || names_charset(&create.options) {
             return Ok(());
         }
         let schema = TableName::new(table.schema.as_str(), "");
-        let of_schema = self.answer_from(&schema, self.after_event())?;
+        let of_schema = self.schemas.answer_from(self.cursor, &schema, self.cursor.after_event())?;
         if let Some(defaults) = &of_schema.now
             && of_schema.change_of_schema.is_none()
         {
             self.keep_for_ddl(schema, Arc::new(defaults.clone()));
             return Ok(());
         }
-        let lineage = &self.answer_from(table, self.after_event())?.lineage;
+        let lineage = &self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?.lineage;
         // With IF NOT EXISTS the table may be older than this default.
         if let Some(last) = lineage.with_same_default().filter(|_| !create.if_not_exists) {
             let (charset, collation) = (last.charset.clone(), last.collation.clone());
@@ -258,7 +295,7 @@ impl Reader {
             let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
             let why = format!("it names no charset, and the default of its schema was changed later ({change})");
             let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
-            self.structures.found.doubts.insert(table.clone(), doubt);
+            self.schemas.structures.found.doubts.insert(table.clone(), doubt);
         }
         Ok(())
     }
@@ -266,49 +303,49 @@ impl Reader {
     /// Only InnoDB keeps foreign keys, and the binlog does not have the default engine of the session.
     fn learn_engine(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let is_new = piece.kind() == StatementKind::CreateTable;
-        let n_keys = piece.n_keys_without_engine(self.structures.table(table).filter(|_| !is_new));
+        let n_keys = piece.n_keys_without_engine(self.schemas.structures.table(table).filter(|_| !is_new));
         let by_default = self.config.default_engine.as_deref().map(ForeignKeyFate::in_engine);
         let Some(by_default) = by_default.filter(|_| n_keys > 0) else { return Ok(()) };
         // From the same places as the other questions. So an ALTER is the first statement of its own answer.
         let (from, n_keys) =
-            if is_new { (self.after_event(), n_keys) } else { (self.stream.transaction_location(), 0) };
-        let lineage = &self.answer_from(table, from)?.lineage;
+            if is_new { (self.cursor.after_event(), n_keys) } else { (self.cursor.stream.transaction_location(), 0) };
+        let lineage = &self.schemas.answer_from(self.cursor, table, from)?.lineage;
         let shown = lineage.foreign_keys(n_keys);
-        self.structures.found.unnamed_engine =
+        self.schemas.structures.found.unnamed_engine =
             Some(UnnamedEngine { keys: shown.unwrap_or(by_default), is_guess: shown.is_none() && !lineage.is_dropped });
         Ok(())
     }
 
     /// Servers also log a CREATE TABLE IF NOT EXISTS that has found a table, whose columns may be others.
     fn check_is_new(&mut self, table: &TableName, create: &CreateTable, piece: &Piece) -> Result<(), Blocked> {
-        if !create.if_not_exists || self.structures.table(table).is_some() {
+        if !create.if_not_exists || self.schemas.structures.table(table).is_some() {
             return Ok(());
         }
         if self.may_exist_already(table)? {
-            self.structures.found.doubts.insert(table.clone(), Doubt::Result);
+            self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Result);
             return Ok(());
         }
-        let answer = self.answer_from(table, self.after_event())?;
+        let answer = self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?;
         // MariaDB does not log the statement if it finds a view.
-        let is_view_now = answer.now.is_none() && self.views.contains(table);
+        let is_view_now = answer.now.is_none() && self.schemas.views.contains(table);
         if self.config.flavor == Flavor::MySql && answer.is_removed_as_view.unwrap_or(is_view_now) {
-            self.structures.found.has_found_view = true;
+            self.schemas.structures.found.has_found_view = true;
             return Ok(());
         }
         let mut tracker = Tracker::new(true);
         for (_, like) in piece.tables().filter(|(role, _)| *role == TableRole::LikeSource) {
-            self.structures.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
+            self.schemas.structures.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
         }
-        let defaults = self.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
+        let defaults = self.schemas.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
         tracker.set_schema_defaults(&table.schema, defaults);
         tracker.apply(piece);
         let Some(created) = tracker.table(table) else { return Ok(()) };
         if answer.lineage.contradicts(created) {
-            self.structures.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
+            self.schemas.structures.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
         } else if answer.lineage.redefines_columns_of(created) && self.may_be_older_shard(table, created)? {
             let why = "the statement may have found a shard with the columns of the merged table, and a later one has \
                        redefined them";
-            self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
         Ok(())
     }
@@ -317,8 +354,8 @@ impl Reader {
     fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
         let merges = &self.config.merges;
         let may_exist = !merges.is_listed
-            || self.structures.without_structure().any(|(name, it)| name == table && it == Existence::MayExist);
-        let target = self.catalog.target_of(&self.config, table).ok().flatten();
+            || self.schemas.structures.without_structure().any(|(name, it)| name == table && it == Existence::MayExist);
+        let target = self.schemas.target_name(table);
         if !may_exist || !target.is_some_and(|it| merges.is_sharded || merges.targets.contains(&it)) {
             return Ok(false);
         }
@@ -327,8 +364,8 @@ impl Reader {
     }
 
     fn is_known_to_exist(&self, table: &TableName) -> bool {
-        self.structures.table(table).is_some()
-            || self.structures.without_structure().any(|(name, it)| name == table && it == Existence::Exists)
+        self.schemas.structures.table(table).is_some()
+            || self.schemas.structures.without_structure().any(|(name, it)| name == table && it == Existence::Exists)
     }
 
     /// For a table whose structure is not known. The target of shards says nothing about one of them.
@@ -336,34 +373,28 @@ impl Reader {
         if self.is_known_to_exist(table) {
             return Ok(true);
         }
-        let Ok(Some(target)) = self.catalog.target_of(&self.config, table) else { return Ok(false) };
+        let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(false) };
         // A DDL that still runs has removed the table here, or it would be known.
-        let is_running = self.catalog.uses(&target).iter().any(|resource| self.running_ddls.change(*resource));
+        let is_running = self.pending.changes_any(&self.schemas.catalog.uses(&target));
         if is_running || self.config.merges.is_sharded || self.config.merges.targets.contains(&target) {
             return Ok(false);
         }
         Ok(self.table_in_target(table)?.is_some())
     }
 
-    pub(super) fn answer_from(&mut self, table: &TableName, from: Location) -> Result<Arc<SourceStructure>, Blocked> {
-        if let Some(answer) = self.structures.answer_of(table) {
-            return Ok(Arc::clone(answer));
-        }
-        if self.structures.ask(table) {
-            let server_uuid = self.stream.server_uuid().to_owned();
-            self.ask(Command::ReadSource { table: table.clone(), from, server_uuid });
-        }
-        Err(Blocked::SourceStructure(table.clone()))
-    }
-
-    /// By position, because the rows of a CREATE TABLE … SELECT follow under the same GTID.
-    pub(super) fn after_event(&self) -> Location {
-        Location::new(self.stream.span().end.position, None)
-    }
-
     fn keep_for_ddl(&mut self, name: TableName, structure: Arc<Table>) {
-        let earlier = self.running_ddls.last_other_before(self.intake.current());
-        self.structures.learn_before_ddl(name, structure, earlier);
+        let earlier = self.pending.last_other_before(self.cursor.number());
+        self.schemas.structures.learn_before_ddl(name, structure, earlier);
+    }
+
+    fn census(&self) -> TableCensus<'_> {
+        TableCensus {
+            config: self.config,
+            cursor: self.cursor,
+            away: self.away,
+            schemas: self.schemas,
+            overlap: self.overlap,
+        }
     }
 }
 

@@ -1,7 +1,14 @@
 //! What a DDL means: which pieces run in the target, and which change the source's structures.
 //!
-//! The decision depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
+//! The plan depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
 //! earlier piece of the same statement are evaluated on a copy of the structures.
+
+mod dropped_schema;
+mod merged;
+mod missing_schemas;
+mod renames;
+mod rules;
+mod translation;
 
 use std::collections::BTreeMap;
 
@@ -17,16 +24,20 @@ use dm_snapshot::{
     timeline::{ChangePosition, Rank, Unordered},
 };
 
-use super::{DdlEvent, Part, existing::Existing};
+pub use self::merged::{MergedStep, merged_steps};
+use super::{
+    existing::Existing,
+    parse::{DdlEvent, Text},
+};
 use crate::{
-    engine::{Config, Error, reader::Text},
+    engine::{Config, Error, read::Part},
     statement_format::Refusal,
     tables::{catalog::Catalog, sharing::Sharing},
 };
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Decision {
+pub(super) struct DdlPlan {
     /// What runs in the target, in order.
     pub(super) parts: Vec<Part>,
     /// How the translation makes the target differ from the source.
@@ -55,9 +66,9 @@ pub(super) struct DdlRefusal {
     pub(super) sql: String,
 }
 
-/// What a decision depends on.
+/// The plan stage, with all that a plan depends on.
 #[derive(Debug)]
-pub(super) struct Judge<'a> {
+pub(super) struct DdlPlanner<'a> {
     pub(super) config: &'a Config,
     pub(super) catalog: &'a Catalog,
     pub(super) sharing: &'a Sharing,
@@ -71,29 +82,29 @@ pub(super) struct Judge<'a> {
     pub(super) structures: Trial<'a>,
 }
 
-impl Judge<'_> {
-    pub(super) fn decide(mut self, event: &DdlEvent<'_>) -> Result<Decision, DdlRefusal> {
-        let mut decision = Decision::default();
+impl DdlPlanner<'_> {
+    pub(super) fn plan(mut self, event: &DdlEvent<'_>) -> Result<DdlPlan, DdlRefusal> {
+        let mut plan = DdlPlan::default();
         for sql in event.before {
-            decision.parts.extend(self.given_parts(sql, event.text)?);
+            plan.parts.extend(self.given_parts(sql, event.text)?);
         }
-        self.source_pieces(event, &mut decision).map_err(|error| DdlRefusal { error, sql: event.shown() })?;
+        self.source_pieces(event, &mut plan).map_err(|error| DdlRefusal { error, sql: event.shown() })?;
         if event.instead.is_some() {
             for sql in event.text.statements(event.instead) {
-                decision.parts.extend(self.given_parts(sql, event.text)?);
+                plan.parts.extend(self.given_parts(sql, event.text)?);
             }
         }
-        if let Some(table) = decision.shards.keys().next().cloned()
-            && !(decision.parts.is_empty() && decision.warnings.is_empty())
+        if let Some(table) = plan.shards.keys().next().cloned()
+            && !(plan.parts.is_empty() && plan.warnings.is_empty())
         {
             let error = Error::ShardDdl { table, why: "other statements would have to run with it" };
             return Err(DdlRefusal { error, sql: event.shown() });
         }
-        Ok(decision)
+        Ok(plan)
     }
 
     /// The statement that the source executed. If an operator replaced it, it only changes the structures.
-    fn source_pieces(&mut self, event: &DdlEvent<'_>, decision: &mut Decision) -> Result<(), Error> {
+    fn source_pieces(&mut self, event: &DdlEvent<'_>, plan: &mut DdlPlan) -> Result<(), Error> {
         let statement = match &event.parsed {
             Ok(statement) => statement,
             // The operator decides what to execute; the source's structure has to be read again.
@@ -116,10 +127,10 @@ impl Judge<'_> {
         if self.structures.found().has_found_view {
             return Ok(());
         }
-        let pieces = event.pieces(statement).map_err(Error::ParseDdl)?;
+        let pieces = event.pieces().map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
         self.structures.include(named.iter().cloned());
-        let (n_before, mut renames) = (decision.parts.len(), Vec::new());
+        let (n_before, mut renames) = (plan.parts.len(), Vec::new());
         for piece in pieces {
             if piece.may_find_no_table()
                 && piece.target().is_some_and(|table| self.structures.found().missing_tables.contains(&table))
@@ -145,17 +156,16 @@ impl Judge<'_> {
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
                 let parts = match self.kept(&written_out, sql)? {
                     Some(kept) => {
-                        let parts = self.parts_of(&kept, &named, decision)?;
+                        let parts = self.parts_of(&kept, &named, plan)?;
                         renames.extend(Some(kept).filter(|it| it.renamed_to().is_some() && !parts.is_empty()));
                         parts
                     }
                     None => Vec::new(),
                 };
-                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && decision.shards.is_empty())
-                {
+                if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && plan.shards.is_empty()) {
                     return Err(Error::Unreadable { charset });
                 }
-                decision.parts.extend(parts);
+                plan.parts.extend(parts);
             }
             // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
             let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
@@ -167,20 +177,19 @@ impl Judge<'_> {
                 continue;
             }
             self.structures.follow(&written_out);
-            decision.followed.push(written_out);
+            plan.followed.push(written_out);
         }
-        if let Some(engine) =
-            self.structures.found().unnamed_engine.filter(|it| it.is_guess && decision.shards.is_empty())
+        if let Some(engine) = self.structures.found().unnamed_engine.filter(|it| it.is_guess && plan.shards.is_empty())
         {
             let done = if engine.keys == ForeignKeyFate::Kept { "created" } else { "left out" };
-            decision.warnings.extend(named.last().map(|table| {
+            plan.warnings.extend(named.last().map(|table| {
                 format!("{table}: the source does not show any more which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
             }));
         }
-        let parts = decision.parts.split_off(n_before);
-        decision.parts.extend(self.missing_schemas(&decision.followed, &parts)?);
-        decision.parts.extend(self.with_renames_joined(parts)?);
-        decision.parts.extend(self.after_renames(&renames)?);
+        let parts = plan.parts.split_off(n_before);
+        plan.parts.extend(self.missing_schemas(&plan.followed, &parts)?);
+        plan.parts.extend(self.with_renames_joined(parts)?);
+        plan.parts.extend(self.after_renames(&renames)?);
         Ok(())
     }
 

@@ -3,12 +3,16 @@
 use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{UnixMillis, gtid::Gtid};
 
-use super::{Blocked, Error, Raw, Reader, RunError, Turn};
-use crate::{source::xa::Xid, stream::source_time};
+use super::{Reader, Turn, backlog::Raw};
+use crate::{
+    engine::{Blocked, Error, RunError, interrupt::Interrupt},
+    source::xa::Xid,
+    stream::source_time,
+};
 
 /// Whether an event is finished.
 #[derive(Debug)]
-pub(in crate::engine) enum Flow {
+pub(super) enum Flow {
     Done,
     /// Its inner events come next.
     Unpack(PayloadRange, Header),
@@ -18,21 +22,32 @@ pub(in crate::engine) enum Flow {
     Wait(Blocked),
 }
 
+impl Flow {
+    /// How reading continues after a handler has returned.
+    pub(super) fn after(handled: Result<(), Interrupt>) -> Result<Self, RunError> {
+        match handled {
+            Ok(()) => Ok(Self::Done),
+            Err(Interrupt::Wait(blocked)) => Ok(Self::Wait(blocked)),
+            Err(Interrupt::Fail(error)) => Err(*error),
+        }
+    }
+}
+
 impl Reader {
     pub(super) fn event(&mut self, raw: Raw) -> Result<Turn, RunError> {
         match self.decoded(&raw)? {
             Flow::Done => Ok(Turn::Read),
             Flow::Unpack(place, header) => {
                 let unpacked = self.backlog.unpack(place, header, raw);
-                unpacked.map(|()| Turn::Read).map_err(|cause| self.error(&Error::Decode(cause)))
+                unpacked.map(|()| Turn::Read).map_err(|cause| self.cursor.error(&Error::Decode(cause)))
             }
             Flow::Replay(events, header) => {
                 let replayed = self.backlog.replay(events, header);
-                replayed.map(|()| Turn::Read).map_err(|cause| self.error(&Error::Decode(cause)))
+                replayed.map(|()| Turn::Read).map_err(|cause| self.cursor.error(&Error::Decode(cause)))
             }
             Flow::Wait(blocked) => {
                 self.backlog.put_back(raw);
-                self.stream.leave();
+                self.cursor.stream.leave();
                 self.blocked_on = Some(blocked);
                 // The missing information may have arrived.
                 Ok(Turn::Read)
@@ -41,27 +56,27 @@ impl Reader {
     }
 
     fn decoded(&mut self, raw: &Raw) -> Result<Flow, RunError> {
-        let event = self.backlog.decode(raw).map_err(|cause| self.error(&Error::Decode(cause)))?;
+        let event = self.backlog.decode(raw).map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
         let is_inner = matches!(raw, Raw::Inner(..));
         let moves = match &event.body {
             Body::Rotate(_) => false,
             // A new file of MySQL ends with it. Without GTIDs only the position shows that everything was read.
-            Body::PreviousGtids(_) => self.stream.read().gtid.is_none(),
+            Body::PreviousGtids(_) => self.cursor.stream.read().gtid.is_none(),
             _ => event.moves_position(),
         };
-        if event.header.log_pos == 0 && ends_transaction(&event.body) && self.stream.read().gtid.is_none() {
-            return Err(self.error(&Error::NoPosition));
+        if event.header.log_pos == 0 && ends_transaction(&event.body) && self.cursor.stream.read().gtid.is_none() {
+            return Err(self.cursor.error(&Error::NoPosition));
         }
-        self.stream.enter(&event.header, moves);
+        self.cursor.stream.enter(&event.header, moves);
         let flow = self.body(&event, raw)?;
         if let (Flow::Done | Flow::Unpack(..) | Flow::Replay(..), Raw::Outer(bytes)) = (&flow, raw) {
             self.counters.n_events += 1;
             self.counters.n_bytes += bytes.len() as u64;
             self.last_ts = time_of_data(&event).or(self.last_ts);
         }
-        if matches!(flow, Flow::Done) && moves && !is_inner && self.stream.transaction().is_none() {
-            let position = self.stream.pass();
-            self.pass(position);
+        if matches!(flow, Flow::Done) && moves && !is_inner && self.cursor.stream.transaction().is_none() {
+            let position = self.cursor.stream.pass();
+            self.sequencer.pass(&self.cursor, position);
         }
         Ok(flow)
     }
@@ -88,9 +103,9 @@ impl Reader {
             | Body::DeleteFile(_)
             | Body::Unknown { ignorable: true, .. } => Ok(Flow::Done),
             Body::Rotate(rotate) => {
-                let file = rotate.file_name().map_err(|cause| self.error(&Error::Decode(cause)))?;
-                if let Some(position) = self.stream.rotate(file, rotate.position, rotate.artificial) {
-                    self.pass(position);
+                let file = rotate.file_name().map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+                if let Some(position) = self.cursor.stream.rotate(file, rotate.position, rotate.artificial) {
+                    self.sequencer.pass(&self.cursor, position);
                 }
                 Ok(Flow::Done)
             }
@@ -101,59 +116,66 @@ impl Reader {
                 self.announce_mariadb(gtid).map(|()| Flow::Done)
             }
             Body::Query(query) => self.query(query, &event.header),
-            Body::Xid(_) => self.end_transaction(src_ts).map(|()| Flow::Done),
+            Body::Xid(_) => self.sequencer.end_transaction(&mut self.cursor, &mut self.away, src_ts).map(|()| Flow::Done),
             Body::TableMap(map) => {
-                self.table_map(map)?;
-                if self.is_xa() {
-                    self.keep_table_map(map, raw)?;
+                self.table_maps.learn(&mut self.cursor, &mut self.schemas, map)?;
+                if self.cursor.is_xa() {
+                    self.xa_handler().keep_table_map(map, raw)?;
                 }
                 Ok(Flow::Done)
             }
-            Body::Rows(rows) if self.is_xa() => self.keep_rows(rows, raw).map(|()| Flow::Done),
+            Body::Rows(rows) if self.cursor.is_xa() => self.xa_handler().keep_rows(rows, raw).map(|()| Flow::Done),
             Body::Rows(rows) => {
                 // MySQL logs a rollback only beside changes that it cannot undo, and does not compress such a transaction.
-                let blocked = matches!(raw, Raw::Outer(_)).then(|| self.look_for_rollbacks(rows)).flatten();
-                blocked.map_or_else(|| self.rows(rows, src_ts), |blocked| Ok(Flow::Wait(blocked)))
+                let cuts_slice = || self.table_maps.cuts_slice(&self.cursor, rows);
+if matches!(raw, Raw::Outer(_)) && let Some(blocked) = self.sequencer.rollbacks.look_for_rollbacks(&self.cursor, &mut self.questions, cuts_slice) { return Ok(Flow::Wait(blocked)); }
+Flow::after(self.rows_handler().handle(rows, src_ts))
             }
             Body::TransactionPayload(payload) => {
                 let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = raw;
                 let place = payload.place(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
-                let place = place.map_err(|cause| self.error(&Error::Decode(cause)))?;
+                let place = place.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
                 Ok(Flow::Unpack(place, event.header))
             }
-            Body::XaPrepare(prepare) if prepare.one_phase => self.commit_in_one_phase(&event.header),
+            Body::XaPrepare(prepare) if prepare.one_phase => self.xa_handler().commit_in_one_phase(&event.header),
             Body::XaPrepare(prepare) => {
                 let xid = Xid::new(prepare.gtrid, prepare.bqual, u64::from(prepare.format_id));
-                self.prepare(xid, src_ts).map(|()| Flow::Done)
+                self.xa_handler().prepare(xid, src_ts).map(|()| Flow::Done)
             }
             Body::Incident(incident) => {
                 let message = String::from_utf8_lossy(incident.message).into_owned();
-                Err(self.error(&Error::Incident { message }))
+                Err(self.cursor.error(&Error::Incident { message }))
             }
             Body::ExecuteLoadQuery(load) => self.query(&load.query, &event.header),
             Body::Unknown { event_type, ignorable: false } => {
-                Err(self.error(&Error::UnknownEvent { event_type: event_type.0 }))
+                Err(self.cursor.error(&Error::UnknownEvent { event_type: event_type.0 }))
             }
         }
     }
 
     fn announce(&mut self, gtid: Option<Gtid>) -> Result<(), RunError> {
         self.begin_transaction(gtid.as_ref())?;
-        self.stream.announce(gtid);
+        self.cursor.stream.announce(gtid);
         Ok(())
     }
 
     fn announce_mariadb(&mut self, event: &MariaDbGtid<'_>) -> Result<(), RunError> {
         self.announce(Some(Gtid::MariaDb(event.id)))?;
         if event.opens_transaction() {
-            self.stream.open();
+            self.cursor.stream.open();
         }
         if event.xa.is_some_and(|xa| !xa.completed) {
-            self.stream.mark_xa();
+            self.cursor.stream.mark_xa();
         }
         if event.defers_statement() {
-            self.stream.mark_deferred();
+            self.cursor.stream.mark_deferred();
         }
+        Ok(())
+    }
+
+    pub(super) fn begin_transaction(&mut self, gtid: Option<&Gtid>) -> Result<(), RunError> {
+        self.sequencer.begin(&mut self.cursor, &self.away, gtid)?;
+        self.xa.begin_transaction();
         Ok(())
     }
 }

@@ -12,8 +12,9 @@ use std::{
 use dm_binlog::{Body, Error, Event};
 use dm_model::{BinlogPosition, TableName};
 
-use super::{Backlog, Config, Raw};
+use super::backlog::{Backlog, Raw};
 use crate::{
+    engine::Config,
     source::xa::{PreparedTransactions, UnknownCommit, Xid},
     tables::catalog::Catalog,
 };

@@ -1,93 +1,136 @@
-//! Row events: rules, structures, and the conversion of rows to changes.
+//! Turns row events into row changes.
+//!
+//! An event passes these steps, and any of them may drop it or make it wait:
+//!
+//! 1. Does this stream apply the table, and do the block-allow list and the event filter keep the event?
+//! 2. `admit`: does the target have the rows already, from an earlier run, the original DM or the full copy?
+//! 3. `plan_rows`: look up the column mapping, the expression filter and the foreign keys.
+//!
+//! Then each row is decoded, filtered (`select`) and added to the transaction (`collect`). Nothing waits after the
+//! first row is counted. Dropped rows are counted too, so that sequence numbers do not depend on filters.
+
+mod cascades;
+mod mapper;
 
 use std::sync::Arc;
 
-use dm_binlog::{Rows, RowsKind, TableMap};
+use dm_binlog::{Rows, RowsKind, Value};
 use dm_checkpoint::replay::Written;
 use dm_fence::SequenceNumber;
 use dm_model::{TableName, UnixMillis};
-use dm_row::{change::Children, expression_filter::RowFilter, mapping::Mapping};
-use dm_rules::{EventName, event_filter::FilterDecision};
-use dm_schema::{
-    structures::Knowledge,
-    table_map_check::{fits, fits_with_row_id},
+use dm_row::{
+    change::Children,
+    expression_filter::{RowFilter, RowFilters},
 };
+use dm_rules::{EventName, event_filter::FilterDecision};
+use dm_snapshot::{overlap_filter::OverlapFilter, timeline::Rank};
 
-use super::{Blocked, Command, Error, Need, Reader, RunError, events::Flow};
+use self::{
+    cascades::{CascadePlanner, Parent},
+    mapper::{RowMapper, Way},
+};
+use super::table_maps::{TableMaps, readable, slices_of};
 use crate::{
-    tables::catalog::{Route, Routed, TargetKnowledge},
+    engine::{
+        Blocked, Config, Counters, Error, RunError,
+        ddl::OnlineDdl,
+        interrupt::Interrupt,
+        state::{AwayTables, Cursor, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer},
+    },
+    tables::catalog::{Route, Routed},
     transaction::postponed_row::PostponedRow,
 };
 
-/// How rows become changes.
-enum Way {
-    Now(Arc<Mapping>),
-    /// When a DDL is finished; until then rows are kept with the source's structure.
-    Later(Arc<dm_ddl::table::Table>),
+/// A row event of a replicated table.
+#[derive(Clone, Copy)]
+struct RowsEvent<'a> {
+    rows: &'a Rows<'a>,
+    table: &'a Arc<dm_binlog::MappedTable>,
+    routed: &'a Arc<Routed>,
+    src_ts: Option<UnixMillis>,
 }
 
-impl Way {
-    /// Whether images may lack the source's column.
-    fn can_do_without(&self, column: usize) -> bool {
-        match self {
-            Self::Now(mapping) => mapping.can_do_without(column),
-            // the target's structure tells later
-            Self::Later(structure) => structure.columns.get(column).is_none_or(|column| column.generated.is_some()),
-        }
-    }
+/// Whether the target needs the rows of an event.
+enum Admission {
+    /// They were read or committed before, or belong to another stream.
+    Done,
+    /// The original DM or the full copy has written them.
+    Filtered,
+    Apply(Admitted),
+}
 
-    fn n_source_columns(&self) -> usize {
-        match self {
-            Self::Now(mapping) => mapping.n_source_columns(),
-            Self::Later(structure) => structure.columns.len(),
-        }
+/// An event whose rows have to be looked at one by one.
+#[derive(Clone, Copy)]
+struct Admitted {
+    /// Its position among the snapshot positions.
+    place: Rank,
+    /// The original DM may have written the rows, so they need safe mode.
+    is_replayed: bool,
+    /// The rows may cascade to other tables.
+    is_parent: bool,
+}
+
+/// What all rows of an event need.
+struct RowsPlan {
+    admitted: Admitted,
+    way: Way,
+    filter: Option<Arc<RowFilter>>,
+    parent: Option<Parent>,
+}
+
+impl RowsPlan {
+    /// Whether the row images may lack this source column.
+    fn can_do_without(&self, kind: RowsKind, column: usize) -> bool {
+        self.way.can_do_without(column)
+            && !self.parent.as_ref().is_some_and(|parent| parent.is_referred(column))
+            && !self.filter.as_ref().is_some_and(|filter| filter.reads(kind, column))
     }
 }
 
-impl Reader {
-    /// The table map of a table that is not replicated may be of any kind: it is only evaluated when rows need it.
-    pub(super) fn table_map(&mut self, map: &TableMap<'_>) -> Result<(), RunError> {
-        if !self.stream.is_open() {
-            self.stream.open();
-        }
-        match self.tables.learn(map) {
-            Ok(_) => Ok(()),
-            Err(cause) => {
-                let source = TableName::new(map.schema, map.table);
-                match self.catalog.route(&self.config, &source).map_err(|error| self.error(&error))? {
-                    Route::Ignored => {
-                        self.has_unreadable_map = true;
-                        Ok(())
-                    }
-                    Route::To(_) => Err(self.error(&Error::Decode(cause))),
-                }
-            }
-        }
-    }
+/// What the filters have left of a row.
+struct SelectedRow<'a> {
+    old: Option<&'a [Value<'a>]>,
+    new: Option<&'a [Value<'a>]>,
+    children: Option<Box<Children>>,
+    safe: bool,
+}
 
-    pub(super) fn rows(&mut self, rows: &Rows<'_>, src_ts: Option<UnixMillis>) -> Result<Flow, RunError> {
+/// Handles one row event.
+pub(super) struct RowsHandler<'a> {
+    pub(super) config: &'a Config,
+    pub(super) table_maps: &'a mut TableMaps,
+    pub(super) row_filters: &'a mut RowFilters,
+    pub(super) cursor: &'a mut Cursor,
+    pub(super) away: &'a mut AwayTables,
+    pub(super) schemas: &'a mut Schemas,
+    pub(super) foreign_keys: &'a mut ForeignKeys,
+    pub(super) online_ddl: &'a mut OnlineDdl,
+    pub(super) sequencer: &'a mut Sequencer,
+    pub(super) overlap: &'a mut OverlapFilter,
+    pub(super) counters: &'a mut Counters,
+}
+
+impl RowsHandler<'_> {
+    pub(super) fn handle(&mut self, rows: &Rows<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
         if rows.is_dummy() {
-            self.tables.statement_end();
-            return Ok(Flow::Done);
+            self.table_maps.statement_end();
+            return Ok(());
         }
-        let table = self.tables.get(rows.table_id).map(Arc::clone);
-        let flow = match table {
+        let table = self.table_maps.get(rows.table_id).map(Arc::clone);
+        match table {
             Ok(table) => {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
-                self.check_table_order(&source)?;
+                self.away.check_table_order(self.cursor, &source)?;
                 self.table_rows(rows, &table, &source, src_ts).map_err(|error| error.about([source]))?
             }
             // The map of an ignored table could not be read.
-            Err(_) if self.has_unreadable_map => {
-                self.count_one(rows.data_bytes() as u64, src_ts)?;
-                Flow::Done
-            }
-            Err(_) => return Err(self.error(&Error::NoTableMap)),
-        };
-        if rows.is_statement_end() && matches!(flow, Flow::Done) {
-            self.tables.statement_end();
+            Err(_) if self.table_maps.has_unreadable_map() => self.count_one(rows.data_bytes() as u64, src_ts)?,
+            Err(_) => return Err(self.cursor.error(&Error::NoTableMap).into()),
         }
-        Ok(flow)
+        if rows.is_statement_end() {
+            self.table_maps.statement_end();
+        }
+        Ok(())
     }
 
     fn table_rows(
@@ -96,30 +139,30 @@ impl Reader {
         table: &Arc<dm_binlog::MappedTable>,
         source: &TableName,
         src_ts: Option<UnixMillis>,
-    ) -> Result<Flow, RunError> {
+    ) -> Result<(), Interrupt> {
         let is_elsewhere = |number| !self.away.applies(source, number);
-        if is_elsewhere(self.intake.current())
-            && (!self.has_table(source) || self.slices_of(rows, table).all(is_elsewhere))
+        if is_elsewhere(self.cursor.number())
+            && (!self.away.has_table(source) || slices_of(self.cursor, rows, table).all(is_elsewhere))
         {
             self.away.pass(source);
             self.count_only(rows, table, src_ts)?;
         } else if let Some(routed) = self.keeps(source, rows.kind)? {
-            return self.kept_rows(rows, table, &routed, src_ts);
+            return self.kept_rows(RowsEvent { rows, table, routed: &routed, src_ts });
         } else {
             self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
         }
-        Ok(Flow::Done)
+        Ok(())
     }
 
     /// Whether the table's changes in this transaction need not be applied, or not by this stream.
     fn is_done(&self, table: &TableName, transaction: SequenceNumber) -> bool {
-        self.numbering.is_known(transaction) || !self.away.applies(table, transaction)
+        self.cursor.numbering.is_known(transaction) || !self.away.applies(table, transaction)
     }
 
     /// Block-allow list, then event filter, then route. `None`: not replicated.
     fn keeps(&mut self, source: &TableName, kind: RowsKind) -> Result<Option<Arc<Routed>>, RunError> {
-        let route = self.catalog.route(&self.config, source).map_err(|error| self.error(&error))?;
-        self.note_rows(source, &route);
+        let route = self.schemas.route(source).map_err(|error| self.cursor.error(&error))?;
+        self.online_ddl.note_rows(self.cursor, self.schemas, source, &route);
         let Route::To(routed) = route else { return Ok(None) };
         let event = match kind {
             RowsKind::Insert => EventName::Insert,
@@ -130,141 +173,167 @@ impl Reader {
             FilterDecision::Keep => {}
             FilterDecision::Drop => return Ok(None),
             FilterDecision::Error(rule, event) => {
-                return Err(self.error(&Error::Filter { rule: rule.to_owned(), event }));
+                return Err(self.cursor.error(&Error::Filter { rule: rule.to_owned(), event }));
             }
         }
         Ok(Some(routed))
     }
 
-    fn kept_rows(
-        &mut self,
-        rows: &Rows<'_>,
-        table: &Arc<dm_binlog::MappedTable>,
-        routed: &Arc<Routed>,
-        src_ts: Option<UnixMillis>,
-    ) -> Result<Flow, RunError> {
+    fn kept_rows(&mut self, event: RowsEvent<'_>) -> Result<(), Interrupt> {
+        let RowsEvent { rows, table, src_ts, .. } = event;
+        match self.admit(event)? {
+            Admission::Done => {
+                self.count_only(rows, table, src_ts)?;
+            }
+            Admission::Filtered => self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?,
+            Admission::Apply(admitted) => {
+                let plan = self.plan_rows(event, admitted)?;
+                self.decode_rows(event, &plan)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, RowsEvent { rows, table, routed, .. }: RowsEvent<'_>) -> Result<Admission, Interrupt> {
         let is_done = |number| self.is_done(&routed.source, number);
-        if is_done(self.intake.current()) && self.slices_of(rows, table).all(is_done) {
-            self.count_only(rows, table, src_ts)?;
-            return Ok(Flow::Done);
+        if is_done(self.cursor.number()) && slices_of(self.cursor, rows, table).all(is_done) {
+            return Ok(Admission::Done);
         }
-        let by_dm = self.written_by_dm(&routed.source);
-        if by_dm == Written::Yes {
-            self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
-            return Ok(Flow::Done);
-        }
-        let is_replayed = by_dm == Written::Maybe;
+        let is_replayed = match self.cursor.written_by_dm(self.config, &routed.source) {
+            Written::Yes => return Ok(Admission::Filtered),
+            Written::Maybe => true,
+            Written::No => false,
+        };
         // Only the target's keys tell whether a change can be repeated.
-        if is_replayed && self.is_postponed(routed) {
-            return Ok(Flow::Wait(Blocked::Ddl(routed.target.clone())));
+        if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
+            return Err(Blocked::Ddl(routed.target.clone()).into());
         }
-        let overlap_error = |source| Error::OverlapFilter { table: routed.source.clone(), source };
-        let place = self.overlap.enter(&self.stream.place());
-        let place = place.map_err(|cause| self.error(&overlap_error(cause.into())))?;
-        let is_parent = match self.is_parent(rows, routed, place)? {
-            Need::Here(is_parent) => is_parent,
-            Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
-        };
+        let place = self.overlap.enter(&self.cursor.stream.place()).map_err(|cause| {
+            self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source: cause.into() })
+        })?;
+        let is_parent = self.is_parent(rows, routed, place)?;
         if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, place) {
-            self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
-            return Ok(Flow::Done);
+            return Ok(Admission::Filtered);
         }
-        let way = match self.way(table, routed)? {
-            Need::Here(way) => way,
-            Need::Wait(blocked) => return Ok(Flow::Wait(blocked)),
-        };
-        if is_replayed && !self.may_repeat(&way) {
-            return Err(self.error(&Error::KeylessReplay { table: routed.target.clone() }));
+        Ok(Admission::Apply(Admitted { place, is_replayed, is_parent }))
+    }
+
+    fn plan_rows(&mut self, event: RowsEvent<'_>, admitted: Admitted) -> Result<RowsPlan, Interrupt> {
+        let routed = event.routed;
+        let way = self.mapper().way(event.table, routed)?;
+        if admitted.is_replayed && !self.may_repeat(&way) {
+            return Err(self.cursor.error(&Error::KeylessReplay { table: routed.target.clone() }).into());
         }
-        let filter = self.row_filter(&routed.source).map_err(|error| self.error(&error))?;
-        let is_filtered_by = |column| filter.as_ref().is_some_and(|filter| filter.reads(rows.kind, column));
-        let parent = if is_parent { Some(self.parent(routed, place)?) } else { None };
-        let is_referred = |column| parent.as_ref().is_some_and(|parent| parent.is_referred(column));
-        let reader = rows.reader_without(&table.plan, |column| {
-            way.can_do_without(column) && !is_referred(column) && !is_filtered_by(column)
-        });
+        let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
+        let parent = admitted.is_parent.then(|| self.cascades().parent(routed, admitted.place)).transpose()?;
+        Ok(RowsPlan { admitted, way, filter, parent })
+    }
+
+    fn decode_rows(&mut self, event: RowsEvent<'_>, plan: &RowsPlan) -> Result<(), RunError> {
+        let RowsEvent { rows, table, routed, src_ts } = event;
+        let reader = rows.reader_without(&table.plan, |column| plan.can_do_without(rows.kind, column));
         let mut reader = reader.map_err(|cause| match cause {
-            dm_binlog::Error::PartialImage { .. } => self.error(&Error::PartialImage { table: routed.source.clone() }),
-            cause => self.error(&Error::Decode(cause)),
+            dm_binlog::Error::PartialImage { .. } => {
+                self.cursor.error(&Error::PartialImage { table: routed.source.clone() })
+            }
+            cause => self.cursor.error(&Error::Decode(cause)),
         })?;
         let (mut before, mut after) = (Vec::new(), Vec::new());
         let mut n_left = reader.remaining_bytes();
-        while reader.next(&mut before, &mut after).map_err(|cause| self.error(&Error::Decode(cause)))? {
+        while reader.next(&mut before, &mut after).map_err(|cause| self.cursor.error(&Error::Decode(cause)))? {
             let row_at = (n_left, reader.remaining_bytes());
             let n_bytes = n_left.saturating_sub(reader.remaining_bytes());
             n_left = reader.remaining_bytes();
             self.count_one(n_bytes as u64, src_ts)?;
-            if self.is_done(&routed.source, self.intake.current()) {
+            if self.is_done(&routed.source, self.cursor.number()) {
                 continue;
             }
             // MariaDB's hashes of long keys and a hidden row id come after the columns.
-            before.truncate(way.n_source_columns());
-            after.truncate(way.n_source_columns());
-            let is_dropped = filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [&before, &after]));
-            if is_dropped.map_err(|source| self.error(&Error::Expression { table: routed.source.clone(), source }))? {
-                self.counters.n_rows_filtered += 1;
-                continue;
-            }
-            let (old, new) = match rows.kind {
-                RowsKind::Insert => (None, Some(after.as_slice())),
-                RowsKind::Update => (Some(before.as_slice()), Some(after.as_slice())),
-                RowsKind::Delete => (Some(before.as_slice()), None),
-            };
-            let applies = self
-                .overlap
-                .applies(&routed.source, &routed.target, place, old, new)
-                .map_err(|cause| self.error(&overlap_error(cause)))?;
-            let walk = match (&parent, old) {
-                (Some(parent), Some(old)) => self.walk(parent, old, new)?,
-                (None, _) | (_, None) => None,
-            };
-            let images = (old, new);
-            let (old, new, safe) = match applies {
-                None => (old, new, false),
-                Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
-            };
-            let safe = safe || is_replayed;
-            let is_held = old.is_none() && new.is_none();
-            if is_held && walk.is_none() {
-                self.counters.n_rows_filtered += 1;
-                continue;
-            }
-            match (old, new) {
-                (None, None) => {}
-                (Some(_), Some(_)) => self.counters.n_updates += 1,
-                (Some(_), None) => self.counters.n_deletes += 1,
-                (None, _) => self.counters.n_inserts += 1,
-            }
-            let (old, new) = if is_held { images } else { (old, new) };
-            let children = walk.map(|walk| Box::new(Children { walk, only: is_held }));
-            match &way {
-                Way::Now(mapping) => {
-                    let change = mapping.change(old, new);
-                    let change =
-                        change.map_err(|source| self.error(&Error::Map { table: routed.source.clone(), source }))?;
-                    self.intake.push(change.with_children(children), routed.uses, safe);
-                }
-                Way::Later(structure) => {
-                    let row = PostponedRow {
-                        at: 0,
-                        row: rows.keep(row_at.0, row_at.1),
-                        map: Arc::clone(table),
-                        routed: Arc::clone(routed),
-                        structure: Arc::clone(structure),
-                        takes_old: old.is_some(),
-                        takes_new: new.is_some(),
-                        children,
-                    };
-                    self.intake.postpone(row, routed.uses, safe);
-                }
+            before.truncate(plan.way.n_source_columns());
+            after.truncate(plan.way.n_source_columns());
+            match self.select(event, plan, &before, &after)? {
+                Some(row) => self.collect(event, &plan.way, row, row_at)?,
+                None => self.counters.n_rows_filtered += 1,
             }
         }
-        Ok(Flow::Done)
+        Ok(())
+    }
+
+    /// Applies the expression filter and the overlap filter to a row, and adds its cascades. `None`: nothing is left.
+    fn select<'r>(
+        &mut self,
+        RowsEvent { rows, routed, .. }: RowsEvent<'_>,
+        plan: &RowsPlan,
+        before: &'r [Value<'r>],
+        after: &'r [Value<'r>],
+    ) -> Result<Option<SelectedRow<'r>>, RunError> {
+        let is_dropped = plan.filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [before, after]));
+        if is_dropped
+            .map_err(|source| self.cursor.error(&Error::Expression { table: routed.source.clone(), source }))?
+        {
+            return Ok(None);
+        }
+        let old = (rows.kind != RowsKind::Insert).then_some(before);
+        let new = (rows.kind != RowsKind::Delete).then_some(after);
+        let applies = self
+            .overlap
+            .applies(&routed.source, &routed.target, plan.admitted.place, old, new)
+            .map_err(|source| self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source }))?;
+        let walk = match (&plan.parent, old) {
+            (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
+            (None, _) | (_, None) => None,
+        };
+        let (kept_old, kept_new, safe) = match applies {
+            None => (old, new, false),
+            Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
+        };
+        let safe = safe || plan.admitted.is_replayed;
+        let children = |only| walk.map(|walk| Box::new(Children { walk, only }));
+        match (kept_old, kept_new) {
+            // The full copy has the change of the row itself, but its children may have been copied earlier.
+            (None, None) => return Ok(children(true).map(|it| SelectedRow { old, new, children: Some(it), safe })),
+            (Some(_), Some(_)) => self.counters.n_updates += 1,
+            (Some(_), None) => self.counters.n_deletes += 1,
+            (None, _) => self.counters.n_inserts += 1,
+        }
+        Ok(Some(SelectedRow { old: kept_old, new: kept_new, children: children(false), safe }))
+    }
+
+    /// Adds a row to the transaction. `row_at`: how many bytes of the event remain before and after the row.
+    fn collect(
+        &mut self,
+        RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
+        way: &Way,
+        SelectedRow { old, new, children, safe }: SelectedRow<'_>,
+        row_at: (usize, usize),
+    ) -> Result<(), RunError> {
+        match way {
+            Way::Now(mapping) => {
+                let change = mapping.change(old, new);
+                let change =
+                    change.map_err(|source| self.cursor.error(&Error::Map { table: routed.source.clone(), source }))?;
+                self.cursor.intake.push(change.with_children(children), routed.uses, safe);
+            }
+            Way::Later(structure) => {
+                let row = PostponedRow {
+                    at: 0,
+                    row: rows.keep(row_at.0, row_at.1),
+                    map: Arc::clone(table),
+                    routed: Arc::clone(routed),
+                    structure: Arc::clone(structure),
+                    takes_old: old.is_some(),
+                    takes_new: new.is_some(),
+                    children,
+                };
+                self.cursor.intake.postpone(row, routed.uses, safe);
+            }
+        }
+        Ok(())
     }
 
     /// The expression filters of a table whose structure is known by now; `None` when it has none.
     fn row_filter(&mut self, table: &TableName) -> Result<Option<Arc<RowFilter>>, Error> {
-        let (config, version) = (&self.config, self.structures.version());
+        let (config, version) = (self.config, self.schemas.structures.version());
         if config.expression_filters_of(table).next().is_none() {
             return Ok(None);
         }
@@ -273,16 +342,11 @@ impl Reader {
         }
         let unknown = || Error::NoStructure { table: table.clone(), why: "its expression filter needs one".to_owned() };
         let (structure, zone) =
-            (self.structures.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
+            (self.schemas.structures.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
         let filter = RowFilter::compile(config.expression_filters_of(table), structure, zone, config.flavor);
         let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
         self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
         Ok(Some(filter))
-    }
-
-    pub(super) fn written_by_dm(&self, table: &TableName) -> Written {
-        let place = self.stream.place();
-        self.config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, place.end, place.gtid))
     }
 
     /// Safe mode needs a key to find the row that is there already.
@@ -293,14 +357,14 @@ impl Reader {
 
     /// Counts one row; if the slice is full, in the next one.
     fn count_one(&mut self, n_bytes: u64, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
-        if self.stream.transaction().is_some_and(|transaction| transaction.whole) {
+        if self.cursor.stream.transaction().is_some_and(|transaction| transaction.whole) {
             return Ok(());
         }
-        if self.intake.is_full() {
-            self.check_cut()?;
-            self.cut_slice(src_ts)?;
+        if self.cursor.intake.is_full() {
+            self.cursor.check_cut()?;
+            self.sequencer.cut_slice(self.cursor, self.away, self.schemas, src_ts)?;
         }
-        self.intake.count_row(n_bytes);
+        self.cursor.intake.count_row(n_bytes);
         Ok(())
     }
 
@@ -318,149 +382,45 @@ impl Reader {
         Ok(sizes.len() as u64)
     }
 
-    /// Whether a slice ends before one of the event's rows.
-    pub(super) fn cuts_slice(&self, rows: &Rows<'_>) -> bool {
-        // Most events are too small for that, and need not be decoded here.
-        if self.intake.has_room_for(rows.data_bytes() as u64) || self.stream.transaction().is_some_and(|it| it.whole) {
-            return false;
+    /// Whether these rows may change others.
+    fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, place: Rank) -> Result<bool, Interrupt> {
+        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
+        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
+            return Ok(false);
         }
-        self.tables.get(rows.table_id).map_or(self.intake.is_full(), |table| self.slices_of(rows, table).count() > 1)
+        self.foreign_key_resolver().refresh_cascades()?;
+        Ok(self.cascades().may_cascade(routed, place))
     }
 
-    /// The numbers of the slices that the rows of the event belong to.
-    fn slices_of(&self, rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> impl Iterator<Item = SequenceNumber> {
-        let mut preview = self.intake.preview();
-        for n_bytes in readable(rows, table) {
-            preview.count_row(n_bytes);
-        }
-        let current = self.intake.current().0;
-        (current..=current + preview.n_cuts).map(SequenceNumber)
-    }
-
-    fn way(&mut self, table: &Arc<dm_binlog::MappedTable>, routed: &Routed) -> Result<Need<Way>, RunError> {
-        if self.is_postponed(routed) {
-            return Ok(match self.postponed_structure(table, routed) {
-                Need::Here(structure) => Need::Here(Way::Later(structure)),
-                Need::Wait(blocked) => Need::Wait(blocked),
-            });
-        }
-        Ok(match self.mapping(table, routed)? {
-            Need::Here(mapping) => Need::Here(Way::Now(mapping)),
-            Need::Wait(blocked) => Need::Wait(blocked),
-        })
-    }
-
-    /// The compiled mapping for rows under this table map.
-    fn mapping(
-        &mut self,
-        table: &Arc<dm_binlog::MappedTable>,
-        routed: &Routed,
-    ) -> Result<Need<Arc<Mapping>>, RunError> {
-        self.take_stored_structures();
-        if let Some(compiled) = self.catalog.mapping(&routed.source)
-            && (Arc::ptr_eq(&compiled.map, table) || is_same_map(&compiled.map, table))
-        {
-            return Ok(Need::Here(Arc::clone(&compiled.mapping)));
-        }
-        let target = match self.target_structure(&routed.target) {
-            Need::Here(target) => target,
-            Need::Wait(blocked) => return Ok(Need::Wait(blocked)),
-        };
-        let source = match self.source_structure(table, routed, target.as_deref())? {
-            Need::Here(source) => source,
-            Need::Wait(blocked) => return Ok(Need::Wait(blocked)),
-        };
-        let Some(target) = target else {
-            return Err(self.error(&Error::TargetMissing { table: routed.target.clone() }));
-        };
-        let mapping = self.catalog.compile(&self.config, routed, &source, &target, Arc::clone(table));
-        mapping.map(Need::Here).map_err(|error| self.error(&error))
-    }
-
-    pub(in crate::engine) fn target_structure(&mut self, table: &TableName) -> Need<Option<Arc<dm_ddl::table::Table>>> {
-        match self.catalog.target(table) {
-            TargetKnowledge::Known(structure) => Need::Here(structure),
-            TargetKnowledge::Asked => Need::Wait(Blocked::TargetStructure(table.clone())),
-            TargetKnowledge::Unknown => {
-                if self.catalog.ask(table) {
-                    self.questions.push_back(Command::ReadTarget { table: table.clone() });
-                }
-                Need::Wait(Blocked::TargetStructure(table.clone()))
-            }
+    fn foreign_key_resolver(&mut self) -> ForeignKeyResolver<'_> {
+        ForeignKeyResolver {
+            config: self.config,
+            cursor: self.cursor,
+            away: self.away,
+            pending: &self.sequencer.pending,
+            schemas: self.schemas,
+            foreign_keys: self.foreign_keys,
         }
     }
 
-    /// Asks for the source's structure and what its log says of later changes, once.
-    pub(super) fn ask_source<T>(&mut self, table: &TableName) -> Need<T> {
-        if self.structures.ask(table) {
-            let (from, server_uuid) = (self.stream.transaction_location(), self.stream.server_uuid().to_owned());
-            self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
+    fn cascades(&mut self) -> CascadePlanner<'_> {
+        CascadePlanner {
+            config: self.config,
+            away: self.away,
+            foreign_keys: self.foreign_keys,
+            overlap: self.overlap,
+            cursor: self.cursor,
+            schemas: self.schemas,
         }
-        Need::Wait(Blocked::SourceStructure(table.clone()))
     }
 
-    /// The structure by which these rows were written: the tracked one, else what the source and the target have, as far as the
-    /// source's log shows that it was so at the rows' place; else 36027.
-    fn source_structure(
-        &mut self,
-        map: &dm_binlog::MappedTable,
-        routed: &Routed,
-        target: Option<&dm_ddl::table::Table>,
-    ) -> Result<Need<Arc<dm_ddl::table::Table>>, RunError> {
-        let answer = match self.structures.knowledge(&routed.source) {
-            Knowledge::Known(structure) if fits(&structure, map, self.config.flavor) => {
-                return Ok(Need::Here(structure));
-            }
-            Knowledge::Answered(answer) => answer,
-            Knowledge::Asked | Knowledge::Unknown => return Ok(self.ask_source(&routed.source)),
-            Knowledge::Known(structure) => {
-                if fits_with_row_id(&structure, map, self.config.flavor) {
-                    let Some(answer) = self.structures.answer_of(&routed.source) else {
-                        return Ok(self.ask_source(&routed.source));
-                    };
-                    if answer.confirms_row_id(&structure, map, self.config.history_settings()) {
-                        self.structures.forget_answer(&routed.source);
-                        return Ok(Need::Here(structure));
-                    }
-                }
-                self.structures.forget(&routed.source);
-                return Ok(self.ask_source(&routed.source));
-            }
-        };
-        if let Some(blocked) = self.renamed_parent(&routed.source) {
-            return Ok(Need::Wait(blocked));
+    fn mapper(&mut self) -> RowMapper<'_> {
+        RowMapper {
+            config: self.config,
+            cursor: self.cursor,
+            pending: &self.sequencer.pending,
+            foreign_keys: self.foreign_keys,
+            schemas: self.schemas,
         }
-        let structure =
-            answer.structure(&routed.source, map, target, self.config.history_settings()).map_err(|why| {
-                let table = routed.source.clone();
-                // Such a table has hidden columns, so no structure fits its rows.
-                self.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
-                    true => {
-                        Error::Map { table: table.clone(), source: dm_row::mapping::Error::SystemVersioned { table } }
-                    }
-                    false => Error::NoStructure { table, why },
-                })
-            })?;
-        let structure = self.with_foreign_keys(routed, &structure, &answer, target)?;
-        self.structures.learn(&routed.source, Arc::clone(&structure), self.intake.current());
-        Ok(Need::Here(structure))
     }
-}
-
-/// The sizes of all rows that can be read; an event without any counts as one row.
-fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u64> {
-    let whole = vec![rows.data_bytes() as u64];
-    let Ok(mut reader) = rows.reader_without(&table.plan, |_| true) else { return whole };
-    let (mut before, mut after) = (Vec::new(), Vec::new());
-    let mut sizes = Vec::new();
-    let mut n_left = reader.remaining_bytes();
-    while let Ok(true) = reader.next(&mut before, &mut after) {
-        sizes.push(n_left.saturating_sub(reader.remaining_bytes()) as u64);
-        n_left = reader.remaining_bytes();
-    }
-    if sizes.is_empty() { whole } else { sizes }
-}
-
-fn is_same_map(a: &dm_binlog::MappedTable, b: &dm_binlog::MappedTable) -> bool {
-    a.columns == b.columns && a.metadata.names == b.metadata.names && a.metadata.unsigned == b.metadata.unsigned
 }

@@ -2,33 +2,92 @@
 //!
 //! PREPARE and the decision take one number each, however many rows there are: a run that begins between them counts as this one did.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use dm_binlog::{EventType, Header, Rows, TableMap};
 use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{TableName, UnixMillis};
+use dm_snapshot::overlap_filter::OverlapFilter;
 
-use super::{Blocked, Command, Error, Reader, RunError, backlog::Raw, events::Flow};
+use super::{
+    backlog::{Backlog, Raw},
+    events::Flow,
+    table_maps::TableMaps,
+};
 use crate::{
+    engine::{
+        Blocked, Command, Error, RunError,
+        state::{AwayTables, Cursor, Schemas, Sequencer},
+    },
     source::xa::{self, ArchivedEvents, PreparedTransactions, StoredEvents, UnknownCommit, Xid},
     stream::source_time,
-    tables::catalog::Route,
 };
 
 /// The state of the search for a PREPARE.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Lookup {
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Search {
+    #[default]
     None,
     Asked(UnknownCommit),
     Answered(UnknownCommit),
 }
 
-impl Reader {
-    /// True when the rows that come now take effect with a decision that is still to come.
-    pub(super) fn is_xa(&self) -> bool {
-        self.stream.transaction().is_some_and(|transaction| transaction.xa)
+/// What is kept in memory between the events of XA transactions.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct XaState {
+    /// The events that the main stream has archived, once the driver has read them.
+    from_archive: Option<(SequenceNumber, Option<Vec<u8>>)>,
+    /// The tables of the open XA transaction whose rows are not kept.
+    left_out: BTreeSet<TableName>,
+    lookup: Search,
+    /// Undecided transactions that the last search has found. They are not stored: another run searches again.
+    found: PreparedTransactions,
+}
+
+impl XaState {
+    pub(super) fn begin_transaction(&mut self) {
+        self.left_out.clear();
     }
 
+    pub(super) fn has_archived(&self) -> bool {
+        self.from_archive.is_some()
+    }
+
+    pub(super) fn is_searching(&self) -> bool {
+        matches!(self.lookup, Search::Asked(_))
+    }
+
+    pub(in crate::engine) fn archived(&mut self, number: SequenceNumber, events: Option<Vec<u8>>) {
+        self.from_archive = Some((number, events));
+    }
+
+    /// An answer counts only while the reader waits at that COMMIT: elsewhere other transactions are undecided.
+    pub(super) fn end_search(&mut self, commit: &UnknownCommit, found: PreparedTransactions, is_waiting: bool) {
+        if is_waiting && self.lookup == Search::Asked(commit.clone()) {
+            (self.lookup, self.found) = (Search::Answered(commit.clone()), found);
+        } else if self.lookup == Search::Asked(commit.clone()) {
+            self.lookup = Search::None;
+        }
+    }
+}
+
+/// Handles one event of an XA transaction.
+pub(super) struct XaHandler<'a> {
+    pub(super) backlog: &'a Backlog,
+    pub(super) xa: &'a mut XaState,
+    pub(super) table_maps: &'a mut TableMaps,
+    pub(super) cursor: &'a mut Cursor,
+    pub(super) away: &'a mut AwayTables,
+    pub(super) schemas: &'a mut Schemas,
+    pub(super) sequencer: &'a mut Sequencer,
+    pub(super) overlap: &'a mut OverlapFilter,
+    pub(super) questions: &'a mut VecDeque<Command>,
+}
+
+impl XaHandler<'_> {
     pub(super) fn keep_table_map(&mut self, map: &TableMap<'_>, raw: &Raw) -> Result<(), RunError> {
         let table = TableName::new(map.schema, map.table);
         if self.is_replicated(&table)? { self.keep(raw) } else { Ok(()) }
@@ -37,11 +96,11 @@ impl Reader {
     /// Which rows of these tables are replicated is decided when they take effect.
     pub(super) fn keep_rows(&mut self, rows: &Rows<'_>, raw: &Raw) -> Result<(), RunError> {
         let table =
-            self.tables.get(rows.table_id).map(|table| TableName::new(table.schema.as_str(), table.name.as_str()));
+            self.table_maps.get(rows.table_id).map(|table| TableName::new(table.schema.as_str(), table.name.as_str()));
         let is_kept = match table {
             Ok(table) if self.is_replicated(&table)? => true,
             Ok(table) => {
-                self.left_out.insert(table);
+                self.xa.left_out.insert(table);
                 false
             }
             Err(_) => rows.is_dummy(),
@@ -50,44 +109,43 @@ impl Reader {
             self.keep(raw)?;
         }
         if rows.is_statement_end() {
-            self.tables.statement_end();
+            self.table_maps.statement_end();
         }
         Ok(())
     }
 
     fn is_replicated(&mut self, table: &TableName) -> Result<bool, RunError> {
-        let route = self.catalog.route(&self.config, table).map_err(|error| self.error(&error))?;
-        Ok(matches!(route, Route::To(_)))
+        Ok(self.schemas.replicated(self.cursor, table)?.is_some())
     }
 
     fn keep(&mut self, raw: &Raw) -> Result<(), RunError> {
-        let kept = self.backlog.keep(raw, self.intake.kept());
-        kept.map_err(|cause| self.error(&Error::Decode(cause)))?;
-        let n_bytes = self.prepared.n_bytes() + self.intake.n_bytes();
+        let kept = self.backlog.keep(raw, self.cursor.intake.kept());
+        kept.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+        let n_bytes = self.sequencer.prepared().n_bytes() + self.cursor.intake.n_bytes();
         if n_bytes > PreparedTransactions::MAX_BYTES {
-            return Err(self.error(&Error::XaTooLarge { n_bytes, max_bytes: PreparedTransactions::MAX_BYTES }));
+            return Err(self.cursor.error(&Error::XaTooLarge { n_bytes, max_bytes: PreparedTransactions::MAX_BYTES }));
         }
         Ok(())
     }
 
     /// The rows before take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
-        let mut events = std::mem::take(self.intake.kept());
-        for table in std::mem::take(&mut self.left_out) {
+        let mut events = std::mem::take(self.cursor.intake.kept());
+        for table in std::mem::take(&mut self.xa.left_out) {
             xa::note_left_out(&mut events, &table);
         }
-        self.found.remove(&xid);
-        if self.away.stream() == StreamId::MAIN && !self.numbering.is_known(self.intake.current()) {
-            self.xa = Some(StoredEvents::Store { xid, events: events.into() });
+        self.xa.found.remove(&xid);
+        if self.away.stream() == StreamId::MAIN && !self.cursor.numbering.is_known(self.cursor.number()) {
+            self.sequencer.change_xa(StoredEvents::Store { xid, events: events.into() });
         }
-        self.end_transaction(src_ts)
+        self.sequencer.end_transaction(self.cursor, self.away, src_ts)
     }
 
     /// `XA COMMIT … ONE PHASE`: the rows before take effect here.
     pub(super) fn commit_in_one_phase(&mut self, header: &Header) -> Result<Flow, RunError> {
-        let events = std::mem::take(self.intake.kept());
-        if events.is_empty() || self.numbering.is_known(self.intake.current()) {
-            return self.end_transaction(source_time(header)).map(|()| Flow::Done);
+        let events = std::mem::take(self.cursor.intake.kept());
+        if events.is_empty() || self.cursor.numbering.is_known(self.cursor.number()) {
+            return self.sequencer.end_transaction(self.cursor, self.away, source_time(header)).map(|()| Flow::Done);
         }
         Ok(self.replay(events, header))
     }
@@ -95,8 +153,8 @@ impl Reader {
     /// `XA COMMIT`: what was prepared takes effect here.
     pub(super) fn commit_prepared(&mut self, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let xid = self.xid(sql)?;
-        let flow = if self.numbering.is_known(self.intake.current()) {
-            self.skipped_statement(header)
+        let flow = if self.cursor.numbering.is_known(self.cursor.number()) {
+            self.skip(header)
         } else if self.away.stream() != StreamId::MAIN {
             self.commit_archived(xid.clone(), sql, header)
         } else if let Some(events) = self.stored_events(&xid)? {
@@ -105,14 +163,14 @@ impl Reader {
             self.commit_unknown(xid.clone(), sql, header)
         }?;
         if !matches!(flow, Flow::Wait(_)) {
-            self.found.remove(&xid);
+            self.xa.found.remove(&xid);
         }
         Ok(flow)
     }
 
     /// What PREPARE has stored, unless it lacks a table that was added to the task since.
     fn stored_events(&mut self, xid: &Xid) -> Result<Option<Arc<[u8]>>, RunError> {
-        let Some(events) = self.prepared.get(xid).map(Arc::clone) else { return Ok(None) };
+        let Some(events) = self.sequencer.prepared().get(xid).map(Arc::clone) else { return Ok(None) };
         for table in xa::left_out(&events) {
             if self.is_replicated(&table)? {
                 return Ok(None);
@@ -125,87 +183,76 @@ impl Reader {
         if self.away.stream() == StreamId::MAIN {
             if self.away.is_in_use() {
                 let archived =
-                    ArchivedEvents { number: self.intake.current(), xid: xid.clone(), events: Arc::clone(events) };
-                self.to_archive = Some(Box::new(archived));
+                    ArchivedEvents { number: self.cursor.number(), xid: xid.clone(), events: Arc::clone(events) };
+                self.sequencer.archive_xa(archived);
             }
-            self.xa = Some(StoredEvents::Delete { xid });
+            self.sequencer.change_xa(StoredEvents::Delete { xid });
         }
         self.replay(events.to_vec(), header)
     }
 
     /// A catch-up stream takes the events from the main stream.
     fn commit_archived(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
-        let number = self.intake.current();
+        let number = self.cursor.number();
         if !self.away.tables().any(|table| self.away.applies(table, number)) {
             self.away.pass_all();
-            return self.skipped_statement(header);
+            return self.skip(header);
         }
-        match self.from_archive.take().filter(|(answered, _)| *answered == number) {
+        match self.xa.from_archive.take().filter(|(answered, _)| *answered == number) {
             Some((_, Some(events))) => Ok(self.replay(events, header)),
             Some((_, None)) => {
                 // The event is read again if it has to wait for a search.
                 let flow = self.commit_unknown(xid, sql, header)?;
-                self.from_archive = matches!(flow, Flow::Wait(_)).then_some((number, None));
+                self.xa.from_archive = matches!(flow, Flow::Wait(_)).then_some((number, None));
                 Ok(flow)
             }
             None => {
-                self.ask(Command::ReadArchived { number, xid });
+                self.questions.push_back(Command::ReadArchived { number, xid });
                 Ok(Flow::Wait(Blocked::Archived))
             }
         }
     }
 
-    pub(in crate::engine) fn archived(&mut self, number: SequenceNumber, events: Option<Vec<u8>>) {
-        self.from_archive = Some((number, events));
-    }
-
     /// The stream does not have its rows, so they are looked up in the binlog.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
-        let place = self.overlap.enter(&self.stream.place());
-        if self.prepared.get(&xid).is_none() && place.is_ok_and(|place| self.overlap.holds_everything(place)) {
-            return self.skipped_statement(header);
+        let place = self.overlap.enter(&self.cursor.stream.place());
+        if self.sequencer.prepared().get(&xid).is_none()
+            && place.is_ok_and(|place| self.overlap.holds_everything(place))
+        {
+            return self.skip(header);
         }
-        if let Some(events) = self.found.get(&xid).map(Arc::clone) {
-            self.lookup = Lookup::None;
+        if let Some(events) = self.xa.found.get(&xid).map(Arc::clone) {
+            self.xa.lookup = Search::None;
             return Ok(self.commit_events(xid, &events, header));
         }
-        let (end, server_uuid) = (self.stream.event_end().clone(), self.stream.server_uuid().to_owned());
+        let (end, server_uuid) = (self.cursor.stream.event_end().clone(), self.cursor.stream.server_uuid().to_owned());
         let commit = UnknownCommit { xid, end, server_uuid };
-        match &self.lookup {
-            Lookup::Answered(answered) if *answered == commit => {
-                return Err(self.ddl_error(&Error::XaUnknown { xid: commit.xid }, sql));
+        match &self.xa.lookup {
+            Search::Answered(answered) if *answered == commit => {
+                return Err(self.cursor.ddl_error(&Error::XaUnknown { xid: commit.xid }, sql));
             }
             // The stream was opened again meanwhile.
-            Lookup::Asked(asked) if *asked == commit => {}
-            Lookup::None | Lookup::Asked(_) | Lookup::Answered(_) => {
-                self.lookup = Lookup::Asked(commit.clone());
-                self.ask(Command::FindPrepare(commit));
+            Search::Asked(asked) if *asked == commit => {}
+            Search::None | Search::Asked(_) | Search::Answered(_) => {
+                self.xa.lookup = Search::Asked(commit.clone());
+                self.questions.push_back(Command::FindPrepare(commit));
             }
         }
         Ok(Flow::Wait(Blocked::Prepare))
     }
 
-    /// An answer counts only while the reader waits at that COMMIT: elsewhere other transactions are undecided.
-    pub(in crate::engine) fn prepare_found(&mut self, commit: &UnknownCommit, found: PreparedTransactions) {
-        if self.blocked_on == Some(Blocked::Prepare) && self.lookup == Lookup::Asked(commit.clone()) {
-            (self.lookup, self.found) = (Lookup::Answered(commit.clone()), found);
-        } else if self.lookup == Lookup::Asked(commit.clone()) {
-            self.lookup = Lookup::None;
-        }
-    }
-
     /// `XA ROLLBACK`: what was prepared never takes effect.
     pub(super) fn roll_back_prepared(&mut self, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let xid = self.xid(sql)?;
-        self.found.remove(&xid);
-        if self.prepared.get(&xid).is_some() && !self.numbering.is_known(self.intake.current()) {
-            self.xa = Some(StoredEvents::Delete { xid });
+        self.xa.found.remove(&xid);
+        if self.sequencer.prepared().get(&xid).is_some() && !self.cursor.numbering.is_known(self.cursor.number()) {
+            self.sequencer.change_xa(StoredEvents::Delete { xid });
         }
-        self.skipped_statement(header)
+        self.skip(header)
     }
 
     pub(super) fn xid(&self, sql: &str) -> Result<Xid, RunError> {
-        Xid::of_statement(sql).ok_or_else(|| self.ddl_error(&Error::XidUnreadable, sql))
+        Xid::of_statement(sql).ok_or_else(|| self.cursor.ddl_error(&Error::XidUnreadable, sql))
     }
 
     /// Reads events that were kept, and an end of the transaction behind them.
@@ -215,7 +262,11 @@ impl Reader {
         let end = Header { event_type: EventType::XID, event_size, flags: 0, ..*header };
         events.extend(end.to_bytes());
         events.extend(TRANSACTION_NUMBER);
-        self.stream.decide_xa();
+        self.cursor.stream.decide_xa();
         Flow::Replay(events, *header)
+    }
+
+    fn skip(&mut self, header: &Header) -> Result<Flow, RunError> {
+        self.sequencer.end_statement(self.cursor, self.away, source_time(header)).map(|()| Flow::Done)
     }
 }

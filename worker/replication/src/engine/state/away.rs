@@ -9,17 +9,17 @@ use std::{
     sync::Arc,
 };
 
-use dm_fence::{ReadPoint, SequenceNumber, StreamId, TableProgress};
+use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis, gtid::Gtid};
-use dm_schema::{StoredStructure, is_schema};
+use dm_schema::StoredStructure;
 
-use super::{Error, Reader, RunError};
+use super::{cursor::Cursor, schemas::Schemas};
 use crate::{
     apply::graph::{Access, Resource},
     config::StreamRole,
-    engine::Reached,
+    engine::{BeforeCopy, Error, Reached, RunError},
     table_stream::{Owner, TableState, TableStream},
-    tables::{catalog::is_reached_by_schema, table_list::History},
+    tables::table_list::History,
 };
 
 /// The rows of `dm_table_stream` as of the transaction that is being read.
@@ -36,19 +36,21 @@ pub(in crate::engine) struct AwayTables {
     /// In a catch-up stream: how far the main stream has committed.
     main_watermark: Option<Reached>,
     /// What all streams had stored when this one began, or when it got `main_watermark`.
-    pub(in crate::engine) history: Arc<History>,
+    history: Arc<History>,
     /// In a catch-up stream: [`Input::Behind`](crate::engine::Input::Behind). `rows` lacks tables that have left later.
-    pub(in crate::engine) behind: Vec<(TableName, SequenceNumber)>,
+    behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
-    pub(in crate::engine) has_foreign_keys: bool,
+    has_foreign_keys: bool,
     /// [`StreamRole::sent_ddls`].
-    pub(in crate::engine) sent_ddls: BTreeSet<SequenceNumber>,
+    sent_ddls: BTreeSet<SequenceNumber>,
     /// [`StreamRole::begun_ddls`].
-    pub(super) begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
+    begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
+    /// [`StreamRole::before_copy`].
+    before_copy: Option<BeforeCopy>,
 }
 
 impl AwayTables {
-    pub(super) fn new(role: StreamRole, history: History, has_foreign_keys: bool) -> Self {
+    pub(in crate::engine) fn new(role: StreamRole, history: History, has_foreign_keys: bool) -> Self {
         let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
         Self {
             stream: role.stream,
@@ -62,11 +64,43 @@ impl AwayTables {
             has_foreign_keys,
             sent_ddls: role.sent_ddls,
             begun_ddls: role.begun_ddls,
+            before_copy: role.before_copy,
         }
     }
 
     pub(in crate::engine) fn stream(&self) -> StreamId {
         self.stream
+    }
+
+    pub(in crate::engine) fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(in crate::engine) fn before_copy(&self) -> Option<&BeforeCopy> {
+        self.before_copy.as_ref()
+    }
+
+    pub(in crate::engine) fn has_foreign_keys(&self) -> bool {
+        self.has_foreign_keys
+    }
+
+    pub(in crate::engine) fn note_foreign_key(&mut self) {
+        self.has_foreign_keys = true;
+    }
+
+    /// Handles [`Input::Behind`](crate::engine::Input::Behind), which implies that the source has foreign keys.
+    pub(in crate::engine) fn set_behind(&mut self, tables: Vec<(TableName, SequenceNumber)>) {
+        (self.behind, self.has_foreign_keys) = (tables, true);
+    }
+
+    /// Whether the DDL is among [`StreamRole::sent_ddls`].
+    pub(in crate::engine) fn was_sent(&self, ddl: SequenceNumber) -> bool {
+        self.sent_ddls.contains(&ddl)
+    }
+
+    /// Whether the DDL is among [`StreamRole::begun_ddls`].
+    pub(in crate::engine) fn was_begun(&self, ddl: SequenceNumber) -> bool {
+        self.begun_ddls.contains_key(&ddl)
     }
 
     /// False when this stream applies every table.
@@ -119,7 +153,7 @@ impl AwayTables {
         self.waits_for.iter().map(|resource| (*resource, Access::Shared))
     }
 
-    pub(super) fn end_transaction(&mut self) {
+    pub(in crate::engine) fn end_transaction(&mut self) {
         self.waits_for.clear();
     }
 
@@ -147,110 +181,77 @@ impl AwayTables {
         self.rows.retain(|_, row| row.is_away() || row.progress.last() > low_watermark);
     }
 
-    pub(super) fn set_server(&mut self, uuid: &str) {
+    pub(in crate::engine) fn set_server(&mut self, uuid: &str) {
         let mut own = self.rows.values().filter(|row| row.stream() == Some(self.stream));
         self.has_other_order |= own.any(|row| row.progress.may_disagree_with(uuid));
-    }
-}
-
-impl Reader {
-    pub(in crate::engine) fn last_read(&self) -> SequenceNumber {
-        SequenceNumber(self.intake.transaction_first().0.saturating_sub(1))
-    }
-
-    pub(in crate::engine) fn is_between_transactions(&self) -> bool {
-        self.stream.transaction().is_none() && !self.numbering.is_handed_over(self.intake.current())
-    }
-
-    /// The place before the source transaction that is being read.
-    pub(in crate::engine) fn read_point(&self) -> ReadPoint {
-        let source_uuid = self.stream.server_uuid().to_owned();
-        ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
     }
 
     /// Whether the table is away in another stream or in none, and has not committed all up to the DDL being read.
     /// The DDL's own number says nothing: a stream that has nothing to do for it commits it before earlier ones.
-    pub(in crate::engine) fn is_behind_ddl(&self, table: &TableName) -> bool {
-        let is_elsewhere = |row: &&TableStream| row.is_away() && row.stream() != Some(self.away.stream);
-        let row = self.away.rows.get(table).filter(is_elsewhere);
-        row.is_some_and(|row| row.progress.since <= self.intake.current() || self.check_passed(table).is_err())
-    }
-
-    /// The schemas that are behind, and whose earlier DDLs have to come before a DDL of these tables or schemas.
-    pub(in crate::engine) fn schemas_behind(&self, names: &[TableName]) -> Vec<TableName> {
-        // A schema is not dropped or altered in the target while it holds a table of another one.
-        let reaches = |schema: &TableName, name: &TableName| {
-            name.schema == schema.schema
-                || (self.structures.table(name).is_none() && is_reached_by_schema(&self.config, &schema.schema, name))
-        };
-        let behind = self.away.tables().filter(|it| is_schema(it) && self.is_behind_ddl(it));
-        behind.filter(|schema| names.iter().any(|name| reaches(schema, name))).cloned().collect()
+    pub(in crate::engine) fn is_behind_ddl(&self, cursor: &Cursor, table: &TableName) -> bool {
+        let is_elsewhere = |row: &&TableStream| row.is_away() && row.stream() != Some(self.stream);
+        let row = self.rows.get(table).filter(is_elsewhere);
+        row.is_some_and(|row| row.progress.since <= cursor.number() || self.check_passed(cursor, table).is_err())
     }
 
     /// Whether the main stream has committed the DDL being read, or has left it to another stream.
-    pub(in crate::engine) fn has_main_passed_ddl(&self) -> bool {
-        let Some(main) = &self.away.main_watermark else { return false };
-        match main.location.gtid.as_ref().zip(self.stream.place().gtid) {
-            Some((gtids, gtid)) if self.away.has_other_order => gtids.contains(gtid),
-            Some(_) | None => main.low_watermark >= self.intake.current(),
+    pub(in crate::engine) fn has_main_passed_ddl(&self, cursor: &Cursor) -> bool {
+        let Some(main) = &self.main_watermark else { return false };
+        match main.location.gtid.as_ref().zip(cursor.stream.place().gtid) {
+            Some((gtids, gtid)) if self.has_other_order => gtids.contains(gtid),
+            Some(_) | None => main.low_watermark >= cursor.number(),
         }
     }
 
-    /// What orders the transactions of a source table.
-    pub(in crate::engine) fn resource_of(&mut self, table: &TableName) -> Resource {
-        let target = self.catalog.target_of(&self.config, table).ok().flatten();
-        self.catalog.table_resource(target.as_ref().unwrap_or(table))
-    }
-
     /// The transaction that is being read is committed before any later suspension of the table.
-    pub(in crate::engine) fn hold_table(&mut self, table: &TableName) {
-        let resource = self.resource_of(table);
-        self.away.waits_for.insert(resource);
+    pub(in crate::engine) fn hold_table(&mut self, schemas: &mut Schemas, table: &TableName) {
+        let resource = schemas.resource_of(table);
+        self.waits_for.insert(resource);
     }
 
     /// After a failover: what is committed of the tables for which all transactions must keep their numbers, also those
     /// that do not change them. The row of a returned table is removed by number, and GTIDs say nothing about slices.
-    fn fixed_orders(&self) -> impl Iterator<Item = &TableProgress> {
-        let (away, first) = (&self.away, self.intake.transaction_first());
+    fn fixed_orders(&self, cursor: &Cursor) -> impl Iterator<Item = &TableProgress> {
+        let first = cursor.intake.transaction_first();
         let is_fixed = move |row: &&TableStream| {
-            row.stream() == Some(away.stream) && (!row.is_away() || row.progress.committed_above.last() >= Some(first))
+            row.stream() == Some(self.stream) && (!row.is_away() || row.progress.committed_above.last() >= Some(first))
         };
-        away.rows.values().take_while(|_| away.has_other_order).filter(is_fixed).map(|row| &row.progress)
+        self.rows.values().take_while(|_| self.has_other_order).filter(is_fixed).map(|row| &row.progress)
     }
 
     /// A source transaction begins.
-    pub(super) fn check_fixed_orders(&self, gtid: Option<&Gtid>) -> Result<(), RunError> {
-        let transaction = self.intake.current();
-        if gtid.is_none_or(|gtid| self.fixed_orders().all(|progress| progress.agrees(transaction, gtid))) {
+    pub(super) fn check_fixed_orders(&self, cursor: &Cursor, gtid: Option<&Gtid>) -> Result<(), RunError> {
+        let transaction = cursor.number();
+        if gtid.is_none_or(|gtid| self.fixed_orders(cursor).all(|progress| progress.agrees(transaction, gtid))) {
             return Ok(());
         }
-        Err(self.error(&Error::OtherOrder { transaction }))
+        Err(cursor.error(&Error::OtherOrder { transaction }))
     }
 
     /// Whether a table may have some slices of this source transaction under the numbers of another server.
-    pub(super) fn has_uncertain_slices(&self) -> bool {
-        self.fixed_orders().any(|progress| !progress.committed_above.is_empty())
+    pub(super) fn has_uncertain_slices(&self, cursor: &Cursor) -> bool {
+        self.fixed_orders(cursor).any(|progress| !progress.committed_above.is_empty())
     }
 
     /// Refuses a change of a table if its number and its GTID disagree on whether it is committed.
-    pub(in crate::engine) fn check_table_order(&self, table: &TableName) -> Result<(), RunError> {
-        let (away, transaction) = (&self.away, self.intake.current());
-        let row = away.rows.get(table).filter(|row| away.has_other_order && row.stream() == Some(away.stream));
-        match row.zip(self.stream.place().gtid) {
+    pub(in crate::engine) fn check_table_order(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
+        let transaction = cursor.number();
+        let row = self.rows.get(table).filter(|row| self.has_other_order && row.stream() == Some(self.stream));
+        match row.zip(cursor.stream.place().gtid) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
-                Err(self.error(&Error::OtherOrder { transaction }))
+                Err(cursor.error(&Error::OtherOrder { transaction }))
             }
             Some(_) | None => Ok(()),
         }
     }
 
     /// By its number, a table of any stream has this transaction behind it. After a failover its GTIDs must say so, too.
-    pub(in crate::engine) fn check_passed(&self, table: &TableName) -> Result<(), RunError> {
-        let transaction = self.intake.current();
-        let row = self.away.rows.get(table).filter(|row| row.progress.may_disagree_with(self.stream.server_uuid()));
-        match row.zip(self.stream.place().gtid) {
+    pub(in crate::engine) fn check_passed(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
+        let transaction = cursor.number();
+        let row = self.rows.get(table).filter(|row| row.progress.may_disagree_with(cursor.stream.server_uuid()));
+        match row.zip(cursor.stream.place().gtid) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
-                Err(self.error(&Error::OtherOrder { transaction }))
+                Err(cursor.error(&Error::OtherOrder { transaction }))
             }
             Some(_) | None => Ok(()),
         }
@@ -259,57 +260,86 @@ impl Reader {
     /// The table leaves this stream before transaction `since`: the DDL that is being read, or the one after it.
     pub(in crate::engine) fn suspend(
         &mut self,
+        cursor: &Cursor,
+        schemas: &mut Schemas,
         table: TableName,
         since: SequenceNumber,
         state: TableState,
         src_ts: Option<UnixMillis>,
     ) -> TableStream {
-        let mut progress = TableProgress { since, ..TableProgress::at(self.read_point()) };
-        if since > self.intake.current() {
-            progress.gtids = self.stream.span().end.gtid;
+        let mut progress = TableProgress { since, ..TableProgress::at(cursor.read_point()) };
+        if since > cursor.number() {
+            progress.gtids = cursor.stream.span().end.gtid;
         }
-        let resumed = self.numbering.committed();
+        let resumed = cursor.numbering.committed();
         if resumed.last() >= since {
             progress = progress.union(&resumed);
         }
-        if let Some(old) = self.away.rows.get(&table) {
+        if let Some(old) = self.rows.get(&table) {
             progress = progress.union(&old.progress);
         }
-        let resource = self.resource_of(&table);
-        self.away.unsaved.insert(table.clone(), resource);
+        let resource = schemas.resource_of(&table);
+        self.unsaved.insert(table.clone(), resource);
         let row = TableStream::new(table.clone(), progress, state, src_ts.unwrap_or_default());
-        self.away.rows.insert(table, row.clone());
+        self.rows.insert(table, row.clone());
         row
     }
 
     /// Whether the table's row names this stream, also if its changes in this transaction are committed.
     pub(in crate::engine) fn has_table(&self, table: &TableName) -> bool {
-        self.away.applies(table, SequenceNumber(u64::MAX))
+        self.applies(table, SequenceNumber(u64::MAX))
     }
 
     /// The structures of the tables whose rows name this stream, as of the last transaction that was read.
-    pub(in crate::engine) fn own_structures(&mut self) -> Vec<StoredStructure> {
-        let number = self.last_read();
-        self.take_structures_until(number);
-        self.away.tables().filter(|table| self.has_table(table)).map(|it| self.structures.entry(it, number)).collect()
+    pub(in crate::engine) fn own_structures(&self, cursor: &Cursor, schemas: &mut Schemas) -> Vec<StoredStructure> {
+        let number = cursor.last_read();
+        schemas.take_structures_until(number);
+        self.tables().filter(|table| self.has_table(table)).map(|it| schemas.structures.entry(it, number)).collect()
     }
 
     /// The tables are back. Their stream may have changed them on both sides.
-    pub(in crate::engine) fn take_back(&mut self, tables: Vec<StoredStructure>) {
-        self.take_stored_structures();
+    pub(in crate::engine) fn take_back(
+        &mut self,
+        cursor: &Cursor,
+        schemas: &mut Schemas,
+        tables: Vec<StoredStructure>,
+    ) {
+        schemas.take_stored_structures(cursor);
         let mut targets = BTreeSet::new();
         for entry in tables {
-            self.away.rows.remove(&entry.table);
-            self.catalog.source_changed(&entry.table);
-            targets.extend(self.catalog.target_of(&self.config, &entry.table).ok().flatten());
+            self.rows.remove(&entry.table);
+            schemas.catalog.source_changed(&entry.table);
+            targets.extend(schemas.target_name(&entry.table));
             if entry.existence.is_over() {
-                self.catalog.source_gone(&entry.table);
+                schemas.catalog.source_gone(&entry.table);
             }
-            self.structures.forget(&entry.table);
-            self.structures.set(entry);
+            schemas.structures.forget(&entry.table);
+            schemas.structures.set(entry);
         }
-        self.route_known_tables();
-        targets.iter().for_each(|target| self.catalog.target_changed(target));
-        self.may_complete = true;
+        schemas.route_known_tables();
+        targets.iter().for_each(|target| schemas.catalog.target_changed(target));
+    }
+
+    /// The intents of a DDL are found by its number. With another number it would run twice, and another DDL would be
+    /// taken for it.
+    pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
+        let (begun, transaction) = (&self.begun_ddls, cursor.number());
+        let Some(gtid) = cursor.stream.place().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
+            return Ok(());
+        };
+        let known = begun.get(&transaction).and_then(Option::as_ref);
+        let is_other = known.is_some_and(|own| *own != gtid);
+        // A DDL inside a transaction has the GTID of its other slices.
+        let is_early = !cursor.stream.is_open()
+            && known.is_none()
+            && begun.range(transaction..).any(|(_, own)| own.as_ref() == Some(&gtid));
+        if (is_other || is_early) && !cursor.numbering.is_handed_over(transaction) {
+            return Err(cursor.error(&Error::OtherOrder { transaction }));
+        }
+        Ok(())
+    }
+
+    pub(in crate::engine) fn has_reached_snapshot(&self, cursor: &Cursor) -> bool {
+        self.before_copy.as_ref().is_some_and(|it| it.is_reached(cursor.stream.server_of_read(), cursor.stream.read()))
     }
 }

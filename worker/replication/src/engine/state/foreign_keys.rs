@@ -27,16 +27,21 @@ use dm_schema::{
     structures::{Knowledge, SourceStructure},
 };
 
-use super::{Blocked, Command, Error, Need, Reader, RunError, Spelling, parents};
-use crate::tables::{
-    catalog::{Route, Routed, TargetKnowledge},
-    family::Families,
-    sharing::TargetObject,
+use super::{away::AwayTables, cursor::Cursor, parents, pending::PendingWork, schemas::Schemas};
+use crate::{
+    engine::{Blocked, Config, Error, RunError, interrupt::Interrupt},
+    name_case::Spelling,
+    tables::{
+        catalog::{Routed, TargetKnowledge},
+        family::Families,
+        sharing::TargetObject,
+    },
 };
 
 /// See the module.
-#[derive(Debug, Default)]
-pub(super) struct ForeignKeys {
+#[derive(Debug)]
+pub(in crate::engine) struct ForeignKeys {
+    config: Arc<Config>,
     /// Tables that have foreign keys at some position from here on.
     children: BTreeSet<TableName>,
     /// Tables that may have had some, and are dropped later.
@@ -49,28 +54,48 @@ pub(super) struct ForeignKeys {
     looked_up: BTreeMap<TableName, Arc<Table>>,
     /// The version of the structures from which `cascades` was made.
     version: Option<u64>,
-    pub(super) cascades: Arc<Cascades>,
+    cascades: Arc<Cascades>,
     /// The tables that `cascades` connects.
-    pub(super) families: Families,
+    families: Families,
 }
 
 impl ForeignKeys {
-    pub(super) fn new(children: Vec<TableName>) -> Self {
-        Self { children: children.into_iter().collect(), ..Self::default() }
+    pub(in crate::engine) fn new(config: Arc<Config>, children: Vec<TableName>) -> Self {
+        Self {
+            config,
+            children: children.into_iter().collect(),
+            dropped: BTreeSet::new(),
+            dropped_schemas: BTreeSet::new(),
+            renamed: BTreeSet::new(),
+            looked_up: BTreeMap::new(),
+            version: None,
+            cascades: Arc::default(),
+            families: Families::default(),
+        }
     }
 
-    pub(super) fn children(&self) -> impl Iterator<Item = &TableName> {
+    /// As of the last [`ForeignKeyResolver::refresh_cascades`].
+    pub(in crate::engine) fn cascades(&self) -> &Arc<Cascades> {
+        &self.cascades
+    }
+
+    /// As of the last [`ForeignKeyResolver::refresh_cascades`].
+    pub(in crate::engine) fn families(&self) -> &Families {
+        &self.families
+    }
+
+    pub(in crate::engine) fn children(&self) -> impl Iterator<Item = &TableName> {
         self.children.iter()
     }
 
     /// The table may have foreign keys, and its structure may be unknown.
-    pub(super) fn look_up_again(&mut self, table: TableName) {
+    pub(in crate::engine) fn look_up_again(&mut self, table: TableName) {
         self.dropped.insert(table);
         self.version = None;
     }
 
     /// Later statements show tables that have foreign keys here, but not in the source as it is now.
-    pub(super) fn look_ahead(&mut self, later: &[LaterStatement]) {
+    pub(in crate::engine) fn look_ahead(&mut self, later: &[LaterStatement]) {
         for piece in foreign_keys::pieces(later).rev() {
             if foreign_keys::may_drop_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
                 self.children.extend(piece.target());
@@ -87,87 +112,28 @@ impl ForeignKeys {
         }
         self.version = None;
     }
-}
 
-impl Reader {
     /// Call it before the structures follow the piece: afterwards its table's structure may be unknown.
-    pub(in crate::engine) fn note_foreign_keys(&mut self, piece: &Piece) {
-        let keys = &mut self.foreign_keys;
-        keys.looked_up.clear();
-        keys.version = None;
+    pub(in crate::engine) fn note_foreign_keys(&mut self, schemas: &Schemas, piece: &Piece) {
+        self.looked_up.clear();
+        self.version = None;
         let Some(table) = piece.target() else { return };
         if piece.renamed_to().is_some() || piece.renamed_columns().next().is_some() {
-            keys.renamed.extend(piece.renamed_to().into_iter().chain([table.clone()]));
+            self.renamed.extend(piece.renamed_to().into_iter().chain([table.clone()]));
         }
-        keys.dropped.remove(&table);
-        let was_listed = keys.children.remove(&table);
-        let had_keys = self.structures.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
+        self.dropped.remove(&table);
+        let was_listed = self.children.remove(&table);
+        let had_keys = schemas.structures.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
         if piece.kind() != StatementKind::DropTable && (had_keys || piece.adds_foreign_key()) {
-            keys.children.insert(piece.renamed_to().unwrap_or(table));
+            self.children.insert(piece.renamed_to().unwrap_or(table));
         }
-    }
-
-    /// These tables and all that have to stay in one stream with them, as of the DDL that is being read.
-    pub(in crate::engine) fn family(&mut self, tables: &[TableName]) -> Result<Need<BTreeSet<TableName>>, RunError> {
-        if self.config.parent_keys {
-            return Ok(Need::Here(Families::by_foreign_keys(&self.config, self.structures.tables()).of(tables)));
-        }
-        if self.config.cascades {
-            let refreshed = self.refresh_cascades();
-            // Under the number of a DDL they would count as its result.
-            self.structures.take_unsaved();
-            if let Need::Wait(blocked) = refreshed? {
-                return Ok(Need::Wait(blocked));
-            }
-        }
-        Ok(Need::Here(self.foreign_keys.families.of(tables)))
-    }
-
-    /// Brings [`ForeignKeys::cascades`] up to date.
-    pub(super) fn refresh_cascades(&mut self) -> Result<Need<()>, RunError> {
-        self.take_stored_structures();
-        let keys = &self.foreign_keys;
-        if keys.version == Some(self.structures.version()) {
-            return Ok(Need::Here(()));
-        }
-        let is_unknown = |it: &&TableName| self.structures.table(it).is_none() && !keys.looked_up.contains_key(it);
-        let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
-        // All questions are asked at once.
-        let mut waits_for = None;
-        for table in unknown {
-            if let Some(blocked) = self.renamed_parent(&table) {
-                waits_for = Some(blocked);
-            } else if let Need::Wait(blocked) = self.look_up(&table)? {
-                waits_for = Some(blocked);
-            }
-        }
-        if let Some(blocked) = waits_for {
-            return Ok(Need::Wait(blocked));
-        }
-        let links = self.links()?;
-        let (n_dropped, keys) = (self.foreign_keys.dropped.len(), &mut self.foreign_keys);
-        let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
-        keys.dropped.extend(parents.cloned());
-        if keys.dropped.len() > n_dropped {
-            return self.refresh_cascades();
-        }
-        Ok(match self.without_unmarked_shards(links) {
-            Need::Here(links) => {
-                let acting =
-                    links.iter().filter(|link| crate::tables::catalog::is_replicated(&self.config, &link.parent));
-                self.foreign_keys.families =
-                    Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
-                self.foreign_keys.cascades = Arc::new(Cascades::new(links));
-                self.foreign_keys.version = Some(self.structures.version());
-                Need::Here(())
-            }
-            Need::Wait(blocked) => Need::Wait(blocked),
-        })
     }
 
     /// The structure with the foreign keys that its table had at this position.
-    pub(super) fn with_foreign_keys(
+    pub(in crate::engine) fn with_foreign_keys(
         &self,
+        cursor: &Cursor,
+        schemas: &Schemas,
         routed: &Routed,
         structure: &Table,
         answer: &SourceStructure,
@@ -175,12 +141,12 @@ impl Reader {
     ) -> Result<Arc<Table>, RunError> {
         // The keys of a later table with this name say nothing of a dropped one.
         let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::Hidden;
-        let had_keys = self.foreign_keys.children.contains(&routed.source) && !is_other_table;
+        let had_keys = self.children.contains(&routed.source) && !is_other_table;
         let foreign_keys = match (answer.foreign_keys.known(target), target) {
             (Some(keys), _) => keys.to_vec(),
             (_, Some(target)) if !answer.foreign_keys.may_be_those_of(target) && had_keys && self.config.cascades => {
                 let table = routed.source.clone();
-                return Err(self.error(&match &answer.foreign_keys {
+                return Err(cursor.error(&match &answer.foreign_keys {
                     KeysThen::MayBeDropped { doubtful, .. } => {
                         let names: BTreeSet<&str> = doubtful.iter().filter_map(|key| key.name.as_deref()).collect();
                         Error::ConstraintUnknown { table, names: Vec::from_iter(names).join(" or ") }
@@ -189,7 +155,8 @@ impl Reader {
                 }));
             }
             (_, Some(target)) => {
-                let keys = target.foreign_keys.iter().map(|key| self.in_source_names(routed, key, answer));
+                let keys =
+                    target.foreign_keys.iter().map(|key| self.in_source_names(cursor, schemas, routed, key, answer));
                 keys.collect::<Result<_, _>>()?
             }
             (_, None) => Vec::new(),
@@ -200,25 +167,25 @@ impl Reader {
     /// A key of the target table, with the source table whose route leads to its parent.
     fn in_source_names(
         &self,
+        cursor: &Cursor,
+        schemas: &Schemas,
         child: &Routed,
         key: &ForeignKey,
         answer: &SourceStructure,
     ) -> Result<ForeignKey, RunError> {
         let (mut key, target) = (key.clone(), key.parent(&child.target));
-        let routed = self.catalog.shards_of(&target).map(|routed| &routed.source);
-        let seen = self.structures.tables().map(|(name, _)| name).chain(routed);
+        let routed = schemas.catalog.shards_of(&target).map(|routed| &routed.source);
+        let seen = schemas.structures.tables().map(|(name, _)| name).chain(routed);
         let parent = match parents::source_of(&target, seen, &answer.later, &self.config) {
             Some(parent) => parent,
             None if self.config.cascades && key.changes_rows() => {
-                return Err(self.error(&Error::ParentUnknown { table: child.source.clone(), parent: target }));
+                return Err(cursor.error(&Error::ParentUnknown { table: child.source.clone(), parent: target }));
             }
             // The key only keeps DDLs in their order, and that goes by the names in the target.
             None => {
                 let same_name = key.parent(&child.source);
-                let shards = self.catalog.shards_of(&target).map(|routed| routed.source.clone());
-                let leads_there = |it: &TableName| {
-                    self.catalog.target_of(&self.config, it).is_ok_and(|to| to.as_ref() == Some(&target))
-                };
+                let shards = schemas.catalog.shards_of(&target).map(|routed| routed.source.clone());
+                let leads_there = |it: &TableName| schemas.target_of(it).is_ok_and(|to| to.as_ref() == Some(&target));
                 [same_name].into_iter().chain(shards).find(leads_there).unwrap_or_else(|| target.clone())
             }
         };
@@ -227,79 +194,152 @@ impl Reader {
     }
 
     /// The target's keys cannot be read while a DDL there gives a new name to their parent or to its columns.
-    pub(super) fn renamed_parent(&self, child: &TableName) -> Option<Blocked> {
-        self.structures.answer_of(child).filter(|answer| self.config.cascades && answer.foreign_keys.needs_target())?;
-        let target_of = |table: &TableName| self.catalog.target_of(&self.config, table).ok().flatten();
+    pub(in crate::engine) fn renamed_parent(
+        &self,
+        schemas: &Schemas,
+        pending: &PendingWork,
+        child: &TableName,
+    ) -> Option<Blocked> {
+        schemas
+            .structures
+            .answer_of(child)
+            .filter(|answer| self.config.cascades && answer.foreign_keys.needs_target())?;
+        let target_of = |table: &TableName| schemas.target_name(table);
         let child = target_of(child)?;
-        let TargetKnowledge::Known(Some(structure)) = self.catalog.target(&child) else { return None };
-        let is_running = |table: &TableName| self.catalog.uses(table).iter().any(|it| self.running_ddls.change(*it));
+        let TargetKnowledge::Known(Some(structure)) = schemas.catalog.target(&child) else { return None };
+        let is_running = |table: &TableName| pending.changes_any(&schemas.catalog.uses(table));
         let mut parents = structure.foreign_keys.iter().map(|key| key.parent(&child));
-        let is_renamed =
-            |parent: &TableName| self.foreign_keys.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent));
+        let is_renamed = |parent: &TableName| self.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent));
         parents.find(|parent| is_running(parent) && is_renamed(parent)).map(Blocked::Ddl)
     }
+}
 
-    fn look_up(&mut self, table: &TableName) -> Result<Need<()>, RunError> {
-        let Some(routed) = self.replicated(table)? else { return Ok(Need::Here(())) };
-        let Knowledge::Answered(answer) = self.structures.knowledge(table) else { return Ok(self.ask_source(table)) };
+/// Looks up the child tables that are still unknown, and derives the cascades from their foreign keys.
+pub(in crate::engine) struct ForeignKeyResolver<'a> {
+    pub(in crate::engine) config: &'a Config,
+    pub(in crate::engine) cursor: &'a Cursor,
+    pub(in crate::engine) away: &'a AwayTables,
+    pub(in crate::engine) pending: &'a PendingWork,
+    pub(in crate::engine) schemas: &'a mut Schemas,
+    pub(in crate::engine) foreign_keys: &'a mut ForeignKeys,
+}
+
+impl ForeignKeyResolver<'_> {
+    /// These tables and all that have to stay in one stream with them, as of the DDL that is being read.
+    pub(in crate::engine) fn family(&mut self, tables: &[TableName]) -> Result<BTreeSet<TableName>, Interrupt> {
+        if self.config.parent_keys {
+            return Ok(Families::by_foreign_keys(self.config, self.schemas.structures.tables()).of(tables));
+        }
+        if self.config.cascades {
+            let refreshed = self.refresh_cascades();
+            // Under the number of a DDL they would count as its result.
+            self.schemas.structures.take_unsaved();
+            refreshed?;
+        }
+        Ok(self.foreign_keys.families.of(tables))
+    }
+
+    /// Brings [`ForeignKeys::cascades`] up to date.
+    pub(in crate::engine) fn refresh_cascades(&mut self) -> Result<(), Interrupt> {
+        self.schemas.take_stored_structures(self.cursor);
+        let keys = &*self.foreign_keys;
+        if keys.version == Some(self.schemas.structures.version()) {
+            return Ok(());
+        }
+        let is_unknown =
+            |it: &&TableName| self.schemas.structures.table(it).is_none() && !keys.looked_up.contains_key(it);
+        let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
+        // All questions are asked at once.
+        let mut waits_for = None;
+        for table in unknown {
+            if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, &table) {
+                waits_for = Some(blocked);
+                continue;
+            }
+            match self.look_up(&table) {
+                Err(Interrupt::Wait(blocked)) => waits_for = Some(blocked),
+                other => other?,
+            }
+        }
+        if let Some(blocked) = waits_for {
+            return Err(blocked.into());
+        }
+        let links = self.links()?;
+        let (n_dropped, keys) = (self.foreign_keys.dropped.len(), &mut *self.foreign_keys);
+        let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
+        keys.dropped.extend(parents.cloned());
+        if keys.dropped.len() > n_dropped {
+            return self.refresh_cascades();
+        }
+        let links = self.without_unmarked_shards(links)?;
+        let acting = links.iter().filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
+        self.foreign_keys.families = Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
+        self.foreign_keys.cascades = Arc::new(Cascades::new(links));
+        self.foreign_keys.version = Some(self.schemas.structures.version());
+        Ok(())
+    }
+
+    fn look_up(&mut self, table: &TableName) -> Result<(), Interrupt> {
+        let Some(routed) = self.schemas.replicated(self.cursor, table)? else { return Ok(()) };
+        let Knowledge::Answered(answer) = self.schemas.structures.knowledge(table) else {
+            return Err(self.schemas.ask_source(self.cursor, table).into());
+        };
         let may_exist = || {
             !self.config.merges.is_listed
-                || self.structures.without_structure().any(|(name, _)| name == table)
-                || !self.away.applies(table, self.intake.current())
+                || self.schemas.structures.without_structure().any(|(name, _)| name == table)
+                || !self.away.applies(table, self.cursor.number())
         };
         // Its keys would make it a shard of its target before it exists.
         if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist()) {
             self.keep_looked_up(table, Arc::default());
-            return Ok(Need::Here(()));
+            return Ok(());
         }
         let certain = answer.now.as_ref().filter(|_| matches!(answer.since, Since::Unchanged));
         let mut target = None;
         if certain.is_none() || answer.foreign_keys.needs_target() || answer.lineage.changes_keys() {
-            if routed.uses.iter().any(|resource| self.running_ddls.change(*resource)) {
-                return Ok(Need::Wait(Blocked::Ddl(routed.target.clone())));
+            if self.pending.changes_any(&routed.uses) {
+                return Err(Blocked::Ddl(routed.target.clone()).into());
             }
-            match self.target_structure(&routed.target) {
-                Need::Here(structure) => target = structure,
-                Need::Wait(blocked) => return Ok(Need::Wait(blocked)),
-            }
+            target = self.schemas.target_structure(&routed.target)?;
         }
         let certain = certain.map(|now| Table { indexes: answer.lineage.keys(now, target.as_deref()), ..now.clone() });
         let structure = match certain.as_ref().or(target.as_deref()) {
-            Some(structure) => self.with_foreign_keys(&routed, structure, &answer, target.as_deref())?,
+            Some(structure) => self.foreign_keys.with_foreign_keys(
+                self.cursor,
+                self.schemas,
+                &routed,
+                structure,
+                &answer,
+                target.as_deref(),
+            )?,
             // The table does not exist at this position.
             None => Arc::default(),
         };
         if certain.is_some() {
-            self.structures.learn(table, structure, self.intake.current());
+            self.schemas.structures.learn(table, structure, self.cursor.number());
         } else {
             self.keep_looked_up(table, structure);
         }
-        Ok(Need::Here(()))
+        Ok(())
     }
 
     /// The answer is about this position, and must not be used for later rows.
     fn keep_looked_up(&mut self, table: &TableName, structure: Arc<Table>) {
-        self.structures.forget(table);
-        self.catalog.source_gone(table);
+        self.schemas.structures.forget(table);
+        self.schemas.catalog.source_gone(table);
         self.foreign_keys.looked_up.insert(table.clone(), structure);
-    }
-
-    fn replicated(&mut self, table: &TableName) -> Result<Option<Arc<Routed>>, RunError> {
-        Ok(match self.catalog.route(&self.config, table).map_err(|error| self.error(&error))? {
-            Route::To(routed) => Some(routed),
-            Route::Ignored => None,
-        })
     }
 
     /// The keys of all replicated tables, with their routes and filters.
     fn links(&mut self) -> Result<Vec<Link>, RunError> {
-        let looked_up = self.foreign_keys.looked_up.iter().filter(|(name, _)| self.structures.table(name).is_none());
-        let tables = self.structures.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
+        let looked_up =
+            self.foreign_keys.looked_up.iter().filter(|(name, _)| self.schemas.structures.table(name).is_none());
+        let tables = self.schemas.structures.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
         let all: Vec<Link> = tables.flat_map(|(name, table)| Link::all(name, table)).collect();
         let mut links = Vec::new();
         for mut link in all {
-            let Some(routed) = self.replicated(&link.child)? else { continue };
-            link.parent = Spelling::new(&self.config).of_table(&link.parent);
+            let Some(routed) = self.schemas.replicated(self.cursor, &link.child)? else { continue };
+            link.parent = Spelling::new(self.config).of_table(&link.parent);
             if link.key.parent_columns.is_empty() {
                 link.key.parent_columns = self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
             }
@@ -322,37 +362,39 @@ impl Reader {
 
     /// What `REFERENCES parent` without columns means in MySQL. In MariaDB it means columns of the same names.
     fn primary_key(&self, table: &TableName) -> Option<Vec<String>> {
-        let key =
-            self.structures.table(table)?.primary_key().filter(|_| self.config.flavor == dm_model::Flavor::MySql)?;
+        let key = self
+            .schemas
+            .structures
+            .table(table)?
+            .primary_key()
+            .filter(|_| self.config.flavor == dm_model::Flavor::MySql)?;
         let name = |on: &IndexOn| if let IndexOn::Column(name) = on { Some(name.clone()) } else { None };
         key.parts.iter().map(|part| name(&part.on)).collect()
     }
 
     /// See [`ShardMarks`].
-    fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Need<Vec<Link>> {
+    fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
         let merges = &self.config.merges;
         let mut marks = ShardMarks::default();
         let mut waits_for = None;
         for link in &links {
             marks.add(&link.child, &link.target, &link.shard);
             let object = TargetObject::Table(link.target.clone());
-            if self.sharing.is_unknown(&merges.others, &object) {
-                if self.sharing.ask(&object) {
-                    self.questions.push_back(Command::ReadSharing { object: object.clone() });
-                }
+            if self.schemas.sharing.is_unknown(&merges.others, &object) {
+                self.schemas.ask_sharing(&object);
                 waits_for = Some(Blocked::OtherSources(object));
             }
         }
         if let Some(blocked) = waits_for {
-            return Need::Wait(blocked);
+            return Err(blocked);
         }
         let mut shards: BTreeMap<TableName, Vec<&TableName>> =
             links.iter().map(|link| (link.target.clone(), Vec::new())).collect();
-        let unknown = self.structures.without_structure().map(|(name, _)| name);
-        for table in self.structures.tables().map(|(name, _)| name).chain(unknown).take_while(|_| !links.is_empty()) {
-            if let Some(all) =
-                self.catalog.target_of(&self.config, table).ok().flatten().and_then(|target| shards.get_mut(&target))
-            {
+        let unknown = self.schemas.structures.without_structure().map(|(name, _)| name);
+        for table in
+            self.schemas.structures.tables().map(|(name, _)| name).chain(unknown).take_while(|_| !links.is_empty())
+        {
+            if let Some(all) = self.schemas.target_name(table).and_then(|target| shards.get_mut(&target)) {
                 all.push(table);
             }
         }
@@ -361,6 +403,7 @@ impl Reader {
                 in_this_source: merges.targets.contains(&link.target)
                     || shards[&link.target].iter().any(|table| **table != link.child),
                 in_other_sources: self
+                    .schemas
                     .sharing
                     .with_others(&merges.others, &TargetObject::Table(link.target.clone()))
                     .then_some(&merges.others),
@@ -368,7 +411,7 @@ impl Reader {
             marks.tell_apart(&self.config.router, &link.child, &link.target, others)
         });
         // The next DDL has to ask again.
-        self.sharing.forget();
-        Need::Here(links)
+        self.schemas.sharing.forget();
+        Ok(links)
     }
 }

@@ -1,138 +1,150 @@
 //! Rows that have to wait for a DDL in the target: when they are postponed, and when their changes are computed.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use dm_fence::SequenceNumber;
-use dm_model::Location;
+use dm_model::{Location, TableName};
 use dm_row::mapping::Mapping;
-use dm_schema::{structures::Knowledge, table_map_check::fits};
 
-use super::{Blocked, Command, Error, Need, Read, Reader, RunError};
+use super::{cursor::Cursor, running_ddls::RunningDdls, schemas::Schemas};
 use crate::{
-    engine::EventSpan,
+    apply::graph::{Access, Resource},
+    engine::{Config, Error, EventSpan, RunError, read::Read},
     tables::catalog::{self, Routed, TargetKnowledge},
     transaction::{
-        postponed::PostponedTransaction,
+        Transaction,
+        postponed::{PostponedTransaction, PostponedTransactions},
         postponed_row::{self, PostponedRow},
     },
 };
 
-impl Reader {
-    /// True when the target's structure for the next rows does not exist yet.
-    pub(super) fn is_postponed(&self, routed: &Routed) -> bool {
-        routed.uses.iter().any(|resource| self.running_ddls.change(*resource))
-            || self.postponed.holds(&routed.target)
-            || self.intake.postpones(&routed.target)
+/// The DDLs that are not committed yet, and the transactions whose rows need the target structures that they produce.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct PendingWork {
+    running_ddls: RunningDdls,
+    postponed: PostponedTransactions,
+    /// Something has happened for which postponed transactions may have waited.
+    may_complete: bool,
+    failed: Option<SequenceNumber>,
+}
+
+impl PendingWork {
+    pub(super) fn begin_ddl(&mut self, number: SequenceNumber, uses: &[(Resource, Access)]) {
+        self.running_ddls.begin(number, uses);
     }
 
-    /// The source's structure for rows that are postponed. If it could only be derived from the target's structure,
-    /// reading has to wait.
-    pub(super) fn postponed_structure(
-        &mut self,
-        map: &Arc<dm_binlog::MappedTable>,
-        routed: &Routed,
-    ) -> Need<Arc<dm_ddl::table::Table>> {
-        self.take_stored_structures();
-        if let Some(structure) = self.catalog.structure(&routed.source, map) {
-            return Need::Here(Arc::clone(structure));
-        }
-        let wait = Need::Wait(Blocked::Ddl(routed.target.clone()));
-        // A row also conflicts with its parents' rows, whose keys are not known either.
-        if self.config.parent_keys {
-            return wait;
-        }
-        let fits = |structure: &Arc<_>| fits(structure, map, self.config.flavor);
-        let structure = match self.structures.knowledge(&routed.source) {
-            Knowledge::Known(structure) if fits(&structure) => structure,
-            Knowledge::Answered(answer) => {
-                let Ok(structure) = answer.structure(&routed.source, map, None, self.config.history_settings()) else {
-                    return wait;
-                };
-                if self.config.cascades && answer.foreign_keys.needs_target() {
-                    return wait;
-                }
-                let Ok(structure) = self.with_foreign_keys(routed, &structure, &answer, None) else { return wait };
-                self.structures.learn(&routed.source, Arc::clone(&structure), self.intake.current());
-                structure
-            }
-            Knowledge::Known(_) => return wait,
-            Knowledge::Asked | Knowledge::Unknown => return self.ask_source(&routed.source),
-        };
-        self.catalog.keep_structure(&routed.source, Arc::clone(&structure), Arc::clone(map));
-        Need::Here(structure)
+    pub(super) fn postpone(&mut self, number: SequenceNumber, transaction: PostponedTransaction) {
+        // The DDL for which its first rows waited may be finished by now.
+        self.may_complete |=
+            !transaction.rows.iter().any(|row| self.running_ddls.change_before(number, &row.routed.uses));
+        self.postponed.push(number, transaction);
+    }
+
+    /// Has the postponed transactions checked again, because a target structure has arrived or changed.
+    pub(in crate::engine) fn wake(&mut self) {
+        self.may_complete = true;
+    }
+
+    /// Whether an uncommitted DDL changes one of these resources.
+    pub(in crate::engine) fn changes_any(&self, resources: &[Resource]) -> bool {
+        resources.iter().any(|resource| self.running_ddls.change(*resource))
+    }
+
+    /// Whether a postponed transaction has rows for this target table.
+    pub(in crate::engine) fn has_rows_for(&self, target: &TableName) -> bool {
+        self.postponed.holds(target)
+    }
+
+    /// See [`RunningDdls::last_other_before`].
+    pub(in crate::engine) fn last_other_before(&self, number: SequenceNumber) -> Option<SequenceNumber> {
+        self.running_ddls.last_other_before(number)
+    }
+
+    /// The first postponed transaction whose rows do not fit the target.
+    pub(in crate::engine) fn failed(&self) -> Option<SequenceNumber> {
+        self.failed
+    }
+
+    /// True when the target's structure for the next rows does not exist yet.
+    pub(in crate::engine) fn is_postponed(&self, cursor: &Cursor, routed: &Routed) -> bool {
+        self.changes_any(&routed.uses)
+            || self.postponed.holds(&routed.target)
+            || cursor.intake.postpones(&routed.target)
     }
 
     /// Computes the changes of postponed transactions, as far as the target's structures are known.
     ///
     /// # Errors
     /// A row does not fit the target's new structure. From then on only earlier transactions are computed.
-    pub(in crate::engine) fn complete_postponed(&mut self) -> Result<(), RunError> {
+    pub(in crate::engine) fn complete_postponed(
+        &mut self,
+        config: &Config,
+        schemas: &mut Schemas,
+        reads: &mut VecDeque<Read>,
+    ) -> Result<(), RunError> {
         if !std::mem::take(&mut self.may_complete) || self.postponed.is_empty() {
             return Ok(());
         }
-        let Self { catalog, running_ddls, questions, postponed, failed, .. } = self;
+        let Self { running_ddls, postponed, failed, .. } = self;
         let ready = postponed.take_ready(|number, routed| {
             if failed.is_some_and(|failed| number > failed) || running_ddls.change_before(number, &routed.uses) {
                 return false;
             }
-            let target = &routed.target;
-            match catalog.target(target) {
-                TargetKnowledge::Known(_) => true,
-                TargetKnowledge::Asked => false,
-                TargetKnowledge::Unknown => {
-                    if catalog.ask(target) {
-                        questions.push_back(Command::ReadTarget { table: target.clone() });
-                    }
-                    false
-                }
-            }
+            schemas.target_structure(&routed.target).is_ok()
         });
         let mut last: Option<(PostponedRow, Arc<Mapping>)> = None;
         for (number, transaction) in ready {
-            self.complete(number, transaction, &mut last).inspect_err(|_| self.failed = Some(number))?;
+            let transaction =
+                complete(config, schemas, transaction, &mut last).inspect_err(|_| self.failed = Some(number))?;
+            reads.push_back(Read::Completed { number, transaction });
         }
         Ok(())
     }
 
-    /// `last`: the mapping of the last row, which is used for all rows with the same structure.
-    fn complete(
-        &mut self,
-        number: SequenceNumber,
-        postponed: PostponedTransaction,
-        last: &mut Option<(PostponedRow, Arc<Mapping>)>,
-    ) -> Result<(), RunError> {
-        let at = |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
-        let span = EventSpan { start: at(&postponed.transaction.start), end: at(&postponed.transaction.end) };
-        let missing = postponed
-            .rows
-            .iter()
-            .map(|row| &row.routed)
-            .find(|routed| matches!(self.catalog.target(&routed.target), TargetKnowledge::Known(None)));
-        if let Some(routed) = missing {
-            return Err(RunError::at(&Error::TargetMissing { table: routed.target.clone() }, span)
-                .about([routed.source.clone()]));
-        }
-        let transaction = postponed.complete(|row| match last {
-            Some((known, mapping)) if known.has_structure_of(row) => Ok(Arc::clone(mapping)),
-            _ => {
-                let target = match self.catalog.target(&row.routed.target) {
-                    TargetKnowledge::Known(Some(target)) => target,
-                    TargetKnowledge::Known(None) | TargetKnowledge::Asked | TargetKnowledge::Unknown => Arc::default(),
-                };
-                let mapping = catalog::build(&self.config, &row.routed, &row.structure, &target)?;
-                *last = Some((row.clone(), Arc::clone(&mapping)));
-                Ok(mapping)
-            }
-        });
-        let transaction = transaction.map_err(|failed| {
-            let (routed, error) = *failed;
-            let error = match error {
-                postponed_row::Error::Decode(cause) => Error::Decode(cause),
-                postponed_row::Error::Map(source) => Error::Map { table: routed.source.clone(), source },
-            };
-            RunError::at(&error, span).about([routed.source.clone()])
-        })?;
-        self.reads.push_back(Read::Completed { number, transaction });
-        Ok(())
+    /// A DDL is committed.
+    pub(in crate::engine) fn ddl_over(&mut self, transaction: SequenceNumber) {
+        self.running_ddls.end(transaction);
+        self.may_complete = true;
     }
+}
+
+/// `last`: the mapping of the last row, which is used for all rows with the same structure.
+fn complete(
+    config: &Config,
+    schemas: &Schemas,
+    postponed: PostponedTransaction,
+    last: &mut Option<(PostponedRow, Arc<Mapping>)>,
+) -> Result<Transaction, RunError> {
+    let at = |position: &dm_model::BinlogPosition| Location::new(position.clone(), None);
+    let span = EventSpan { start: at(&postponed.transaction.start), end: at(&postponed.transaction.end) };
+    let missing = postponed
+        .rows
+        .iter()
+        .map(|row| &row.routed)
+        .find(|routed| matches!(schemas.catalog.target(&routed.target), TargetKnowledge::Known(None)));
+    if let Some(routed) = missing {
+        return Err(
+            RunError::at(&Error::TargetMissing { table: routed.target.clone() }, span).about([routed.source.clone()])
+        );
+    }
+    let transaction = postponed.complete(|row| match last {
+        Some((known, mapping)) if known.has_structure_of(row) => Ok(Arc::clone(mapping)),
+        _ => {
+            let target = match schemas.catalog.target(&row.routed.target) {
+                TargetKnowledge::Known(Some(target)) => target,
+                TargetKnowledge::Known(None) | TargetKnowledge::Asked | TargetKnowledge::Unknown => Arc::default(),
+            };
+            let mapping = catalog::build(config, &row.routed, &row.structure, &target)?;
+            *last = Some((row.clone(), Arc::clone(&mapping)));
+            Ok(mapping)
+        }
+    });
+    transaction.map_err(|failed| {
+        let (routed, error) = *failed;
+        let error = match error {
+            postponed_row::Error::Decode(cause) => Error::Decode(cause),
+            postponed_row::Error::Map(source) => Error::Map { table: routed.source.clone(), source },
+        };
+        RunError::at(&error, span).about([routed.source.clone()])
+    })
 }

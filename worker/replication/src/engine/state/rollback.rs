@@ -7,35 +7,72 @@
 //! A slice cannot be undone once it is cut. So before a transaction's first cut, the driver looks ahead for its rollbacks, and each
 //! slice loses the rows that they undo. No event says this earlier: MariaDB flags such a transaction like any other.
 
-use dm_binlog::Rows;
+use std::collections::VecDeque;
+
 use dm_model::BinlogPosition;
 
-use super::{Blocked, Command, Error, Reader, RunError};
-use crate::{source::savepoints::Rollback, transaction::Savepoint};
+use super::{cursor::Cursor, schemas::Schemas};
+use crate::{
+    engine::{Blocked, Command, Error, RunError},
+    source::savepoints::{Rollback, Savepoints},
+    transaction::Savepoint,
+};
 
 /// The rollbacks of the last transaction that had several slices. They are kept if the source sends it again.
 #[derive(Debug)]
-pub(super) struct RollbacksAhead {
+struct RollbacksAhead {
     server_uuid: String,
     start: BinlogPosition,
     /// `None` until the answer comes.
     found: Option<Vec<Rollback>>,
 }
 
-impl Reader {
+/// The savepoints and rollbacks of the transaction that is being read.
+#[derive(Debug)]
+pub(in crate::engine) struct Rollbacks {
+    savepoints: Savepoints<Savepoint>,
+    /// False once an operator's rule has taken a savepoint statement: the numbers in `ahead` no longer fit.
+    are_savepoints_counted: bool,
+    ahead: Option<RollbacksAhead>,
+}
+
+impl Rollbacks {
+    pub(super) fn new(cursor: &Cursor) -> Self {
+        Self { savepoints: Savepoints::new(cursor.intake.beginning()), are_savepoints_counted: true, ahead: None }
+    }
+
+    pub(super) fn begin_transaction(&mut self, cursor: &Cursor) {
+        *self = Self { ahead: self.ahead.take(), ..Self::new(cursor) };
+    }
+
+    /// Notes that an operator's rule has taken a savepoint statement.
+    pub(in crate::engine) fn miss_savepoint(&mut self) {
+        self.are_savepoints_counted = false;
+    }
+
+    /// Moves the savepoint of a coming rollback to the beginning of the new slice.
+    pub(super) fn carry_over(&mut self, cursor: &Cursor, rollback: Rollback) {
+        self.savepoints.move_to(rollback, cursor.intake.savepoint());
+    }
+
     /// What a rows event has to wait for if a slice ends before one of its rows.
-    pub(super) fn look_for_rollbacks(&mut self, rows: &Rows<'_>) -> Option<Blocked> {
-        if self.rollbacks_of_transaction().is_some() || !self.cuts_slice(rows) {
-            return self.waits_for_rollbacks().then_some(Blocked::Rollbacks);
+    pub(in crate::engine) fn look_for_rollbacks(
+        &mut self,
+        cursor: &Cursor,
+        questions: &mut VecDeque<Command>,
+        cuts_slice: impl FnOnce() -> bool,
+    ) -> Option<Blocked> {
+        if self.rollbacks_of_transaction(cursor).is_some() || !cuts_slice() {
+            return self.waits_for_rollbacks(cursor).then_some(Blocked::Rollbacks);
         }
-        let (server_uuid, start) = (self.stream.server_uuid().to_owned(), self.stream.transaction_start().clone());
-        self.ask(Command::ReadRollbacks { start: start.clone(), server_uuid: server_uuid.clone() });
-        self.rollbacks = Some(RollbacksAhead { server_uuid, start, found: None });
+        let (server_uuid, start) = (cursor.stream.server_uuid().to_owned(), cursor.stream.transaction_start().clone());
+        questions.push_back(Command::ReadRollbacks { start: start.clone(), server_uuid: server_uuid.clone() });
+        self.ahead = Some(RollbacksAhead { server_uuid, start, found: None });
         Some(Blocked::Rollbacks)
     }
 
-    pub(super) fn waits_for_rollbacks(&self) -> bool {
-        self.rollbacks_of_transaction().is_some_and(|it| it.found.is_none())
+    pub(in crate::engine) fn waits_for_rollbacks(&self, cursor: &Cursor) -> bool {
+        self.rollbacks_of_transaction(cursor).is_some_and(|it| it.found.is_none())
     }
 
     pub(in crate::engine) fn rollbacks_told(
@@ -44,50 +81,62 @@ impl Reader {
         server_uuid: &str,
         found: Vec<Rollback>,
     ) {
-        if let Some(ahead) = self.rollbacks.as_mut().filter(|it| it.start == *start && it.server_uuid == server_uuid) {
+        if let Some(ahead) = self.ahead.as_mut().filter(|it| it.start == *start && it.server_uuid == server_uuid) {
             ahead.found = Some(found);
         }
     }
 
     /// A slice ends: removes the rows that a later statement undoes. Returns that rollback.
-    pub(super) fn roll_back_ahead(&mut self) -> Result<Option<Rollback>, RunError> {
-        let found = self.rollbacks_of_transaction().and_then(|it| it.found.as_deref());
+    pub(super) fn roll_back_ahead(&self, cursor: &mut Cursor, schemas: &Schemas) -> Result<Option<Rollback>, RunError> {
+        let found = self.rollbacks_of_transaction(cursor).and_then(|it| it.found.as_deref());
         let coming = found.filter(|_| self.are_savepoints_counted).and_then(|all| self.savepoints.coming(all));
-        coming.map(|rollback| self.roll_back(self.savepoints.point_of(rollback)).map(|()| rollback)).transpose()
+        coming
+            .map(|rollback| roll_back(cursor, schemas, self.savepoints.point_of(rollback)).map(|()| rollback))
+            .transpose()
     }
 
-    fn rollbacks_of_transaction(&self) -> Option<&RollbacksAhead> {
-        let (server_uuid, start) = (self.stream.server_uuid(), self.stream.transaction_start());
-        self.rollbacks.as_ref().filter(|it| it.start == *start && it.server_uuid == server_uuid)
-    }
-
-    /// Removes what was read after the savepoint.
-    ///
-    /// # Errors
-    /// 60028: some of it remains in the source, or is already being written to the target.
-    pub(super) fn roll_back(&mut self, savepoint: Savepoint) -> Result<(), RunError> {
-        let Some(mut changed) = self.intake.changed_since(savepoint) else {
-            return Err(self.error(&Error::RolledBackTooLate));
-        };
-        // Rows of tables without transactions are logged in separate transactions, unless one statement changes both
-        // kinds.
-        let remains = changed.find(|table| {
-            let engine = self.structures.table(table).and_then(|structure| structure.engine.as_deref());
-            engine.is_some_and(|engine| !is_transactional(engine))
-        });
-        if let Some(table) = remains.cloned() {
-            return Err(self.error(&Error::RolledBack { table }));
-        }
-        drop(changed);
-        self.intake.roll_back(savepoint);
-        Ok(())
+    fn rollbacks_of_transaction(&self, cursor: &Cursor) -> Option<&RollbacksAhead> {
+        let (server_uuid, start) = (cursor.stream.server_uuid(), cursor.stream.transaction_start());
+        self.ahead.as_ref().filter(|it| it.start == *start && it.server_uuid == server_uuid)
     }
 
     /// `SAVEPOINT`, `RELEASE SAVEPOINT` or `ROLLBACK TO SAVEPOINT`.
-    pub(super) fn savepoint(&mut self, sql: &str) -> Result<(), RunError> {
-        let rollback = self.savepoints.read(sql, self.intake.savepoint());
-        rollback.map_or(Ok(()), |rollback| self.roll_back(self.savepoints.point_of(rollback)))
+    pub(in crate::engine) fn savepoint(
+        &mut self,
+        cursor: &mut Cursor,
+        schemas: &Schemas,
+        sql: &str,
+    ) -> Result<(), RunError> {
+        let rollback = self.savepoints.read(sql, cursor.intake.savepoint());
+        rollback.map_or(Ok(()), |rollback| roll_back(cursor, schemas, self.savepoints.point_of(rollback)))
     }
+
+    /// `ROLLBACK`.
+    pub(in crate::engine) fn roll_back_all(&self, cursor: &mut Cursor, schemas: &Schemas) -> Result<(), RunError> {
+        roll_back(cursor, schemas, self.savepoints.point_of(self.savepoints.whole()))
+    }
+}
+
+/// Removes what was read after the savepoint.
+///
+/// # Errors
+/// 60028: some of it remains in the source, or is already being written to the target.
+fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Result<(), RunError> {
+    let Some(mut changed) = cursor.intake.changed_since(savepoint) else {
+        return Err(cursor.error(&Error::RolledBackTooLate));
+    };
+    // Rows of tables without transactions are logged in separate transactions, unless one statement changes both
+    // kinds.
+    let remains = changed.find(|table| {
+        let engine = schemas.structures.table(table).and_then(|structure| structure.engine.as_deref());
+        engine.is_some_and(|engine| !is_transactional(engine))
+    });
+    if let Some(table) = remains.cloned() {
+        return Err(cursor.error(&Error::RolledBack { table }));
+    }
+    drop(changed);
+    cursor.intake.roll_back(savepoint);
+    Ok(())
 }
 
 fn is_transactional(engine: &str) -> bool {

@@ -7,7 +7,8 @@ use dm_schema::schema_versions::SchemaVersions;
 use super::*;
 use crate::engine::{
     committer::{Committer, IdleProgress},
-    reader::{Numbered, Read, Reader, Turn, Work},
+    read::{Numbered, Read, Work},
+    reader::{Reader, Turn},
 };
 
 fn into_tidb() -> Config {

@@ -11,49 +11,65 @@ use dm_fence::StreamId;
 use dm_model::{TableName, UnixMillis};
 use dm_schema::is_schema;
 
-use super::{Blocked, DdlEvent, DdlObjects, Flow, Need, Part, Reader, RunError, decision::Decision};
+use super::{Assignment, DdlAssigner};
 use crate::{
-    apply::batch::Metadata,
+    engine::{
+        Blocked,
+        ddl::{
+            dependencies::scope_before,
+            parse::{DdlEvent, DdlObjects, is_followed},
+            plan::DdlPlan,
+        },
+        interrupt::Interrupt,
+    },
     table_stream::{TableState, schema_name},
     tables::{catalog::is_reached_by_schema, sharing::TargetObject},
 };
 
-impl Reader {
-    /// `None`: this stream follows the DDL, and executes what is left in the decision.
-    pub(super) fn leave_schema_to_other_stream(
+impl DdlAssigner<'_> {
+    /// Assigns the DDL of a schema, and removes from the plan what another stream executes.
+    pub(in crate::engine::ddl) fn by_schema(
         &mut self,
         named: &DdlObjects,
-        decision: &mut Decision,
+        plan: &mut DdlPlan,
         event: &DdlEvent<'_>,
         src_ts: Option<UnixMillis>,
-    ) -> Result<Option<Flow>, RunError> {
-        let number = self.intake.current();
-        let is_open = self.away.is_in_use() && !self.numbering.was_committed(number);
-        let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(None) };
+    ) -> Result<Assignment, Interrupt> {
+        let number = self.cursor.number();
+        let is_open = self.away.is_in_use() && !self.cursor.numbering.was_committed(number);
+        let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(Assignment::ThisStream) };
         let (name, is_drop) = (schema_name(schema), *kind == StatementKind::DropDatabase);
         let mut own = self.known_in(schema);
-        self.check_table_order(&name)?;
-        own.iter().filter(|_| is_drop).try_for_each(|table| self.check_table_order(table))?;
+        self.away.check_table_order(self.cursor, &name)?;
+        own.iter().filter(|_| is_drop).try_for_each(|table| self.away.check_table_order(self.cursor, table))?;
         own.retain(|table| self.away.applies(table, number));
         let has_schema = self.away.applies(&name, number);
-        if self.away.stream() != StreamId::MAIN && (has_schema || !own.is_empty()) && !self.has_main_passed_ddl() {
-            return Ok(Some(Flow::Wait(Blocked::SchemaDdl(name))));
+        if self.away.stream() != StreamId::MAIN
+            && (has_schema || !own.is_empty())
+            && !self.away.has_main_passed_ddl(self.cursor)
+        {
+            return Err(Blocked::SchemaDdl(name).into());
         }
-        if !is_drop && !self.scope_before(decision, event).stops_rows {
+        if !is_drop && !scope_before(self.config, self.schemas, plan, event).stops_rows {
             // Their rows go on. Their DDLs wait for the schema by themselves.
             own.clear();
         }
         let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
-        let is_replicated = !decision.parts.is_empty() || !decision.left_out.is_empty();
+        let is_replicated = !plan.parts.is_empty() || !plan.left_out.is_empty();
         let awaited = if has_schema && is_replicated { self.awaited_by_schema(*kind, schema) } else { Vec::new() };
         if !has_schema {
-            decision.parts.clear();
-            decision.left_out.clear();
-            partners.extend(Some(name.clone()).filter(|name| self.is_behind_ddl(name) && !own.is_empty()));
-        } else if !decision.parts.is_empty() || !awaited.is_empty() {
+            plan.parts.clear();
+            plan.left_out.clear();
+            partners.extend(
+                Some(name.clone()).filter(|name| self.away.is_behind_ddl(self.cursor, name) && !own.is_empty()),
+            );
+        } else if !plan.parts.is_empty() || !awaited.is_empty() {
             partners = self.schemas_behind(std::slice::from_ref(&name));
-            let behind = self.away.tables().filter(|it| is_drop && it.schema == *schema && self.is_behind_ddl(it));
-            partners.extend(behind.filter(|it| self.is_dropped(it, &decision.parts)).cloned());
+            let behind = self
+                .away
+                .tables()
+                .filter(|it| is_drop && it.schema == *schema && self.away.is_behind_ddl(self.cursor, it));
+            partners.extend(behind.filter(|it| self.schemas.is_dropped(it, &plan.parts)).cloned());
             partners.extend(awaited);
             partners.sort();
             partners.dedup();
@@ -61,48 +77,45 @@ impl Reader {
             may_meet_ddl = *kind == StatementKind::AlterDatabase
                 && self.config.dialect.alters_schema_under_lock()
                 && self.away.stream() == StreamId::MAIN
-                && self
-                    .away
-                    .catching_up()
-                    .any(|it| self.is_behind_ddl(it) && is_reached_by_schema(&self.config, schema, it));
+                && self.away.catching_up().any(|it| {
+                    self.away.is_behind_ddl(self.cursor, it) && is_reached_by_schema(self.config, schema, it)
+                });
         }
         if partners.is_empty() && !may_meet_ddl {
-            return Ok(None);
+            return Ok(Assignment::ThisStream);
         }
-        let mut leaving = match self.family(&Vec::from_iter(own))? {
-            Need::Here(family) => family,
-            Need::Wait(blocked) => return Ok(Some(Flow::Wait(blocked))),
-        };
+        let mut leaving = self.foreign_key_resolver().family(&Vec::from_iter(own))?;
         leaving.extend(has_schema.then(|| name.clone()));
-        leaving.retain(|table| self.has_table(table));
+        leaving.retain(|table| self.away.has_table(table));
         // Foreign keys may connect any of them, so each names the one before it.
         let (mut suspended, mut previous) = (Vec::new(), None);
         for table in leaving {
-            let mut row = self.suspend(table.clone(), number, TableState::Ready, src_ts);
+            let mut row =
+                self.away.suspend(self.cursor, self.schemas, table.clone(), number, TableState::Ready, src_ts);
             row.reason.partners = match is_schema(&table) {
                 true => std::mem::take(&mut partners),
                 false => previous.replace(table).into_iter().chain([name.clone()]).collect(),
             };
             suspended.push(row);
         }
-        self.sharing.forget();
-        self.end_without_statement(Metadata { structures: Vec::new(), suspended }, src_ts);
-        Ok(Some(Flow::Done))
+        self.schemas.sharing.forget();
+        Ok(Assignment::OtherStream(suspended))
     }
 
     /// The tables of the schema, whichever stream has them. Those of online schema change tools count.
     fn known_in(&self, schema: &str) -> BTreeSet<TableName> {
-        let routed = self.catalog.tables_of(schema).map(|routed| &routed.source);
-        let stored = self.structures.tables().map(|(name, _)| name).chain(self.structures.tool_tables().keys());
+        let routed = self.schemas.catalog.tables_of(schema).map(|routed| &routed.source);
+        let stored =
+            self.schemas.structures.tables().map(|(name, _)| name).chain(self.schemas.structures.tool_tables().keys());
         let all = routed.chain(stored).chain(self.away.tables());
-        all.filter(|it| it.schema == schema && !is_schema(it) && self.is_followed(it)).cloned().collect()
+        all.filter(|it| it.schema == schema && !is_schema(it) && is_followed(self.config, it)).cloned().collect()
     }
 
     /// The tables that are behind, and on which it depends what the DDL removes or alters in the target.
     fn awaited_by_schema(&self, kind: StatementKind, schema: &str) -> Vec<TableName> {
         let Ok(target_schema) = self.config.router.route_schema(schema) else { return Vec::new() };
-        let existing = self.existing(|_| kind != StatementKind::CreateDatabase);
-        let is_ours = |object| !self.sharing.with_others(&self.config.merges.others, &object);
+        let existing = self.census().existing(|_| kind != StatementKind::CreateDatabase);
+        let is_ours = |object| !self.schemas.sharing.with_others(&self.config.merges.others, &object);
         let mut awaited = Vec::new();
         if is_ours(TargetObject::Schema(target_schema.clone())) {
             awaited = existing.awaited_by_schema(schema, &target_schema);
@@ -112,11 +125,5 @@ impl Reader {
             awaited.extend(existing.awaited(target, |table| table.schema == schema));
         }
         awaited
-    }
-
-    /// A target that other tables share stays.
-    pub(super) fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
-        let Some(target) = self.target_name(table) else { return false };
-        parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
     }
 }

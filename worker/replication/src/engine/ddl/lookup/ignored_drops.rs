@@ -7,19 +7,21 @@ use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
 use dm_schema::{ddl_findings::Doubt, history::has_word};
 
-use super::{Blocked, DdlEvent, Reader};
+use super::DdlLookup;
+use crate::engine::{Blocked, ddl::parse::DdlEvent};
 
-impl Reader {
+impl DdlLookup<'_> {
     pub(super) fn learn_ignored_drops(
         &mut self,
         table: &TableName,
         piece: &Piece,
         event: &DdlEvent<'_>,
     ) -> Result<(), Blocked> {
-        let before = self.structures.table(table);
+        let before = self.schemas.structures.table(table);
         let keys: Vec<ForeignKey> = before.iter().flat_map(|it| piece.foreign_keys_in_doubt(it)).cloned().collect();
         for key in keys {
-            let lineage = &self.answer_from(table, self.stream.transaction_location())?.lineage;
+            let lineage =
+                &self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?.lineage;
             let name = key.name.as_deref().unwrap_or_default();
             let said = event.instead.map(|_| {
                 let given = event.text.statements(event.instead);
@@ -28,12 +30,12 @@ impl Reader {
             // Only a setting of the session can make this clause alone copy the table.
             let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
             match lineage.outlives_first_piece(&key).or(said) {
-                Some(true) => self.structures.found.ignored_drops.push(name.to_owned()),
+                Some(true) => self.schemas.structures.found.ignored_drops.push(name.to_owned()),
                 // Also if the table is dropped later: its cascades go on to its own children.
                 None if matters => {
                     let why = "the source has ignored its DROP CONSTRAINT if it has copied the table, and later statements hide \
                                that. If the foreign key is gone, `binlog replace` the ALTER with itself. If not, leave out that clause";
-                    self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                    self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
                 }
                 Some(false) | None => {}
             }

@@ -9,20 +9,23 @@ use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
 use dm_schema::{ddl_findings::Doubt, history::foreign_keys::KeysThen};
 
-use super::{Blocked, Need, Reader, Spelling};
+use super::DdlLookup;
+use crate::{engine::Blocked, name_case::Spelling};
 
-impl Reader {
+impl DdlLookup<'_> {
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };
         let at_risk = self.tables_at_risk(table, &new_name);
-        let is_unknown =
-            |child: &&TableName| self.config.cascades && *child != table && self.structures.table(child).is_none();
+        let is_unknown = |child: &&TableName| {
+            self.config.cascades && *child != table && self.schemas.structures.table(child).is_none()
+        };
         let unknown: Vec<TableName> = self.foreign_keys.children().filter(is_unknown).cloned().collect();
         if at_risk.is_empty() && unknown.is_empty() {
             return Ok(());
         }
         // Then the keys of its children have the old name today in both cases.
-        let is_renamed_back = self.answer_from(&new_name, self.after_event())?.lineage.gets_name(table);
+        let is_renamed_back =
+            self.schemas.answer_from(self.cursor, &new_name, self.cursor.after_event())?.lineage.gets_name(table);
         let (mut found, mut is_open) = (BTreeMap::new(), false);
         // Otherwise the source tells about them when their cascades are needed.
         let unknown = if is_renamed_back { unknown } else { Vec::new() };
@@ -30,7 +33,7 @@ impl Reader {
             is_open |= self.may_have_cascade(child, [table, &new_name])?;
         }
         for (name, has_cascades) in &at_risk {
-            match &self.answer_from(name, self.after_event())?.foreign_keys {
+            match &self.schemas.answer_from(self.cursor, name, self.cursor.after_event())?.foreign_keys {
                 KeysThen::Known(keys) if *name == new_name || !is_renamed_back => {
                     found.insert(name.clone(), keys.clone());
                 }
@@ -44,31 +47,34 @@ impl Reader {
         if is_open && self.config.cascades {
             let why = "the source has lost the foreign keys from and to this table if it has copied it, and later statements hide \
                        that. If it has kept them, `binlog replace` the ALTER with itself. If not, remove them with `binlog-schema update`";
-            self.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
-        self.structures.found.foreign_keys_after = found;
-        at_risk.keys().chain(&unknown).chain([&new_name]).for_each(|asked| self.structures.forget_answer(asked));
+        self.schemas.structures.found.foreign_keys_after = found;
+        at_risk
+            .keys()
+            .chain(&unknown)
+            .chain([&new_name])
+            .for_each(|asked| self.schemas.structures.forget_answer(asked));
         Ok(())
     }
 
     /// For a table whose structure is not known. `parent`: the names before and after the ALTER.
     fn may_have_cascade(&mut self, child: &TableName, parent: [&TableName; 2]) -> Result<bool, Blocked> {
-        let target_of = |table| self.catalog.target_of(&self.config, table).ok().flatten();
+        let target_of = |table| self.schemas.target_name(table);
         let (Some(target), in_target) = (target_of(child), target_of(parent[0])) else { return Ok(false) };
-        if let KeysThen::Known(keys) = &self.answer_from(child, self.after_event())?.foreign_keys {
+        if let KeysThen::Known(keys) =
+            &self.schemas.answer_from(self.cursor, child, self.cursor.after_event())?.foreign_keys
+        {
             return Ok(keys.iter().any(|key| key.changes_rows() && parent.contains(&&key.parent(child))));
         }
         let refers = |key: &ForeignKey| key.changes_rows() && Some(key.parent(&target)) == in_target;
-        match self.target_structure(&target) {
-            Need::Here(structure) => Ok(structure.is_some_and(|it| it.foreign_keys.iter().any(refers))),
-            Need::Wait(blocked) => Err(blocked),
-        }
+        Ok(self.schemas.target_structure(&target)?.is_some_and(|it| it.foreign_keys.iter().any(refers)))
     }
 
     /// The names after the ALTER of the tables that may lose keys, each with whether one of these changes rows.
     fn tables_at_risk(&self, table: &TableName, new_name: &TableName) -> BTreeMap<TableName, bool> {
-        let (spelling, mut at_risk) = (Spelling::new(&self.config), BTreeMap::new());
-        for (name, structure) in self.structures.tables() {
+        let (spelling, mut at_risk) = (Spelling::new(self.config), BTreeMap::new());
+        for (name, structure) in self.schemas.structures.tables() {
             let may_go = |key: &&ForeignKey| name == table || spelling.of_table(&key.parent(name)) == *table;
             let has_cascades = structure.foreign_keys.iter().filter(may_go).map(ForeignKey::changes_rows).max();
             at_risk.extend(has_cascades.map(|it| (if name == table { new_name } else { name }.clone(), it)));

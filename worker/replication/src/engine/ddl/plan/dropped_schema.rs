@@ -6,16 +6,11 @@
 use dm_ddl::{ParseContext, Piece};
 use dm_fence::DdlEffect;
 
-use super::{
-    Part,
-    decision::{Decision, Judge},
-    existing::Presence,
-    merged::stays,
-};
-use crate::engine::Error;
+use super::{DdlPlan, DdlPlanner, merged::stays};
+use crate::engine::{Error, ddl::existing::Presence, read::Part};
 
-impl Judge<'_> {
-    pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, decision: &mut Decision) -> Result<Vec<Part>, Error> {
+impl DdlPlanner<'_> {
+    pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let (mut drops, mut schema_stays) = (Vec::new(), self.is_schema_shared(schema)?);
         for (table, target) in self.existing.of_schema(schema) {
@@ -36,18 +31,18 @@ impl Judge<'_> {
             drops.iter().filter(|(_, target, _)| schema_stays || target.schema != target_schema)
         {
             if self.is_shared(table, target, &[])? {
-                decision.left_out.push(stays("DROP", table, target));
+                plan.left_out.push(stays("DROP", table, target));
             } else if let Some(drop) = self.kept(drop, drop.text())? {
                 // A successor may know other tables, so it must not take one piece's effect for that of another.
                 parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });
             }
         }
         if schema_stays {
-            decision.left_out.push(format!(
+            plan.left_out.push(format!(
                 "DROP DATABASE `{schema}`: `{target_schema}` holds other tables, too; only the tables that the task knows are dropped"
             ));
         } else {
-            parts.extend(self.translated(piece, &mut decision.warnings)?);
+            parts.extend(self.translated(piece, &mut plan.warnings)?);
         }
         Ok(parts)
     }

@@ -14,13 +14,11 @@ use dm_shard::Execution;
 use dm_translate::{Subject, is_rebuild_table};
 
 use super::{
-    Part,
-    decision::{Decision, Judge, ShardChange},
-    existing::Presence,
+    DdlPlan, DdlPlanner, ShardChange,
     rules::{effect, ignorable},
 };
 use crate::{
-    engine::{Config, Error},
+    engine::{Config, Error, ddl::existing::Presence, read::Part},
     source::binlog_operator::{Instead, OperatorMatch},
     table_copy::mark_condition,
     tables::{
@@ -112,19 +110,14 @@ pub fn merged_steps(
     Ok((steps, warnings))
 }
 
-impl Judge<'_> {
+impl DdlPlanner<'_> {
     /// What this stream executes for a piece that the rules have kept. `named`: the tables that its statement changes.
-    pub(super) fn parts_of(
-        &self,
-        piece: &Piece,
-        named: &[TableName],
-        decision: &mut Decision,
-    ) -> Result<Vec<Part>, Error> {
+    pub(super) fn parts_of(&self, piece: &Piece, named: &[TableName], plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
         match (piece.kind(), piece.database()) {
             (StatementKind::CreateDatabase, _) | (_, None) => {}
-            (StatementKind::DropDatabase, Some(schema)) => return self.drop_schema(piece, schema, decision),
+            (StatementKind::DropDatabase, Some(schema)) => return self.drop_schema(piece, schema, plan),
             (_, Some(schema)) if self.is_schema_shared(schema)? => {
-                decision.left_out.push(format!("ALTER DATABASE `{schema}`: other schemas have the same target"));
+                plan.left_out.push(format!("ALTER DATABASE `{schema}`: other schemas have the same target"));
                 return Ok(Vec::new());
             }
             (_, Some(_)) => {}
@@ -139,18 +132,18 @@ impl Judge<'_> {
             let has_target = matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
             match piece.kind() {
                 StatementKind::CreateTable if !has_target => break,
-                StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, decision)),
-                StatementKind::DropTable => decision.left_out.push(stays("DROP", &table, &target)),
-                StatementKind::TruncateTable => decision.left_out.push(stays("TRUNCATE", &table, &target)),
-                _ if is_sharded => self.for_lock(piece, table, decision)?,
+                StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, plan)),
+                StatementKind::DropTable => plan.left_out.push(stays("DROP", &table, &target)),
+                StatementKind::TruncateTable => plan.left_out.push(stays("TRUNCATE", &table, &target)),
+                _ if is_sharded => self.for_lock(piece, table, plan)?,
                 _ => return Err(Error::Merged { table, target }),
             }
             return Ok(Vec::new());
         }
-        self.translated(piece, &mut decision.warnings)
+        self.translated(piece, &mut plan.warnings)
     }
 
-    fn for_lock(&self, piece: &Piece, table: TableName, decision: &mut Decision) -> Result<(), Error> {
+    fn for_lock(&self, piece: &Piece, table: TableName, plan: &mut DdlPlan) -> Result<(), Error> {
         let refusal = |why| Error::ShardDdl { table: table.clone(), why };
         if self.structures.is_followed() {
             return Ok(());
@@ -164,8 +157,7 @@ impl Judge<'_> {
         }
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
-            if let Some(structure) =
-                decision.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name))
+            if let Some(structure) = plan.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name))
             {
                 tracker.put(name, structure.clone());
             }
@@ -179,7 +171,7 @@ impl Judge<'_> {
         }
         let first =
             ShardChange { statements: Vec::new(), before: before.filter(|_| !is_new).cloned(), after: after.clone() };
-        let change = decision.shards.entry(table).or_insert(first);
+        let change = plan.shards.entry(table).or_insert(first);
         change.after = after;
         if !is_new {
             change.statements.push(self.routed(piece)?.sql);
@@ -188,7 +180,7 @@ impl Judge<'_> {
     }
 
     /// Only extracted columns tell which rows of the target are the shard's.
-    fn truncate_shard(&self, table: &TableName, target: TableName, decision: &mut Decision) -> Vec<Part> {
+    fn truncate_shard(&self, table: &TableName, target: TableName, plan: &mut DdlPlan) -> Vec<Part> {
         let Config { router, source, merges, .. } = self.config;
         let mark = |table: &TableName| {
             let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
@@ -204,8 +196,7 @@ impl Judge<'_> {
             self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
         let is_own = marks.tell_apart(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
         let Some(own) = mark(table).filter(|_| is_own) else {
-            decision
-                .warnings
+            plan.warnings
                 .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));
             return Vec::new();
         };

@@ -5,10 +5,10 @@ use dm_ddl::{Piece, StatementKind, ZoneUse};
 use dm_fence::DdlEffect;
 use dm_model::name::quote_identifier;
 
-use super::{Part, decision::Judge};
-use crate::engine::Error;
+use super::DdlPlanner;
+use crate::engine::{Error, read::Part};
 
-impl Judge<'_> {
+impl DdlPlanner<'_> {
     /// What has to run before `parts`, which the target executes for `pieces`.
     pub(super) fn missing_schemas(&self, pieces: &[Piece], parts: &[Part]) -> Result<Vec<Part>, Error> {
         let mut missing = Vec::new();

@@ -7,10 +7,10 @@ use dm_fence::DdlEffect;
 use dm_model::TableName;
 use dm_translate::{Product, RenamedTable, Step};
 
-use super::{Part, decision::Judge};
-use crate::engine::Error;
+use super::DdlPlanner;
+use crate::engine::{Error, read::Part};
 
-impl Judge<'_> {
+impl DdlPlanner<'_> {
     /// The parts of one statement, as the target gets them.
     pub(super) fn with_renames_joined(&self, parts: Vec<Part>) -> Result<Vec<Part>, Error> {
         let joined = together(parts.clone());

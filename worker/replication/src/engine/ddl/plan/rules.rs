@@ -13,10 +13,10 @@ use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 use dm_schema::changed_tables::changed_tables;
 use dm_translate::is_rebuild_table;
 
-use super::{Part, decision::Judge};
-use crate::engine::Error;
+use super::DdlPlanner;
+use crate::engine::{Error, read::Part};
 
-impl Judge<'_> {
+impl DdlPlanner<'_> {
     /// What the rules keep of a piece: block-allow list, event filter, online DDL.
     pub(super) fn kept(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
         if self.is_ignored(piece) {

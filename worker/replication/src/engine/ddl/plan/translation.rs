@@ -1,17 +1,17 @@
 //! Translates a piece that the rules have kept into what the target executes.
 
-use dm_ddl::{Piece, SqlMode, alter::Change, statement::Body};
+use dm_ddl::{Piece, alter::Change};
 use dm_model::TableName;
 use dm_schema::ddl_findings::Doubt;
 use dm_translate::{Step, Subject};
 
-use super::{DdlEvent, Part, decision::Judge, rules::ignorable};
-use crate::{apply::batch::DdlSession, engine::Error};
+use super::{DdlPlanner, rules::ignorable};
+use crate::engine::{Error, read::Part};
 
 /// What servers answer to a DROP CONSTRAINT that finds nothing.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 
-impl Judge<'_> {
+impl DdlPlanner<'_> {
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
         match self.structures.found().doubts.get(table) {
             Some(Doubt::Translation(why)) => Err(Error::DdlUndecided { table: table.clone(), why: why.clone() }),
@@ -63,13 +63,4 @@ impl Judge<'_> {
 fn may_find_no_constraint(piece: &Piece, change: &Change) -> bool {
     matches!(change, Change::DropConstraint { .. })
         && piece.clauses().iter().any(|it| it.is_guarded() && it.change == *change)
-}
-
-/// The session in which the target executes the DDL. ALTER IGNORE cuts values as a session without strict mode does.
-pub(super) fn session(event: &DdlEvent<'_>) -> DdlSession {
-    let mut session = event.text.session.clone();
-    if event.parsed.as_ref().is_ok_and(|statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore)) {
-        session.sql_mode = session.sql_mode.map(|mode| mode & !SqlMode::STRICT.0);
-    }
-    session
 }

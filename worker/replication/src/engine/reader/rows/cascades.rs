@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dm_binlog::{Rows, RowsKind, Value};
+use dm_binlog::Value;
 use dm_checkpoint::replay::Written;
 use dm_model::TableName;
 use dm_row::{
@@ -10,10 +10,15 @@ use dm_row::{
     literal::LiteralPlan,
     mapping,
 };
-use dm_snapshot::timeline::Rank;
+use dm_snapshot::{overlap_filter::OverlapFilter, timeline::Rank};
 
-use super::{Error, Need, Reader, RunError};
-use crate::tables::catalog::Routed;
+use crate::{
+    engine::{
+        Config, Error, RunError,
+        state::{AwayTables, Cursor, ForeignKeys, Schemas},
+    },
+    tables::catalog::Routed,
+};
 
 /// The table of a rows event to which foreign keys refer.
 pub(super) struct Parent {
@@ -36,39 +41,42 @@ impl Parent {
     }
 }
 
-impl Reader {
-    /// Whether these rows may change others.
-    pub(super) fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, place: Rank) -> Result<Need<bool>, RunError> {
-        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
-        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
-            return Ok(Need::Here(false));
-        }
-        if let Need::Wait(blocked) = self.refresh_cascades()? {
-            return Ok(Need::Wait(blocked));
-        }
-        let cascades = &self.foreign_keys.cascades;
+/// Plans the cascading actions that the binlog does not contain.
+pub(super) struct CascadePlanner<'a> {
+    pub(super) config: &'a Config,
+    pub(super) away: &'a AwayTables,
+    pub(super) foreign_keys: &'a ForeignKeys,
+    pub(super) overlap: &'a OverlapFilter,
+    pub(super) cursor: &'a mut Cursor,
+    pub(super) schemas: &'a mut Schemas,
+}
+
+impl CascadePlanner<'_> {
+    /// Whether a change of this table may cascade to rows that were copied before it. The cascades must be up to date.
+    pub(super) fn may_cascade(&self, routed: &Routed, place: Rank) -> bool {
+        let cascades = self.foreign_keys.cascades();
         let may_act = |link: &Arc<Link>| {
             let copied = |link: &Link| self.copied(link, place);
             let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
             copied(link) != CopyTime::After || link.possible_actions().any(reaches_older)
         };
-        Ok(Need::Here(cascades.links(&routed.source).iter().any(may_act)))
+        cascades.links(&routed.source).iter().any(may_act)
     }
 
     /// Call it when the structure of the rows is known.
     pub(super) fn parent(&self, routed: &Routed, place: Rank) -> Result<Parent, RunError> {
         let table = &routed.source;
         if self.away.is_in_use() {
-            let mut family = self.foreign_keys.families.of([table]).into_iter();
-            if let Some(other) = family.find(|it| !self.has_table(it)) {
-                return Err(self.error(&Error::FamilySplit { table: table.clone(), other }));
+            let mut family = self.foreign_keys.families().of([table]).into_iter();
+            if let Some(other) = family.find(|it| !self.away.has_table(it)) {
+                return Err(self.cursor.error(&Error::FamilySplit { table: table.clone(), other }));
             }
         }
         let referred = |name: &str| {
-            let found = self.structures.table(table).and_then(|it| Some((it, it.column(name)?)));
+            let found = self.schemas.structures.table(table).and_then(|it| Some((it, it.column(name)?)));
             let Some((structure, (index, column))) = found else {
                 let why = format!("a foreign key refers to `{name}`, which is none of its columns");
-                return Err(self.error(&Error::NoStructure { table: table.clone(), why }));
+                return Err(self.cursor.error(&Error::NoStructure { table: table.clone(), why }));
             };
             Ok(Referred {
                 name: name.to_owned(),
@@ -77,7 +85,7 @@ impl Reader {
             })
         };
         let referred =
-            self.foreign_keys.cascades.referred(table).into_iter().map(referred).collect::<Result<_, _>>()?;
+            self.foreign_keys.cascades().referred(table).into_iter().map(referred).collect::<Result<_, _>>()?;
         Ok(Parent { table: table.clone(), place, referred })
     }
 
@@ -96,26 +104,29 @@ impl Reader {
                 changed => CascadeAction::Set(changed),
             },
         };
-        let cascades = Arc::clone(&self.foreign_keys.cascades);
+        let cascades = Arc::clone(self.foreign_keys.cascades());
         let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.place));
-        let reach = reach.map_err(|Undecidable(table)| self.error(&Error::FamilyApart { table }))?;
+        let reach = reach.map_err(|Undecidable(table)| self.cursor.error(&Error::FamilyApart { table }))?;
         if reach.targets.is_empty() {
             return Ok(None);
         }
         for target in &reach.targets {
-            self.intake.use_whole([self.catalog.schema_resource(&target.schema), self.catalog.table_resource(target)]);
+            self.cursor.intake.use_whole([
+                self.schemas.catalog.schema_resource(&target.schema),
+                self.schemas.catalog.table_resource(target),
+            ]);
         }
         let row = self.literals(parent, old, |_| true)?;
         let walk = Walk::new(cascades, reach.copied_after, &parent.table, &action, row);
         if let Some(step) = walk.steps().find(|step| self.may_hit_newer_rows(step)) {
-            return Err(self.error(&Error::CascadeReplay { table: step.link.target.clone() }));
+            return Err(self.cursor.error(&Error::CascadeReplay { table: step.link.target.clone() }));
         }
         Ok(Some(walk))
     }
 
     /// Whether the step may change rows that DM has written later, and that the replay does not write again.
     fn may_hit_newer_rows(&self, step: &CascadeStep) -> bool {
-        match self.written_by_dm(&step.link.child) {
+        match self.cursor.written_by_dm(self.config, &step.link.child) {
             _ if self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted) => false,
             Written::No => false,
             Written::Maybe => !step.reads.is_empty() || !step.link.can_replay(&step.action),
@@ -144,7 +155,7 @@ impl Reader {
             let mut text = Vec::new();
             plan.write(value, &mut text).map_err(|cause| {
                 let source = mapping::Error::Value { table: parent.table.clone(), column: name.clone(), cause };
-                self.error(&Error::Map { table: parent.table.clone(), source })
+                self.cursor.error(&Error::Map { table: parent.table.clone(), source })
             })?;
             Ok((name.clone(), Some(text)))
         };

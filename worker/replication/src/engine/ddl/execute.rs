@@ -1,0 +1,258 @@
+//! The execute stage: applies a plan to the tracked source structures, and builds the [`Work`] for the committer.
+//!
+//! The source structures change at once, in binlog order; the target changes when the committer runs the work.
+//! Nothing here waits, because these effects cannot be repeated.
+
+mod new_numbers;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use dm_ddl::statement::TableRole;
+use dm_fence::{Existence, SequenceNumber};
+use dm_model::{TableName, UnixMillis};
+use dm_schema::{StoredStructure, changed_tables::FreedNames, is_schema, structures::Runs};
+
+use super::{
+    dependencies::{resources, scope_after, scope_before},
+    online_ddl::{OnlineChange, OnlineDdl},
+    parse::{DdlEvent, DdlObjects},
+    plan::{DdlPlan, ShardChange},
+};
+use crate::{
+    apply::{batch::Metadata, ddl_scope::DdlSubject, graph::Access},
+    engine::{
+        Command, Config, Counters, Error, EventSpan, RunError,
+        read::{Ddl, Part, Work},
+        state::{AwayTables, Cursor, ForeignKeys, Schemas},
+    },
+    table_stream::{ShardDdl, TableState, TableStream, schema_name},
+    tables::catalog::is_replicated,
+    transaction::Transaction,
+};
+
+/// A DDL for which every decision is made.
+pub(super) struct PlannedDdl<'a> {
+    pub(super) event: &'a DdlEvent<'a>,
+    pub(super) named: &'a DdlObjects,
+    pub(super) online: &'a OnlineChange,
+    pub(super) plan: DdlPlan,
+    /// The tables that are suspended after it.
+    pub(super) leaving: BTreeSet<TableName>,
+}
+
+/// The execute stage.
+pub(super) struct DdlExecutor<'a> {
+    pub(super) config: &'a Config,
+    pub(super) cursor: &'a Cursor,
+    pub(super) away: &'a mut AwayTables,
+    pub(super) schemas: &'a mut Schemas,
+    pub(super) foreign_keys: &'a mut ForeignKeys,
+    pub(super) online_ddl: &'a mut OnlineDdl,
+    pub(super) counters: &'a mut Counters,
+    pub(super) questions: &'a mut VecDeque<Command>,
+}
+
+impl DdlExecutor<'_> {
+    pub(super) fn execute(&mut self, planned: PlannedDdl<'_>, src_ts: Option<UnixMillis>) -> Result<Work, RunError> {
+        let PlannedDdl { event, named, online, mut plan, leaving } = planned;
+        let transaction = self.cursor.number();
+        self.schemas.sharing.forget();
+        let scope = scope_before(self.config, self.schemas, &plan, event);
+        let structures = self.update_structures(event, online, &plan)?;
+        if !self.cursor.numbering.was_committed(transaction) {
+            for why in std::mem::take(&mut plan.left_out) {
+                self.questions.push_back(Command::LeftOut { why });
+            }
+        }
+        let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
+        // An operator or a new filter may leave out a statement that runs. An applier ends it before later rows come.
+        let may_run = self.away.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
+        let runs_nothing = plan.parts.is_empty() && plan.warnings.is_empty() && !may_run;
+        if has_streams && !(runs_nothing && structures.is_empty()) {
+            // A table is only suspended after all DDLs that name it.
+            let tables = named.tables.iter().chain(structures.iter().map(|entry| &entry.table));
+            tables.chain(&named.loose_parents).for_each(|table| self.away.hold_table(self.schemas, table));
+        }
+        if self.cursor.numbering.was_committed(transaction) || (runs_nothing && (has_streams || structures.is_empty()))
+        {
+            let suspended = self.suspend_shards(leaving, plan.shards, event, src_ts);
+            return Ok(self.metadata_only(Metadata { structures, suspended }, src_ts));
+        }
+        let ddl = Ddl {
+            scope: scope_after(self.config, self.schemas, scope, &named.tables, &structures),
+            table_resources: named.tables.iter().map(|table| self.schemas.resource_of(table)).collect(),
+            schema: named.schema.clone(),
+            n_bytes_read: self.counters.n_bytes,
+            pieces: plan.parts,
+            tables: named.tables.iter().cloned().chain(named.schema.iter().map(|(_, it)| schema_name(it))).collect(),
+            warnings: plan.warnings,
+            origin_sql: event.text.sql.clone(),
+            session: event.session(),
+            span: self.cursor.stream.span(),
+            gtid: self.cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone()),
+            src_ts,
+            structures,
+        };
+        let mut uses = resources(self.schemas, &ddl);
+        if has_streams && ddl.drops_schema() {
+            // Shards whose target stays leave the lock only after their last rows.
+            uses.extend(ddl.structures.iter().map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)));
+        }
+        uses.extend(self.away.uses());
+        Ok(Work::Ddl { ddl: Box::new(ddl), uses })
+    }
+
+    /// Applies the DDL to the source structures. Returns those that its transaction stores.
+    fn update_structures(
+        &mut self,
+        event: &DdlEvent<'_>,
+        online: &OnlineChange,
+        plan: &DdlPlan,
+    ) -> Result<Vec<StoredStructure>, RunError> {
+        let transaction = self.cursor.number();
+        let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
+        let to_check = self.tables_to_check(plan, event);
+        let mut structures = self.follow(plan, online.living_on(), transaction, runs);
+        structures.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
+        self.add_checks(to_check, &mut structures);
+        structures.retain(|entry| self.away.applies(&entry.table, transaction));
+        if !structures.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
+            // Its result is stored under another number.
+            return Err(self.cursor.error(&Error::OtherOrder { transaction }));
+        }
+        Ok(structures)
+    }
+
+    /// This stream executes nothing, and only suspends these tables.
+    pub(super) fn hand_off(&mut self, suspended: Vec<TableStream>, src_ts: Option<UnixMillis>) -> Work {
+        self.metadata_only(Metadata { structures: Vec::new(), suspended }, src_ts)
+    }
+
+    /// The work of a DDL for which this stream executes nothing. Its metadata is committed like rows, after all earlier
+    /// changes of its tables.
+    pub(super) fn metadata_only(&mut self, metadata: Metadata, src_ts: Option<UnixMillis>) -> Work {
+        let tables =
+            metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
+        let mut uses: BTreeSet<_> = tables.map(|table| (self.schemas.resource_of(table), Access::Exclusive)).collect();
+        uses.extend(self.away.uses());
+        // Otherwise another stream could work on the table before an earlier DDL of its schema has run.
+        for row in &metadata.suspended {
+            if is_schema(&row.table) {
+                let target = self.config.router.route_schema(&row.table.schema);
+                uses.extend(target.map(|target| (self.schemas.catalog.schema_resource(&target), Access::Exclusive)));
+            }
+            let Some(TableName { schema, .. }) = self.schemas.target_name(&row.table) else { continue };
+            uses.insert((self.schemas.catalog.schema_resource(&schema), Access::Shared));
+            for subject in [DdlSubject::SchemaCreation, DdlSubject::SchemaDefaults] {
+                uses.insert((self.schemas.catalog.ddl_resource(&subject(schema.to_lowercase())), Access::After));
+            }
+        }
+        self.counters.n_ddls_skipped += u64::from(metadata.suspended.is_empty());
+        if uses.is_empty() || self.cursor.numbering.was_committed(self.cursor.number()) {
+            return Work::Nothing;
+        }
+        let transaction = Transaction {
+            changes: Vec::new(),
+            n_bytes: 0,
+            safe: false,
+            start: self.cursor.stream.transaction_start().clone(),
+            end: self.cursor.stream.event_end().clone(),
+            gtid: self.cursor.stream.place().gtid.cloned(),
+            src_ts,
+            xa: None,
+            archived: None,
+            metadata: Some(Box::new(metadata)),
+        };
+        Work::Rows { transaction, uses: uses.into_iter().collect() }
+    }
+
+    /// The shards wait for the lock, and the other tables for them.
+    fn suspend_shards(
+        &mut self,
+        mut leaving: BTreeSet<TableName>,
+        mut shards: BTreeMap<TableName, ShardChange>,
+        event: &DdlEvent<'_>,
+        src_ts: Option<UnixMillis>,
+    ) -> Vec<TableStream> {
+        leaving.retain(|table| self.away.has_table(table));
+        let (number, first) = (self.cursor.number(), shards.keys().next().cloned());
+        let suspend = |table: TableName| {
+            let state = shards.remove(&table).map_or(TableState::Ready, |ShardChange { statements, before, after }| {
+                let session = event.session();
+                let EventSpan { start, end } = self.cursor.stream.span();
+                let transaction_start = self.cursor.stream.transaction_start().clone();
+                let ddl = ShardDdl { number, statements, session, before, after, start, end, transaction_start };
+                TableState::AtShardDdl(Arc::new(ddl))
+            });
+            let mut row = self.away.suspend(self.cursor, self.schemas, table, number.next(), state, src_ts);
+            row.reason.partners.extend(first.clone().filter(|first| *first != row.table));
+            row
+        };
+        leaving.into_iter().map(suspend).collect()
+    }
+
+    /// Applies every piece about a replicated table to the source's structures, whether it is executed or not. Returns
+    /// what has to be stored: if a table has several new structures, only the last one, because one row is stored per
+    /// table and transaction. `living_on`: tables that exist afterwards, although a piece drops them.
+    pub(super) fn follow(
+        &mut self,
+        plan: &DdlPlan,
+        living_on: &[TableName],
+        transaction: SequenceNumber,
+        runs: Runs,
+    ) -> Vec<StoredStructure> {
+        let mut newest: BTreeMap<TableName, StoredStructure> = BTreeMap::new();
+        for piece in &plan.followed {
+            self.foreign_keys.note_foreign_keys(self.schemas, piece);
+            let lives_on = piece.target().is_some_and(|it| living_on.contains(&it)) && piece.renamed_to().is_none();
+            let freed = if lives_on { FreedNames::None } else { FreedNames::by(piece) };
+            let mut gone = self.schemas.catalog.take_sources(&freed);
+            // Nothing is known about a table that is not replicated, until it gets a name that is.
+            if let Some((from, to)) = piece.target().zip(piece.renamed_to())
+                && !is_replicated(self.config, &from)
+                && is_replicated(self.config, &to)
+                && !self.schemas.views.has_renamed(&from, &to)
+            {
+                gone.push(from);
+            }
+            let mut changed = self.schemas.structures.follow(piece, &freed, &gone, transaction, runs);
+            for (role, table) in piece.tables() {
+                self.schemas.catalog.source_changed(&table);
+                // A foreign key may name a table that is created later.
+                if role != TableRole::ForeignKeyParent && !freed.contains(&table) {
+                    // A missing route was already reported as an error where it matters.
+                    let _route = self.schemas.route(&table);
+                }
+            }
+            changed.iter().for_each(|entry| self.schemas.catalog.source_changed(&entry.table));
+            self.note_rows_left(&mut changed, &plan.parts, runs);
+            let rules = &self.config.block_allow;
+            let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
+                if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
+            });
+            newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
+        }
+        newest.into_values().collect()
+    }
+
+    /// The rows of a table that is gone stay, unless the parts remove its target. That also removes what others have left.
+    fn note_rows_left(&mut self, changed: &mut Vec<StoredStructure>, parts: &[Part], runs: Runs) {
+        let mut removed = BTreeMap::new();
+        for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {
+            let Some(target) = self.schemas.target_name(&entry.table) else { continue };
+            if !self.schemas.is_dropped(&entry.table, parts) {
+                entry.existence = Existence::RowsLeft;
+            } else if runs == Runs::AsInSource {
+                removed.insert(target, entry.from_sequence_number);
+            }
+        }
+        for table in self.schemas.structures.with_rows_left().take_while(|_| !removed.is_empty()) {
+            let at = self.schemas.target_name(table).and_then(|target| removed.get(&target));
+            changed.extend(at.map(|at| StoredStructure::new(table.clone(), *at, None)));
+        }
+        changed.iter().for_each(|entry| self.schemas.structures.note_existence(entry));
+    }
+}

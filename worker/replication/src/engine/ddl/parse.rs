@@ -1,0 +1,257 @@
+//! The parse stage: decodes a query event, splits its statement into pieces, and finds the objects that it names.
+
+use dm_binlog::{
+    Header,
+    event::{Query, StatusVars},
+};
+use dm_ddl::{
+    CharsetDefaults, ParseContext, Piece, SqlMode, Statement, StatementKind, Timestamps, Treatment,
+    statement::{Body, TableRole},
+    tracker::Tracker,
+};
+use dm_model::{Flavor, TableName};
+use dm_row::literal::charset;
+use dm_rules::online_ddl::TableKind;
+
+use crate::{
+    apply::batch::DdlSession,
+    engine::Config,
+    name_case::Spelling,
+    source::{binlog_operator::Instead, query_text::decode},
+    tables::{catalog::is_replicated, family::connects},
+};
+
+/// The contents of a query event, independent of its bytes.
+#[derive(Debug, Clone)]
+pub(in crate::engine) struct Text {
+    pub(in crate::engine) sql: String,
+    /// The charset in which the text is not valid, so that its meaning is not certain.
+    pub(in crate::engine) unreadable: Option<&'static str>,
+    pub(in crate::engine) schema: String,
+    pub(in crate::engine) context: ParseContext,
+    pub(in crate::engine) session: DdlSession,
+    pub(in crate::engine) charsets: CharsetDefaults,
+    /// Schemas that the statement changes, if the source lists them.
+    pub(in crate::engine) updated_schemas: Vec<String>,
+    /// The session had MariaDB's `sql_if_exists`.
+    implies_if_exists: bool,
+}
+
+impl Text {
+    pub(in crate::engine) fn of(query: &Query<'_>, header: &Header, config: &Config) -> Self {
+        let status = &query.status;
+        let sql_mode = SqlMode(status.sql_mode.unwrap_or_default());
+        let context =
+            ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
+        let session = DdlSession {
+            sql_mode: status.sql_mode,
+            time_zone: status.time_zone.map(|zone| String::from_utf8_lossy(zone).into_owned()),
+            timestamp_secs: header.timestamp,
+            timestamp_micros: status.microseconds.unwrap_or_default(),
+            charset: status.charset.map(|triple| [triple.client, triple.connection, triple.server]),
+            timestamps: timestamps(config, status),
+            auto_increment: status.auto_increment,
+            lc_time_names: status.lc_time_names,
+        };
+        let (sql, unreadable) = decode(&query.sql, status.charset.map(|triple| triple.client), &context);
+        let updated = status.updated_schemas.iter().flatten();
+        let updated_schemas = updated.map(|schema| String::from_utf8_lossy(schema).into_owned()).collect();
+        let schema = Spelling::new(config).of(query.schema);
+        let implies_if_exists =
+            config.flavor == Flavor::MariaDb && status.flags2.is_some_and(|it| it & StatusVars::FLAG_IF_EXISTS != 0);
+        Self {
+            sql,
+            unreadable,
+            schema,
+            context,
+            session,
+            charsets: charsets(config, status),
+            updated_schemas,
+            implies_if_exists,
+        }
+    }
+
+    /// Parses the event's own statement. Table names in it are spelled as in rows events.
+    pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
+        let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
+        Spelling::new(config).correct(&mut statement);
+        if self.implies_if_exists {
+            statement.imply_if_exists();
+        }
+        Ok(statement)
+    }
+
+    /// Parses an operator's statement in the event's session. Unlike the source, an operator may use `/*T! … */`.
+    pub(in crate::engine) fn parse_given(&self, sql: &str, config: &Config) -> Result<Statement, dm_ddl::Error> {
+        let mut statement = dm_ddl::parse(sql, &self.context)?;
+        Spelling::new(config).correct(&mut statement);
+        Ok(statement)
+    }
+
+    /// The statements that replace the event, or the event's own.
+    pub(in crate::engine) fn statements<'a>(&'a self, instead: Option<&'a Instead>) -> &'a [String] {
+        match instead {
+            None => std::slice::from_ref(&self.sql),
+            Some(Instead::Nothing) => &[],
+            Some(Instead::Statements(statements)) => statements,
+        }
+    }
+}
+
+/// A DDL event, or another statement for which an operator has set a rule.
+#[derive(Debug)]
+pub(in crate::engine) struct DdlEvent<'a> {
+    pub(in crate::engine) text: &'a Text,
+    pub(in crate::engine) parsed: Result<Statement, dm_ddl::Error>,
+    /// The pieces of `parsed`.
+    pub(super) split: Result<Vec<Piece>, dm_ddl::Error>,
+    /// `binlog inject`: these run first.
+    pub(in crate::engine) before: &'a [String],
+    /// `binlog skip` and `binlog replace`.
+    pub(in crate::engine) instead: Option<&'a Instead>,
+    /// The DDL on real tables that takes the place of a statement of an online schema change tool.
+    pub(in crate::engine) rewritten: Option<&'a [Piece]>,
+}
+
+impl<'a> DdlEvent<'a> {
+    pub(in crate::engine) fn new(
+        text: &'a Text,
+        parsed: Result<Statement, dm_ddl::Error>,
+        before: &'a [String],
+        instead: Option<&'a Instead>,
+    ) -> Self {
+        let split = parsed.as_ref().map_err(Clone::clone).and_then(|statement| dm_ddl::split(statement, &text.schema));
+        Self { text, parsed, split, before, instead, rewritten: None }
+    }
+
+    /// The pieces of the event's statement, or those that take its place.
+    pub(super) fn pieces(&self) -> Result<&[Piece], dm_ddl::Error> {
+        self.rewritten.map_or_else(|| self.split.as_deref().map_err(Clone::clone), Ok)
+    }
+
+    /// The same, but empty if the statement is no DDL or cannot be parsed. The planner reports the latter.
+    pub(super) fn ddl_pieces(&self) -> &[Piece] {
+        let is_ddl = self.parsed.as_ref().is_ok_and(|statement| statement.treatment() == Treatment::Ddl);
+        if is_ddl { self.pieces().unwrap_or_default() } else { &[] }
+    }
+
+    /// The session in which the target executes the DDL. ALTER IGNORE cuts values as a session without strict mode does.
+    pub(super) fn session(&self) -> DdlSession {
+        let mut session = self.text.session.clone();
+        if self
+            .parsed
+            .as_ref()
+            .is_ok_and(|statement| matches!(&statement.body, Body::AlterTable(alter) if alter.ignore))
+        {
+            session.sql_mode = session.sql_mode.map(|mode| mode & !SqlMode::STRICT.0);
+        }
+        session
+    }
+
+    /// The text for messages: the statement, and what takes its place.
+    pub(in crate::engine) fn shown(&self) -> String {
+        let texts: Vec<&str> = self.rewritten.into_iter().flatten().map(Piece::text).collect();
+        if texts.is_empty() {
+            self.text.sql.clone()
+        } else {
+            format!("{} (replicated as: {})", self.text.sql, texts.join("; "))
+        }
+    }
+}
+
+/// What a DDL is about.
+#[derive(Debug, Default)]
+pub(super) struct DdlObjects {
+    /// Replicated tables and those of online schema change tools. It includes the parents of new foreign keys.
+    pub(super) tables: Vec<TableName>,
+    /// These parents.
+    pub(super) parents: Vec<TableName>,
+    /// The parents of new foreign keys that do not order rows. The target finds a parent by its name, so the DDL still
+    /// has to come between the right DDLs of it. For shards, see `assign::parent_names`.
+    pub(super) loose_parents: Vec<TableName>,
+    pub(super) is_rename: bool,
+    pub(super) adds_foreign_key: bool,
+    pub(super) schema: Option<(StatementKind, String)>,
+}
+
+impl DdlObjects {
+    pub(super) fn includes(&self, table: &TableName) -> bool {
+        self.tables.contains(table) || self.schema.as_ref().is_some_and(|(_, schema)| *schema == table.schema)
+    }
+}
+
+pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects {
+    let mut named = DdlObjects::default();
+    for piece in event.ddl_pieces() {
+        // CREATE OR REPLACE DATABASE counts as its first piece, the DROP.
+        named.schema = named.schema.or_else(|| Some((piece.kind(), piece.database()?.to_owned())));
+        named.tables.extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
+        named.is_rename |= renames_table(config, piece);
+        let Some(child) = piece.target().filter(|child| is_followed(config, child)) else { continue };
+        let mut created = Tracker::new(true);
+        created.apply(piece);
+        let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
+        for key in of_create.chain(piece.added_foreign_keys()) {
+            let parent = Spelling::new(config).of_table(&key.parent(&child));
+            named.adds_foreign_key = true;
+            if connects(config, key) {
+                named.parents.push(parent);
+            } else if is_replicated(config, &child) {
+                named.loose_parents.push(parent);
+            }
+        }
+    }
+    named.parents.retain(|parent| is_replicated(config, parent) && !named.tables.contains(parent));
+    named.tables.retain(|table| is_followed(config, table));
+    named.tables.extend(named.parents.iter().cloned());
+    named.tables.sort();
+    named.tables.dedup();
+    named.loose_parents.retain(|parent| is_replicated(config, parent) && !named.tables.contains(parent));
+    named.loose_parents.sort();
+    named.loose_parents.dedup();
+    named
+}
+
+pub(super) fn is_followed(config: &Config, table: &TableName) -> bool {
+    let rules = &config.block_allow;
+    let is_tool = config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
+    rules.allows_table(table) || (is_tool && rules.allows_schema(&table.schema))
+}
+
+/// Whether the target changes the name of a table. The swap of an online schema change does not get there.
+fn renames_table(config: &Config, piece: &Piece) -> bool {
+    let Some(names) = piece.target().zip(piece.renamed_to()).map(<[TableName; 2]>::from) else { return false };
+    let is_tool =
+        |table: &TableName| config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);
+    !names.iter().any(is_tool) && names.iter().any(|table| is_replicated(config, table))
+}
+
+/// MySQL includes this setting in statements that define a TIMESTAMP, since 8.0. MariaDB has a flag, reliably since
+/// 10.10; before that, it was a setting of the whole server.
+fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
+    const WITH_FLAG: u32 = 101_000;
+    let has_flag = config.flavor == Flavor::MariaDb && config.source_version >= Some(WITH_FLAG);
+    let is_explicit = match status.explicit_defaults_for_timestamp {
+        None if has_flag => status.flags2.map(|flags| flags & StatusVars::FLAG_EXPLICIT_TIMESTAMP != 0),
+        said => said,
+    };
+    match is_explicit {
+        Some(true) => Timestamps::Plain,
+        Some(false) => Timestamps::Automatic,
+        None => config.timestamps,
+    }
+}
+
+/// The defaults of the event's session, where it had others than the server.
+fn charsets(config: &Config, status: &StatusVars<'_>) -> CharsetDefaults {
+    let name = |number: u16| config.charsets.collations.get(&number).cloned();
+    let of_session = status.default_collation_for_utf8mb4.or_else(|| {
+        let pairs = status.character_set_collations.as_ref()?;
+        let is_utf8mb4 = |(of, _): &&(u16, u16)| charset::of_collation_number(*of) == Some("utf8mb4");
+        pairs.iter().find(is_utf8mb4).map(|(_, collation)| *collation)
+    });
+    CharsetDefaults {
+        server: status.charset.and_then(|triple| name(triple.server)),
+        utf8mb4: of_session.and_then(name).or_else(|| config.charsets.utf8mb4.clone()),
+    }
+}

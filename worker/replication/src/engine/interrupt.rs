@@ -1,0 +1,36 @@
+//! The two reasons why handling an event ends early, as one error type so that `?` propagates both.
+
+use dm_model::TableName;
+
+use super::{Blocked, RunError};
+
+/// Why an event was not handled.
+#[derive(Debug)]
+pub(super) enum Interrupt {
+    /// The event is handled again from its beginning once the wait is over.
+    Wait(Blocked),
+    /// The event cannot be replicated.
+    Fail(Box<RunError>),
+}
+
+impl Interrupt {
+    /// Attributes a failure to these source tables.
+    pub(super) fn about(self, tables: impl IntoIterator<Item = TableName>) -> Self {
+        match self {
+            Self::Wait(_) => self,
+            Self::Fail(error) => error.about(tables).into(),
+        }
+    }
+}
+
+impl From<Blocked> for Interrupt {
+    fn from(blocked: Blocked) -> Self {
+        Self::Wait(blocked)
+    }
+}
+
+impl From<RunError> for Interrupt {
+    fn from(error: RunError) -> Self {
+        Self::Fail(Box::new(error))
+    }
+}

@@ -1,0 +1,108 @@
+//! What the reader passes to the committer.
+
+use dm_ddl::{StatementKind, ZoneUse};
+use dm_fence::{DdlEffect, SequenceNumber};
+use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
+use dm_schema::StoredStructure;
+
+use super::EventSpan;
+use crate::{
+    apply::{
+        batch::DdlSession,
+        ddl_scope::DdlScope,
+        graph::{Access, Resource},
+        watermark::Boundary,
+    },
+    transaction::Transaction,
+};
+
+/// What the reader passes to the committer.
+#[derive(Debug)]
+pub(super) enum Read {
+    /// Numbers are consecutive.
+    Transaction(Numbered),
+    /// The changes of a transaction that was [`Work::Postponed`].
+    Completed { number: SequenceNumber, transaction: Transaction },
+    /// The source's log advanced to here without a transaction.
+    Passed(BinlogPosition),
+    /// Structures that the next commit of any applier stores.
+    Learned(Vec<StoredStructure>),
+}
+
+/// A transaction with its number.
+#[derive(Debug)]
+pub(super) struct Numbered {
+    pub(super) number: SequenceNumber,
+    /// The end of its source transaction; `None` for a slice that is not the last one.
+    pub(super) boundary: Option<Boundary>,
+    pub(super) src_ts: Option<UnixMillis>,
+    pub(super) work: Work,
+}
+
+/// What a transaction does in the target.
+#[derive(Debug)]
+pub(super) enum Work {
+    /// It is already there, or nothing of it is replicated.
+    Nothing,
+    Rows {
+        transaction: Transaction,
+        uses: Vec<(Resource, Access)>,
+    },
+    /// Some changes cannot be computed before a DDL is finished, but it is already known which tables they conflict on.
+    Postponed {
+        n_bytes: usize,
+        keys: Vec<u64>,
+        uses: Vec<(Resource, Access)>,
+    },
+    Ddl {
+        ddl: Box<Ddl>,
+        uses: Vec<(Resource, Access)>,
+    },
+}
+
+/// A DDL transaction. Without pieces it only stores structures.
+#[derive(Debug)]
+pub(super) struct Ddl {
+    pub(super) pieces: Vec<Part>,
+    /// The source tables that it names, or its schema.
+    pub(super) tables: Vec<TableName>,
+    /// What the rows of these tables use.
+    pub(super) table_resources: Vec<Resource>,
+    /// The source's schema, if it is a DDL of that.
+    pub(super) schema: Option<(StatementKind, String)>,
+    pub(super) scope: DdlScope,
+    /// How many bytes of events were read before it.
+    pub(super) n_bytes_read: u64,
+    pub(super) warnings: Vec<String>,
+    pub(super) origin_sql: String,
+    pub(super) session: DdlSession,
+    pub(super) span: EventSpan,
+    pub(super) gtid: Option<Gtid>,
+    pub(super) src_ts: Option<UnixMillis>,
+    pub(super) structures: Vec<StoredStructure>,
+}
+
+impl Ddl {
+    pub(super) fn targets(&self) -> impl Iterator<Item = &TableName> {
+        self.pieces.iter().flat_map(|part| &part.targets)
+    }
+
+    pub(super) fn drops_schema(&self) -> bool {
+        matches!(self.schema, Some((StatementKind::DropDatabase, _)))
+    }
+}
+
+/// A piece to execute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Part {
+    pub(super) sql: String,
+    pub(super) targets: Vec<TableName>,
+    pub(super) target_schemas: Vec<String>,
+    pub(super) effect: DdlEffect,
+    pub(super) zone_use: ZoneUse,
+    pub(super) ignorable: &'static [u16],
+    pub(super) if_unsupported: Option<dm_translate::Unsupported>,
+    /// As in [`Step`](dm_translate::Step).
+    pub(super) n_fallbacks: u32,
+    pub(super) converts_charset: bool,
+}

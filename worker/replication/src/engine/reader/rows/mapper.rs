@@ -1,0 +1,174 @@
+//! Finds the source structure and the column mapping for the rows under a table map.
+
+use std::sync::Arc;
+
+use dm_row::mapping::Mapping;
+use dm_schema::{
+    structures::Knowledge,
+    table_map_check::{fits, fits_with_row_id},
+};
+
+use crate::{
+    engine::{
+        Blocked, Config, Error,
+        interrupt::Interrupt,
+        state::{Cursor, ForeignKeys, PendingWork, Schemas},
+    },
+    tables::catalog::Routed,
+};
+
+/// How rows become changes.
+pub(super) enum Way {
+    Now(Arc<Mapping>),
+    /// When a DDL is finished; until then rows are kept with the source's structure.
+    Later(Arc<dm_ddl::table::Table>),
+}
+
+impl Way {
+    /// Whether images may lack the source's column.
+    pub(super) fn can_do_without(&self, column: usize) -> bool {
+        match self {
+            Self::Now(mapping) => mapping.can_do_without(column),
+            // the target's structure tells later
+            Self::Later(structure) => structure.columns.get(column).is_none_or(|column| column.generated.is_some()),
+        }
+    }
+
+    pub(super) fn n_source_columns(&self) -> usize {
+        match self {
+            Self::Now(mapping) => mapping.n_source_columns(),
+            Self::Later(structure) => structure.columns.len(),
+        }
+    }
+}
+
+/// Resolves structures and compiles mappings, which [`Schemas`] then caches.
+pub(super) struct RowMapper<'a> {
+    pub(super) config: &'a Config,
+    pub(super) cursor: &'a Cursor,
+    pub(super) pending: &'a PendingWork,
+    pub(super) foreign_keys: &'a ForeignKeys,
+    pub(super) schemas: &'a mut Schemas,
+}
+
+impl RowMapper<'_> {
+    /// Decides whether the rows are mapped now, or after a running DDL.
+    pub(super) fn way(&mut self, table: &Arc<dm_binlog::MappedTable>, routed: &Routed) -> Result<Way, Interrupt> {
+        if self.pending.is_postponed(self.cursor, routed) {
+            return Ok(Way::Later(self.postponed_structure(table, routed)?));
+        }
+        self.mapping(table, routed).map(Way::Now)
+    }
+
+    /// The compiled mapping for rows under this table map.
+    fn mapping(&mut self, table: &Arc<dm_binlog::MappedTable>, routed: &Routed) -> Result<Arc<Mapping>, Interrupt> {
+        self.schemas.take_stored_structures(self.cursor);
+        if let Some(compiled) = self.schemas.catalog.mapping(&routed.source)
+            && (Arc::ptr_eq(&compiled.map, table) || is_same_map(&compiled.map, table))
+        {
+            return Ok(Arc::clone(&compiled.mapping));
+        }
+        let target = self.schemas.target_structure(&routed.target)?;
+        let source = self.source_structure(table, routed, target.as_deref())?;
+        let Some(target) = target else {
+            return Err(self.cursor.error(&Error::TargetMissing { table: routed.target.clone() }).into());
+        };
+        let mapping = self.schemas.catalog.compile(self.config, routed, &source, &target, Arc::clone(table));
+        mapping.map_err(|error| self.cursor.error(&error).into())
+    }
+
+    /// The structure by which these rows were written: the tracked one, else what the source and the target have, as far as the
+    /// source's log shows that it was so at the rows' place; else 36027.
+    fn source_structure(
+        &mut self,
+        map: &dm_binlog::MappedTable,
+        routed: &Routed,
+        target: Option<&dm_ddl::table::Table>,
+    ) -> Result<Arc<dm_ddl::table::Table>, Interrupt> {
+        let answer = match self.schemas.structures.knowledge(&routed.source) {
+            Knowledge::Known(structure) if fits(&structure, map, self.config.flavor) => {
+                return Ok(structure);
+            }
+            Knowledge::Answered(answer) => answer,
+            Knowledge::Asked | Knowledge::Unknown => {
+                return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
+            }
+            Knowledge::Known(structure) => {
+                if fits_with_row_id(&structure, map, self.config.flavor) {
+                    let Some(answer) = self.schemas.structures.answer_of(&routed.source) else {
+                        return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
+                    };
+                    if answer.confirms_row_id(&structure, map, self.config.history_settings()) {
+                        self.schemas.structures.forget_answer(&routed.source);
+                        return Ok(structure);
+                    }
+                }
+                self.schemas.structures.forget(&routed.source);
+                return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
+            }
+        };
+        if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, &routed.source) {
+            return Err(blocked.into());
+        }
+        let structure =
+            answer.structure(&routed.source, map, target, self.config.history_settings()).map_err(|why| {
+                let table = routed.source.clone();
+                // Such a table has hidden columns, so no structure fits its rows.
+                self.cursor.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
+                    true => {
+                        Error::Map { table: table.clone(), source: dm_row::mapping::Error::SystemVersioned { table } }
+                    }
+                    false => Error::NoStructure { table, why },
+                })
+            })?;
+        let structure =
+            self.foreign_keys.with_foreign_keys(self.cursor, self.schemas, routed, &structure, &answer, target)?;
+        self.schemas.structures.learn(&routed.source, Arc::clone(&structure), self.cursor.number());
+        Ok(structure)
+    }
+
+    /// The source's structure for rows that are postponed. If it could only be derived from the target's structure,
+    /// reading has to wait.
+    fn postponed_structure(
+        &mut self,
+        map: &Arc<dm_binlog::MappedTable>,
+        routed: &Routed,
+    ) -> Result<Arc<dm_ddl::table::Table>, Blocked> {
+        self.schemas.take_stored_structures(self.cursor);
+        if let Some(structure) = self.schemas.catalog.structure(&routed.source, map) {
+            return Ok(Arc::clone(structure));
+        }
+        let wait = Err(Blocked::Ddl(routed.target.clone()));
+        // A row also conflicts with its parents' rows, whose keys are not known either.
+        if self.config.parent_keys {
+            return wait;
+        }
+        let fits = |structure: &Arc<_>| fits(structure, map, self.config.flavor);
+        let structure = match self.schemas.structures.knowledge(&routed.source) {
+            Knowledge::Known(structure) if fits(&structure) => structure,
+            Knowledge::Answered(answer) => {
+                let Ok(structure) = answer.structure(&routed.source, map, None, self.config.history_settings()) else {
+                    return wait;
+                };
+                if self.config.cascades && answer.foreign_keys.needs_target() {
+                    return wait;
+                }
+                let Ok(structure) =
+                    self.foreign_keys.with_foreign_keys(self.cursor, self.schemas, routed, &structure, &answer, None)
+                else {
+                    return wait;
+                };
+                self.schemas.structures.learn(&routed.source, Arc::clone(&structure), self.cursor.number());
+                structure
+            }
+            Knowledge::Known(_) => return wait,
+            Knowledge::Asked | Knowledge::Unknown => return Err(self.schemas.ask_source(self.cursor, &routed.source)),
+        };
+        self.schemas.catalog.keep_structure(&routed.source, Arc::clone(&structure), Arc::clone(map));
+        Ok(structure)
+    }
+}
+
+fn is_same_map(a: &dm_binlog::MappedTable, b: &dm_binlog::MappedTable) -> bool {
+    a.columns == b.columns && a.metadata.names == b.metadata.names && a.metadata.unsigned == b.metadata.unsigned
+}

@@ -1,0 +1,111 @@
+//! The table map events of the current statement, and how its row events fall into slices.
+
+use std::sync::Arc;
+
+use dm_binlog::{Rows, TableMap, Tables};
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+
+use crate::{
+    engine::{
+        Error, RunError,
+        state::{Cursor, Schemas},
+    },
+    tables::catalog::Route,
+};
+
+/// The table maps by table id.
+#[derive(Debug)]
+pub(super) struct TableMaps {
+    tables: Tables,
+    has_unreadable_map: bool,
+}
+
+impl TableMaps {
+    pub(super) fn new() -> Self {
+        Self { tables: Tables::new(), has_unreadable_map: false }
+    }
+
+    pub(super) fn get(&self, table_id: u64) -> Result<&Arc<dm_binlog::MappedTable>, dm_binlog::Error> {
+        self.tables.get(table_id)
+    }
+
+    /// Whether the table map of a table that is not replicated could not be decoded.
+    pub(super) fn has_unreadable_map(&self) -> bool {
+        self.has_unreadable_map
+    }
+
+    pub(super) fn statement_end(&mut self) {
+        self.tables.statement_end();
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.tables.clear();
+    }
+
+    /// The table map of a table that is not replicated may be of any kind: it is only evaluated when rows need it.
+    pub(super) fn learn(
+        &mut self,
+        cursor: &mut Cursor,
+        schemas: &mut Schemas,
+        map: &TableMap<'_>,
+    ) -> Result<(), RunError> {
+        if !cursor.stream.is_open() {
+            cursor.stream.open();
+        }
+        match self.tables.learn(map) {
+            Ok(_) => Ok(()),
+            Err(cause) => {
+                let source = TableName::new(map.schema, map.table);
+                match schemas.route(&source).map_err(|error| cursor.error(&error))? {
+                    Route::Ignored => {
+                        self.has_unreadable_map = true;
+                        Ok(())
+                    }
+                    Route::To(_) => Err(cursor.error(&Error::Decode(cause))),
+                }
+            }
+        }
+    }
+
+    /// Whether a slice ends before one of the event's rows.
+    pub(super) fn cuts_slice(&self, cursor: &Cursor, rows: &Rows<'_>) -> bool {
+        // Most events are too small for that, and need not be decoded here.
+        if cursor.intake.has_room_for(rows.data_bytes() as u64)
+            || cursor.stream.transaction().is_some_and(|it| it.whole)
+        {
+            return false;
+        }
+        self.tables
+            .get(rows.table_id)
+            .map_or(cursor.intake.is_full(), |table| slices_of(cursor, rows, table).count() > 1)
+    }
+}
+
+/// The numbers of the slices that the rows of the event belong to.
+pub(super) fn slices_of(
+    cursor: &Cursor,
+    rows: &Rows<'_>,
+    table: &dm_binlog::MappedTable,
+) -> impl Iterator<Item = SequenceNumber> {
+    let mut preview = cursor.intake.preview();
+    for n_bytes in readable(rows, table) {
+        preview.count_row(n_bytes);
+    }
+    let current = cursor.number().0;
+    (current..=current + preview.n_cuts).map(SequenceNumber)
+}
+
+/// The sizes of all rows that can be read; an event without any counts as one row.
+pub(super) fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u64> {
+    let whole = vec![rows.data_bytes() as u64];
+    let Ok(mut reader) = rows.reader_without(&table.plan, |_| true) else { return whole };
+    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut sizes = Vec::new();
+    let mut n_left = reader.remaining_bytes();
+    while let Ok(true) = reader.next(&mut before, &mut after) {
+        sizes.push(n_left.saturating_sub(reader.remaining_bytes()) as u64);
+        n_left = reader.remaining_bytes();
+    }
+    if sizes.is_empty() { whole } else { sizes }
+}

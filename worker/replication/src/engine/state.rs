@@ -1,0 +1,31 @@
+//! The state that the handlers of row events, XA transactions and DDL share, one type per subject.
+//!
+//! Each type depends only on those above it:
+//!
+//! | Type | Subject |
+//! |---|---|
+//! | [`Cursor`] | the binlog position and the sequence number of the current event |
+//! | [`Schemas`] | routes, and the table structures of source and target |
+//! | [`AwayTables`] | which tables this stream applies |
+//! | [`PendingWork`] | uncommitted DDLs, and the transactions that wait for them |
+//! | [`ForeignKeys`] | the source's foreign keys and their cascades |
+//! | [`Sequencer`] | transaction boundaries, and the queue to the committer |
+
+mod away;
+mod cursor;
+mod foreign_keys;
+mod parents;
+mod pending;
+mod rollback;
+mod running_ddls;
+mod schemas;
+mod sequencer;
+
+pub(super) use self::{
+    away::AwayTables,
+    cursor::Cursor,
+    foreign_keys::{ForeignKeyResolver, ForeignKeys},
+    pending::PendingWork,
+    schemas::Schemas,
+    sequencer::Sequencer,
+};

@@ -1,0 +1,184 @@
+//! Routes and table structures at the current binlog position.
+//!
+//! What is not known yet is requested from the driver once, and the caller gets the [`Blocked`] to wait on.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use dm_fence::{Existence, SequenceNumber};
+use dm_model::{Location, TableName};
+use dm_schema::{
+    structures::{SourceStructure, Structures},
+    views::Views,
+};
+
+use super::cursor::Cursor;
+use crate::{
+    apply::graph::Resource,
+    config::StreamRole,
+    engine::{Blocked, Command, Config, Error, RunError, read::Part},
+    table_check::Unchecked,
+    tables::{
+        catalog::{Catalog, Route, Routed, TargetKnowledge},
+        sharing::{Sharing, TargetObject},
+    },
+};
+
+/// What is known about the tables of the source and of the target.
+#[derive(Debug)]
+pub(in crate::engine) struct Schemas {
+    config: Arc<Config>,
+    pub(in crate::engine) catalog: Catalog,
+    pub(in crate::engine) structures: Structures,
+    pub(in crate::engine) sharing: Sharing,
+    pub(in crate::engine) views: Views,
+    pub(in crate::engine) unchecked: Unchecked,
+    questions: VecDeque<Command>,
+}
+
+impl Schemas {
+    pub(in crate::engine) fn new(config: &Arc<Config>, structures: Structures, role: &StreamRole) -> Self {
+        let mut schemas = Self {
+            config: Arc::clone(config),
+            catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
+            structures,
+            sharing: Sharing::default(),
+            views: config.views.clone(),
+            unchecked: Unchecked::new(role.to_check.clone()),
+            questions: VecDeque::new(),
+        };
+        schemas.route_known_tables();
+        for table in config.merges.unseen.iter().filter(|_| !config.merges.is_listed) {
+            // A table without a route stops the run at its first change.
+            let _route = schemas.route(table);
+        }
+        schemas
+    }
+
+    /// Moves the lookups that were requested since the last call to the end of `queue`.
+    pub(in crate::engine) fn move_questions_to(&mut self, queue: &mut VecDeque<Command>) {
+        queue.append(&mut self.questions);
+    }
+
+    /// Routes a source table, and records that it exists.
+    pub(in crate::engine) fn route(&mut self, table: &TableName) -> Result<Route, Error> {
+        self.catalog.route(&self.config, table)
+    }
+
+    /// The target of a source table, or `None` if it is not replicated. Records nothing.
+    pub(in crate::engine) fn target_of(&self, table: &TableName) -> Result<Option<TableName>, Error> {
+        self.catalog.target_of(&self.config, table)
+    }
+
+    /// Asks once whether other sources write to this object.
+    pub(in crate::engine) fn ask_sharing(&mut self, object: &TargetObject) {
+        if self.sharing.ask(object) {
+            self.questions.push_back(Command::ReadSharing { object: object.clone() });
+        }
+    }
+
+    /// `None` for a table that is not replicated. A missing route stops the run elsewhere.
+    pub(in crate::engine) fn target_name(&self, table: &TableName) -> Option<TableName> {
+        self.target_of(table).ok().flatten()
+    }
+
+    pub(in crate::engine) fn replicated(
+        &mut self,
+        cursor: &Cursor,
+        table: &TableName,
+    ) -> Result<Option<Arc<Routed>>, RunError> {
+        Ok(match self.route(table).map_err(|error| cursor.error(&error))? {
+            Route::To(routed) => Some(routed),
+            Route::Ignored => None,
+        })
+    }
+
+    /// What orders the transactions of a source table.
+    pub(in crate::engine) fn resource_of(&mut self, table: &TableName) -> Resource {
+        let target = self.target_name(table);
+        self.catalog.table_resource(target.as_ref().unwrap_or(table))
+    }
+
+    /// A target that other tables share stays.
+    pub(in crate::engine) fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
+        let Some(target) = self.target_name(table) else { return false };
+        parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
+    }
+
+    /// The catalog has to know each table that exists, also one without rows in this run.
+    pub(super) fn route_known_tables(&mut self) {
+        let listed = self.structures.without_structure().filter(|(_, existence)| *existence == Existence::Exists);
+        for table in self.structures.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)) {
+            // A table without a route stops the run at its first change.
+            let _route = self.catalog.route(&self.config, table);
+        }
+    }
+
+    pub(in crate::engine) fn target_structure(
+        &mut self,
+        table: &TableName,
+    ) -> Result<Option<Arc<dm_ddl::table::Table>>, Blocked> {
+        match self.catalog.target(table) {
+            TargetKnowledge::Known(structure) => Ok(structure),
+            TargetKnowledge::Asked => Err(Blocked::TargetStructure(table.clone())),
+            TargetKnowledge::Unknown => {
+                if self.catalog.ask(table) {
+                    self.questions.push_back(Command::ReadTarget { table: table.clone() });
+                }
+                Err(Blocked::TargetStructure(table.clone()))
+            }
+        }
+    }
+
+    /// A piece of a DDL has changed these tables, or all tables of these schemas, in the target.
+    pub(in crate::engine) fn target_changed(&mut self, tables: &[TableName], schemas: &[String]) {
+        for table in tables {
+            self.catalog.target_changed(table);
+        }
+        for schema in schemas {
+            self.catalog.target_schema_changed(schema);
+        }
+    }
+
+    /// Asks for the source's structure and what its log says of later changes, once.
+    pub(in crate::engine) fn ask_source(&mut self, cursor: &Cursor, table: &TableName) -> Blocked {
+        if self.structures.ask(table) {
+            let (from, server_uuid) = (cursor.stream.transaction_location(), cursor.stream.server_uuid().to_owned());
+            self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
+        }
+        Blocked::SourceStructure(table.clone())
+    }
+
+    pub(in crate::engine) fn answer_from(
+        &mut self,
+        cursor: &Cursor,
+        table: &TableName,
+        from: Location,
+    ) -> Result<Arc<SourceStructure>, Blocked> {
+        if let Some(answer) = self.structures.answer_of(table) {
+            return Ok(Arc::clone(answer));
+        }
+        if self.structures.ask(table) {
+            let server_uuid = cursor.stream.server_uuid().to_owned();
+            self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
+        }
+        Err(Blocked::SourceStructure(table.clone()))
+    }
+
+    /// Structures that a former owner stored for the transaction that begins.
+    pub(in crate::engine) fn take_stored_structures(&mut self, cursor: &Cursor) {
+        self.take_structures_until(cursor.number());
+    }
+
+    /// Also those that another stream has stored: this one does not follow the DROP of a table that was away.
+    pub(super) fn take_structures_until(&mut self, transaction: SequenceNumber) {
+        for (table, existence) in self.structures.begin(transaction) {
+            self.catalog.source_changed(&table);
+            if existence.is_over() {
+                self.catalog.source_gone(&table);
+            } else if existence == Existence::Exists {
+                // A table without a route stops the run at its first change.
+                let _route = self.route(&table);
+            }
+        }
+    }
+}
