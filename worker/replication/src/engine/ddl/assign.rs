@@ -1,0 +1,193 @@
+//! Which stream executes a DDL, and which tables leave their stream at it.
+//!
+//! A DDL of several tables is never split. A stream that has only some of them suspends these, and all go on together.
+//! A DDL in a schema that is behind waits for that schema in the same way.
+
+mod parent_names;
+mod schema_owner;
+
+use std::collections::BTreeSet;
+
+use dm_fence::StreamId;
+use dm_model::{TableName, UnixMillis};
+use dm_rules::route::Reachability;
+use dm_schema::is_schema;
+use dm_snapshot::overlap_filter::OverlapFilter;
+
+use super::{existing::TableCensus, parse::DdlObjects, plan::DdlPlan};
+use crate::{
+    engine::{
+        Blocked, Config, Error,
+        interrupt::Interrupt,
+        state::{AwayTables, Cursor, ForeignKeyResolver, ForeignKeys, PendingWork, Schemas},
+    },
+    table_stream::{Owner, TableState, TableStream},
+    tables::catalog::{Route, is_reached_by_schema, is_replicated},
+};
+
+/// Which stream handles a DDL.
+#[derive(Debug)]
+pub(super) enum Assignment {
+    ThisStream,
+    /// This stream only stores the suspension of these tables, which go on in the other one.
+    OtherStream(Vec<TableStream>),
+}
+
+/// The assign stage.
+pub(super) struct DdlAssigner<'a> {
+    pub(super) config: &'a Config,
+    pub(super) cursor: &'a Cursor,
+    pub(super) pending: &'a PendingWork,
+    pub(super) overlap: &'a OverlapFilter,
+    pub(super) away: &'a mut AwayTables,
+    pub(super) schemas: &'a mut Schemas,
+    pub(super) foreign_keys: &'a mut ForeignKeys,
+}
+
+impl DdlAssigner<'_> {
+    /// Assigns a DDL by the tables that it names.
+    pub(super) fn by_tables(
+        &mut self,
+        named: &DdlObjects,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<Assignment, Interrupt> {
+        let number = self.cursor.number();
+        let is_committed = self.cursor.numbering.was_committed(number);
+        // After a failover, another committed DDL may have had this number.
+        let is_result_of_other = self.cursor.numbering.was_committed_elsewhere(number)
+            && !self.schemas.structures.last_taken().iter().any(|table| named.includes(table));
+        if !is_committed || is_result_of_other {
+            self.schemas.structures.expect_result();
+        }
+        if named.adds_foreign_key {
+            self.away.note_foreign_key();
+        }
+        if !self.away.is_in_use() {
+            return Ok(Assignment::ThisStream);
+        }
+        if named.schema.is_some() || (named.tables.is_empty() && self.away.stream() == StreamId::MAIN) {
+            self.away.pass_all();
+            return Ok(Assignment::ThisStream);
+        }
+        let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
+        let is_needed = |parent: &&TableName| {
+            !is_committed && !self.config.merges.is_sharded && self.away.owner(parent, number) != Owner::Nobody
+        };
+        let tables: Vec<TableName> =
+            named.tables.iter().chain(named.loose_parents.iter().filter(is_needed)).cloned().collect();
+        for table in &tables {
+            self.away.check_table_order(self.cursor, table)?;
+            self.away.pass(table);
+            match self.away.owner(table, number) {
+                Owner::This => own.push(table.clone()),
+                Owner::Other => is_split = true,
+                Owner::Nobody => copied = Some(table.clone()),
+            }
+        }
+        let mut former = Vec::new();
+        if !is_committed {
+            former = [self.awaited_by_tables(named, &own)?, self.schemas_behind(&own)].concat();
+            former.iter().for_each(|table| self.away.pass(table));
+        }
+        if let Some(first) = own.first().filter(|_| !is_committed && own.len() == tables.len() && former.is_empty()) {
+            former.extend(self.table_to_wait_for(named, first)?);
+        }
+        let mut suspended = Vec::new();
+        if own.is_empty() || (is_committed && own.len() < tables.len()) {
+            // Nothing of it is left for this stream.
+        } else if let Some(table) = copied {
+            self.away.check_passed(self.cursor, &table)?;
+            // The tables of a tool and mere parents lose nothing if the statement is left out.
+            let is_parent = |table| named.parents.contains(table) || named.loose_parents.contains(table);
+            if own.iter().any(|it| is_replicated(self.config, it) && !is_parent(it)) {
+                return Err(self.cursor.error(&Error::CopiedLater { table }).about(own).into());
+            }
+        } else if is_split || !former.is_empty() {
+            let family = self.foreign_key_resolver().family(&own)?;
+            // The first row names all partners, each further one the table before it.
+            let mut partners = [tables, if is_split { Vec::new() } else { former }].concat();
+            let state = if is_split { TableState::AtJointDdl } else { TableState::Ready };
+            for table in family {
+                if self.away.has_table(&table) {
+                    let mut row =
+                        self.away.suspend(self.cursor, self.schemas, table.clone(), number, state.clone(), src_ts);
+                    row.reason.partners = std::mem::replace(&mut partners, vec![table]);
+                    suspended.push(row);
+                }
+            }
+        } else {
+            return Ok(Assignment::ThisStream);
+        }
+        Ok(Assignment::OtherStream(suspended))
+    }
+
+    /// The tables that are behind, and have to come to this DDL first because of their targets. See [`existing`](super::existing).
+    fn awaited_by_tables(&self, named: &DdlObjects, own: &[TableName]) -> Result<Vec<TableName>, Blocked> {
+        let (router, allowed) = (&self.config.router, &self.config.block_allow);
+        let changed = own.iter().filter(|table| !named.parents.contains(table) && !named.loose_parents.contains(table));
+        let mut targets: BTreeSet<TableName> = changed.filter_map(|table| self.schemas.target_name(table)).collect();
+        targets.retain(|target| router.way_to(target, allowed) == Reachability::Route);
+        let existing = self.census().existing(|target| targets.contains(target));
+        targets.retain(|target| !existing.stays_merged(target));
+        // Then the main stream has applied the older rows of its tables, and has told which tables are behind.
+        let waits_for_main =
+            !targets.is_empty() && self.away.stream() != StreamId::MAIN && !self.away.has_main_passed_ddl(self.cursor);
+        if let Some(first) = own.first().filter(|_| waits_for_main) {
+            return Err(Blocked::SchemaDdl(first.clone()));
+        }
+        Ok(targets.iter().flat_map(|target| existing.awaited(target, |it| named.includes(it))).collect())
+    }
+
+    /// The tables that are suspended after this DDL.
+    pub(super) fn leaving_tables(
+        &mut self,
+        named: &DdlObjects,
+        plan: &DdlPlan,
+    ) -> Result<BTreeSet<TableName>, Interrupt> {
+        let number = self.cursor.number();
+        if self.cursor.numbering.was_committed(number) {
+            return Ok(BTreeSet::new());
+        }
+        let mut tables: Vec<TableName> = plan.shards.keys().cloned().collect();
+        let Some(first) = tables.first() else { return Ok(BTreeSet::new()) };
+        // Cascades are only applied to shards whose rows have extracted columns.
+        let is_marked = matches!(self.schemas.route(first), Ok(Route::To(it)) if !it.extracted.is_empty());
+        if is_marked || self.config.parent_keys {
+            tables.extend(named.parents.iter().cloned());
+        }
+        self.foreign_key_resolver().family(&tables)
+    }
+
+    /// The schemas that are behind, and whose earlier DDLs have to come before a DDL of these tables or schemas.
+    fn schemas_behind(&self, names: &[TableName]) -> Vec<TableName> {
+        // A schema is not dropped or altered in the target while it holds a table of another one.
+        let reaches = |schema: &TableName, name: &TableName| {
+            name.schema == schema.schema
+                || (self.schemas.structures.table(name).is_none()
+                    && is_reached_by_schema(self.config, &schema.schema, name))
+        };
+        let behind = self.away.tables().filter(|it| is_schema(it) && self.away.is_behind_ddl(self.cursor, it));
+        behind.filter(|schema| names.iter().any(|name| reaches(schema, name))).cloned().collect()
+    }
+
+    fn foreign_key_resolver(&mut self) -> ForeignKeyResolver<'_> {
+        ForeignKeyResolver {
+            config: self.config,
+            cursor: self.cursor,
+            away: self.away,
+            pending: self.pending,
+            schemas: self.schemas,
+            foreign_keys: self.foreign_keys,
+        }
+    }
+
+    fn census(&self) -> TableCensus<'_> {
+        TableCensus {
+            config: self.config,
+            cursor: self.cursor,
+            away: self.away,
+            schemas: self.schemas,
+            overlap: self.overlap,
+        }
+    }
+}

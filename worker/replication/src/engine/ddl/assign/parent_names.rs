@@ -1,0 +1,37 @@
+//! With shards: keeps new foreign keys in their order with the renames of their parents.
+//!
+//! The target finds a parent by its name. Without shards, both tables meet at the DDL that adds the key. With shards
+//! that could stop a lock for ever: one shard waits for the lock, the parent for that shard, and the next shard for the
+//! parent. So here only the later DDL waits, until the table that is behind has passed the earlier one.
+
+use dm_fence::StreamId;
+use dm_model::TableName;
+
+use super::DdlAssigner;
+use crate::engine::{Blocked, ddl::parse::DdlObjects};
+
+impl DdlAssigner<'_> {
+    /// A table that has to come to this DDL first. `own` is one of its tables, which this stream applies.
+    ///
+    /// It is only one, because partners wait for each other, and two shards of one lock must not.
+    pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
+        // The target of a shard keeps its name.
+        let can_be_renamed = |parent: &&TableName| {
+            let is_merged =
+                |target| self.config.merges.targets.contains(&target) || self.schemas.catalog.is_merged(&target);
+            !self.away.has_table(parent) && !self.schemas.target_name(parent).is_some_and(is_merged)
+        };
+        let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
+        if !self.config.merges.is_sharded || (parents.is_empty() && !named.is_rename) {
+            return Ok(None);
+        }
+        // Then the main stream has no earlier DDL left, and has told which tables are behind.
+        if self.away.stream() != StreamId::MAIN && !self.away.has_main_passed_ddl(self.cursor) {
+            return Err(Blocked::SchemaDdl(own.clone()));
+        }
+        // This stream does not know the DDLs that other tables have still to execute.
+        let may_add_key = named.is_rename && self.away.has_foreign_keys();
+        let mut behind = self.away.behind(self.cursor.number()).filter(|table| !self.away.has_table(table));
+        Ok(behind.find(|table| may_add_key || parents.contains(table)).cloned())
+    }
+}

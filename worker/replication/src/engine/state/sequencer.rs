@@ -1,0 +1,304 @@
+//! Assigns numbers to transactions, checks whether they are already committed, and passes them to the committer when
+//! they end.
+//!
+//! Every source transaction and DDL is counted before any filter, so that numbers are the same after a restart. If
+//! GTIDs show that a number now belongs to another transaction than before, the run stops.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use dm_fence::SequenceNumber;
+use dm_model::{BinlogPosition, Flavor, UnixMillis, gtid::Gtid};
+use dm_schema::StoredStructure;
+
+use super::{away::AwayTables, cursor::Cursor, pending::PendingWork, rollback::Rollbacks, schemas::Schemas};
+use crate::{
+    apply::{safe_mode::SafeMode, watermark::Boundary},
+    engine::{
+        Config, Counters, Error, RunError,
+        read::{Numbered, Read, Work},
+    },
+    source::xa::{ArchivedEvents, PreparedTransactions, StoredEvents},
+    transaction::{Collected, Transaction, postponed::PostponedTransaction},
+};
+
+/// Ends transactions and slices, and queues them for the committer in binlog order.
+#[derive(Debug)]
+pub(in crate::engine) struct Sequencer {
+    flavor: Flavor,
+    safe_mode: SafeMode,
+    pub(in crate::engine) rollbacks: Rollbacks,
+    pub(in crate::engine) pending: PendingWork,
+    /// The GTID of the open transaction, if slices of it were already passed on: it must be read to its end.
+    cut: Option<Option<Gtid>>,
+    /// The undecided XA transactions, as of the last transaction that was queued.
+    prepared: PreparedTransactions,
+    /// How the current transaction changes `prepared`.
+    xa_change: Option<StoredEvents>,
+    /// The events of the XA transaction that it commits, if other streams need them.
+    to_archive: Option<Box<ArchivedEvents>>,
+    counters: Counters,
+    queue: VecDeque<Read>,
+}
+
+impl Sequencer {
+    pub(in crate::engine) fn new(config: &Config, cursor: &Cursor, prepared: PreparedTransactions) -> Self {
+        Self {
+            flavor: config.flavor,
+            safe_mode: SafeMode::new(config.safe_mode.clone()),
+            rollbacks: Rollbacks::new(cursor),
+            pending: PendingWork::default(),
+            cut: None,
+            prepared,
+            xa_change: None,
+            to_archive: None,
+            counters: Counters::default(),
+            queue: VecDeque::new(),
+        }
+    }
+
+    pub(in crate::engine) fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    pub(in crate::engine) fn take_reads(&mut self) -> VecDeque<Read> {
+        std::mem::take(&mut self.queue)
+    }
+
+    /// Queues structures for the next commit of any applier.
+    pub(in crate::engine) fn store_structures(&mut self, learned: Vec<StoredStructure>) {
+        self.queue.push_back(Read::Learned(learned));
+    }
+
+    /// Stores or deletes the events of an XA transaction atomically with the current transaction.
+    pub(in crate::engine) fn change_xa(&mut self, change: StoredEvents) {
+        self.xa_change = Some(change);
+    }
+
+    /// Archives the events of an XA transaction atomically with the current transaction.
+    pub(in crate::engine) fn archive_xa(&mut self, events: ArchivedEvents) {
+        self.to_archive = Some(Box::new(events));
+    }
+
+    /// See [`PendingWork::complete_postponed`].
+    pub(in crate::engine) fn complete_postponed(
+        &mut self,
+        config: &Config,
+        schemas: &mut Schemas,
+    ) -> Result<(), RunError> {
+        self.pending.complete_postponed(config, schemas, &mut self.queue)
+    }
+
+    /// XID, COMMIT, or the end of a statement that stands alone.
+    pub(in crate::engine) fn end_transaction(
+        &mut self,
+        cursor: &mut Cursor,
+        away: &mut AwayTables,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), RunError> {
+        let start = cursor.stream.transaction_start().clone();
+        let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
+        self.check_order(cursor, away)?;
+        self.counters.n_transactions += 1;
+        self.cut = None;
+        let boundary = cursor.stream.finish();
+        let (number, collected) = cursor.intake.end();
+        self.hand_over_rows(cursor, away, number, collected, Some(boundary), Ends { start, gtid, src_ts });
+        away.end_transaction();
+        Ok(())
+    }
+
+    /// Checks the number of a source transaction that ends with the current event, unless it has slices.
+    pub(in crate::engine) fn check_order(&self, cursor: &Cursor, away: &AwayTables) -> Result<(), RunError> {
+        away.check_begun_ddls(cursor)?;
+        let is_whole = cursor.number() == cursor.intake.transaction_first();
+        if let (true, Some(gtid), Flavor::MySql) = (is_whole, cursor.stream.place().gtid, self.flavor) {
+            cursor.numbering.check_order(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
+        }
+        Ok(())
+    }
+
+    /// The slice is full, or there is a DDL inside the transaction.
+    pub(in crate::engine) fn cut_slice(
+        &mut self,
+        cursor: &mut Cursor,
+        away: &AwayTables,
+        schemas: &Schemas,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), RunError> {
+        let start = cursor.stream.transaction_start().clone();
+        let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
+        self.check_slices(cursor, away)?;
+        away.check_begun_ddls(cursor)?;
+        let coming = self.rollbacks.roll_back_ahead(cursor, schemas)?;
+        self.cut = Some(gtid.clone());
+        let (number, collected) = cursor.intake.cut();
+        if let Some(rollback) = coming {
+            self.rollbacks.carry_over(cursor, rollback);
+        }
+        self.hand_over_rows(cursor, away, number, collected, None, Ends { start, gtid, src_ts });
+        Ok(())
+    }
+
+    /// Fails if a failover has made it uncertain which slices of this transaction are committed.
+    fn check_slices(&self, cursor: &Cursor, away: &AwayTables) -> Result<(), RunError> {
+        if self.flavor == Flavor::MySql && (cursor.has_ambiguous_slices() || away.has_uncertain_slices(cursor)) {
+            return Err(cursor.error(&Error::OtherOrder { transaction: cursor.intake.transaction_first() }));
+        }
+        Ok(())
+    }
+
+    /// The log advanced between transactions.
+    pub(in crate::engine) fn pass(&mut self, cursor: &Cursor, position: BinlogPosition) {
+        if cursor.is_next_to_hand_over() {
+            self.queue.push_back(Read::Passed(position));
+        }
+    }
+
+    /// Numbers a DDL.
+    pub(in crate::engine) fn end_ddl(
+        &mut self,
+        cursor: &mut Cursor,
+        away: &mut AwayTables,
+        work: Work,
+        src_ts: Option<UnixMillis>,
+    ) {
+        let (number, boundary) = if cursor.stream.is_open() {
+            self.cut = Some(cursor.stream.transaction().and_then(|it| it.gtid.clone()));
+            (cursor.intake.cut().0, None)
+        } else {
+            self.cut = None;
+            self.counters.n_transactions += 1;
+            away.end_transaction();
+            (cursor.intake.end().0, Some(cursor.stream.finish()))
+        };
+        if cursor.numbering.is_handed_over(number) {
+            return;
+        }
+        if cursor.numbering.was_committed(number) {
+            self.counters.n_transactions_resumed += 1;
+        }
+        self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
+    }
+
+    fn hand_over_rows(
+        &mut self,
+        cursor: &mut Cursor,
+        away: &AwayTables,
+        number: SequenceNumber,
+        rows: Collected,
+        boundary: Option<Boundary>,
+        ends: Ends,
+    ) {
+        if cursor.numbering.is_handed_over(number) {
+            return;
+        }
+        if cursor.numbering.was_committed(number) {
+            self.counters.n_transactions_resumed += 1;
+        }
+        let Ends { start, gtid, src_ts } = ends;
+        let end = cursor.stream.event_end().clone();
+        let is_in_safe_mode = self.safe_mode.covers(number, &end, src_ts);
+        let Collected { changes, postponed, n_bytes, mut uses, safe: has_replayed_changes } = rows;
+        let n_own = uses.len();
+        if !cursor.numbering.was_committed(number) {
+            uses.extend(away.uses());
+        }
+        let safe = is_in_safe_mode || has_replayed_changes;
+        let xa = self.xa_change.take();
+        match &xa {
+            Some(StoredEvents::Store { xid, events }) => self.prepared.insert(xid.clone(), Arc::clone(events)),
+            Some(StoredEvents::Delete { xid }) => self.prepared.remove(xid),
+            None => {}
+        }
+        let n_bytes = n_bytes + xa.as_ref().map_or(0, StoredEvents::n_bytes);
+        let transaction = Transaction {
+            changes,
+            n_bytes,
+            safe,
+            start,
+            end,
+            gtid,
+            src_ts,
+            xa,
+            archived: self.to_archive.take(),
+            metadata: None,
+        };
+        if !postponed.is_empty() {
+            let work = Work::Postponed { n_bytes, keys: transaction.keys(), uses };
+            self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
+            self.pending.postpone(number, PostponedTransaction { transaction, rows: postponed });
+            return;
+        }
+        let work = if transaction.is_empty() && uses.len() == n_own {
+            Work::Nothing
+        } else {
+            Work::Rows { transaction, uses }
+        };
+        self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
+    }
+
+    /// A transaction begins. If the one before it did not end, it had no effect. But if slices of it were already
+    /// passed on, they have one, and the same transaction must follow.
+    pub(in crate::engine) fn begin(
+        &mut self,
+        cursor: &mut Cursor,
+        away: &AwayTables,
+        gtid: Option<&Gtid>,
+    ) -> Result<(), RunError> {
+        if let Some(cut) = &self.cut
+            && (cut.as_ref() != gtid || cursor.stream.is_open())
+        {
+            let transaction = cursor.number();
+            return Err(cursor.error(&Error::OtherOrder { transaction }));
+        }
+        self.rewind(cursor);
+        self.rollbacks.begin_transaction(cursor);
+        cursor.numbering.check_domain(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
+        away.check_fixed_orders(cursor, gtid)
+    }
+
+    /// Discards what was collected of an unfinished transaction.
+    pub(in crate::engine) fn rewind(&mut self, cursor: &mut Cursor) {
+        cursor.intake.rewind();
+        self.xa_change = None;
+        self.to_archive = None;
+    }
+
+    /// A statement outside a transaction counts as a transaction; inside one it does not.
+    pub(in crate::engine) fn end_statement(
+        &mut self,
+        cursor: &mut Cursor,
+        away: &mut AwayTables,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), RunError> {
+        if cursor.stream.is_open() { Ok(()) } else { self.end_transaction(cursor, away, src_ts) }
+    }
+
+    /// Passes a numbered transaction to the committer.
+    fn hand_over(&mut self, cursor: &mut Cursor, numbered: Numbered) {
+        cursor.numbering.handed_over(numbered.number);
+        if let Work::Ddl { uses, .. } = &numbered.work {
+            self.pending.begin_ddl(numbered.number, uses);
+        }
+        self.queue.push_back(Read::Transaction(numbered));
+    }
+
+    pub(in crate::engine) fn prepared(&self) -> &PreparedTransactions {
+        &self.prepared
+    }
+
+    pub(in crate::engine) fn on_time(&mut self, now: UnixMillis) {
+        self.safe_mode.on_time(now);
+    }
+
+    pub(in crate::engine) fn is_in_safe_mode(&self) -> bool {
+        self.safe_mode.is_on()
+    }
+}
+
+/// Where a transaction began, and when it ended.
+struct Ends {
+    start: BinlogPosition,
+    gtid: Option<Gtid>,
+    src_ts: Option<UnixMillis>,
+}
