@@ -54,6 +54,9 @@ pub fn of(number: u16) -> Option<&'static str> {
         1153 => {
             "Raise `max_allowed_packet` of the target above the size in Message (SET GLOBAL max_allowed_packet = …, and in its configuration file for restarts), then `resume-task`."
         }
+        1015 | 1036 | 1290 | 1874 => {
+            "If the target is read-only (`read_only`, `super_read_only`, `innodb_read_only`), make it writable, or point `target-database` at the primary. A started task retries by itself."
+        }
         1461 => {
             "DM executes DDL as prepared statements, and the target allows no more of them: raise its limit (SET GLOBAL max_prepared_stmt_count = …), then `resume-task`."
         }

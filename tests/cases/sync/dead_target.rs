@@ -132,7 +132,7 @@ async fn innodb_read_only_is_retried(version: Version) -> Result<()> {
     let read_only = Server::start_from(version, options, &pair.target.dir().join("data")).await?;
     pair.target_port = Some(read_only.port());
     let report = pair.spawn().await?.failure().await?.report;
-    ensure!(report.retry == Retry::Backoff, "{report:?}");
+    ensure!(report.retry == Retry::Backoff && report.workaround.contains("read-only"), "{report:?}");
     Ok(())
 }
 

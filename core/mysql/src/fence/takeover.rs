@@ -45,8 +45,15 @@ pub struct TakeoverOptions {
 /// target. It waits for an earlier owner's locks for about a minute at most, then returns
 /// [`dm_fence::TakeoverError::Locked`].
 pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result<TakeoverReport> {
-    let mut run =
-        TakeoverRun { target, options, connected: None, waited_out: false, reconnects: None, has_tables: false };
+    let mut run = TakeoverRun {
+        target,
+        options,
+        connected: None,
+        waited_out: false,
+        reconnects: None,
+        has_tables: false,
+        last_error: None,
+    };
     let mut takeover = Takeover::new(Claim {
         cluster_id: target.cluster_id.clone(),
         epoch: target.epoch,
@@ -63,6 +70,10 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
                 let report = run.finish(*taken).await;
                 fail_point::pass(point);
                 return report;
+            }
+            // A target that is read-only or down has nothing to do with earlier owners.
+            TakeoverStep::Stopped(stop @ dm_fence::TakeoverError::Lost { .. }) => {
+                return Err(run.last_error.unwrap_or(Error::Takeover(stop)));
             }
             TakeoverStep::Stopped(stop) => return Err(Error::Takeover(stop)),
             step => run.execute(step).await?,
@@ -98,6 +109,8 @@ struct TakeoverRun<'a> {
     /// `None` before the first connection.
     reconnects: Option<Pauses>,
     has_tables: bool,
+    /// Why the latest attempt failed.
+    last_error: Option<Error>,
 }
 
 struct TakeoverConnection {
@@ -156,6 +169,7 @@ impl TakeoverRun<'_> {
         done.or_else(|error| match error.retry() {
             Retry::Backoff => {
                 tracing::info!(subtask = %self.target.subtask, error = %dm_model::error::Chain(&error), "takeover begins again");
+                self.last_error = Some(error);
                 Ok(TakeoverAnswer::Lost)
             }
             Retry::Never => Err(error),
@@ -165,6 +179,7 @@ impl TakeoverRun<'_> {
     async fn connect(&mut self) -> Result<TakeoverAnswer> {
         // When the connection is dropped, the server rolls back and releases its locks.
         self.connected = None;
+        self.last_error = None;
         match &mut self.reconnects {
             Some(pauses) => tokio::time::sleep(pauses.after_failure()).await,
             first => *first = Some(Pauses::new(Duration::from_millis(100), Duration::from_secs(1))),
@@ -186,7 +201,10 @@ impl TakeoverRun<'_> {
                 Ok(TakeoverAnswer::Connected(session))
             }
             Err(error) => match error.retry() {
-                Retry::Backoff => Ok(TakeoverAnswer::Lost),
+                Retry::Backoff => {
+                    self.last_error = Some(error);
+                    Ok(TakeoverAnswer::Lost)
+                }
                 Retry::Never => Err(error),
             },
         }
