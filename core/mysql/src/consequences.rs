@@ -21,7 +21,8 @@ use crate::{Error, Result, facts, privileges::grants, schema, text::literal};
 /// A query fails.
 pub async fn read(conn: &mut Conn, effect: &Effect) -> Result<Consequences> {
     let (facts, grants) = (facts(conn).await?, grants(conn).await?);
-    let context = ParseContext { flavor: facts.flavor, ..ParseContext::default() };
+    let version = Some(facts.version_in_comments());
+    let context = ParseContext { flavor: facts.flavor, version, tidb_comments: false, ..ParseContext::default() };
     let name = effect.object();
     let has = |privilege| grants.has_on_table(privilege, &name.schema, &name.table);
     let hidden = |privileges| {

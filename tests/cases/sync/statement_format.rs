@@ -19,7 +19,7 @@ const OBJECTS: &[&str] = &[
     "CREATE TABLE app.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES ops.parent (id) ON DELETE CASCADE)",
     "CREATE TRIGGER ops.audit AFTER INSERT ON ops.inbox FOR EACH ROW INSERT INTO log VALUES (NEW.id)",
     "CREATE PROCEDURE ops.bump() BEGIN SET @a = 'it''s'; UPDATE app.t SET v = v + 1; SET @a = 'it''s'; END",
-    "CREATE TRIGGER ops.changed AFTER UPDATE ON ops.inbox FOR EACH ROW CALL bump()",
+    "CREATE TRIGGER ops.changed AFTER UPDATE ON ops.inbox FOR EACH ROW BEGIN /*T! ' */ CALL bump(); /*T! ' */ END",
     "CREATE FUNCTION ops.writes() RETURNS INT BEGIN CALL bump(); RETURN 1; END",
     "CREATE FUNCTION ops.counts() RETURNS INT RETURN (SELECT COUNT(*) FROM app.t)",
     "CREATE VIEW ops.of_app AS SELECT * FROM app.t",
