@@ -91,7 +91,7 @@ pub struct OnlineDdlPatterns {
 }
 
 /// The precheck's items that `ignore-checking-items` can name; `all` skips everything.
-pub const CHECKING_ITEMS: [&str; 24] = [
+pub const CHECKING_ITEMS: [&str; 25] = [
     "all",
     "version",
     "server_id",
@@ -100,6 +100,7 @@ pub const CHECKING_ITEMS: [&str; 24] = [
     "binlog_row_image",
     "binlog_db",
     "log_replica_updates",
+    "invisible_primary_key",
     "dump_privilege",
     "replication_privilege",
     "target_privilege",

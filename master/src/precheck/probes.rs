@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, db::DbConfig, task::extra_args::ExtraArgs};
-use dm_model::{BinlogPosition, GtidSet, error::Chain};
-use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, probe, schema};
+use dm_ddl::table::{Column, Table};
+use dm_model::{BinlogPosition, GtidSet, TableName, error::Chain};
+use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
@@ -31,6 +32,13 @@ pub async fn of_task(
     for (subtask, both) in subtasks.iter().zip(seen) {
         let Ok(source) = &both.source else { continue };
         probes.extend(of_source(subtask, source).map(|probe| (probe, format!("source {}", subtask.id.source))));
+        let tables = with_generated_keys(both);
+        if !subtask.mode.has_load() && !tables.is_empty() {
+            let desc = "check whether the target may have generated its own invisible primary keys";
+            let probe =
+                ("invisible_primary_key", "invisible primary key check", desc, generated_keys(subtask, tables).boxed());
+            probes.push((probe, format!("source {}", subtask.id.source)));
+        }
     }
     if let Some(first) = subtasks.first() {
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
@@ -103,6 +111,36 @@ async fn replica_updates(subtask: &SubtaskConfig, source: &GatheredSource) -> Fi
     let gap = BinlogSettings::read(&mut conn, &source.facts).await?.replica_gap(&mut conn, &source.facts).await?;
     let _closed = conn.disconnect().await;
     Ok(gap.map(|gap| Finding::fail(gap.to_string())).into_iter().collect())
+}
+
+/// The target tables that have a generated invisible primary key, as their source table has.
+fn with_generated_keys(both: &Both) -> BTreeSet<&TableName> {
+    let (Ok(source), Ok(target)) = (&both.source, &both.target) else { return BTreeSet::new() };
+    let has_key = |table: &Result<Table, String>| {
+        table.as_ref().is_ok_and(|it| it.columns.iter().any(Column::is_generated_invisible_key))
+    };
+    let tables = source.tables.iter().filter(|it| has_key(&it.structure)).flat_map(|it| &it.target);
+    tables.filter(|at| target.tables.get(*at).is_some_and(has_key)).collect()
+}
+
+/// A dump lacks the key if the source hides it, and otherwise only on request.
+async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -> Findings {
+    const HIDDEN: &str = "SHOW GLOBAL VARIABLES \
+        WHERE variable_name = 'show_gipk_in_create_table_and_information_schema' AND value = 'OFF'";
+    let is_hidden = Inspector::connect(&subtask.from).await?.read_rows(HIDDEN, |_| ()).await? > 0;
+    let (mut target, mut findings) = (Inspector::connect(&subtask.target).await?, Vec::new());
+    for table in tables {
+        if target.read_rows(&format!("SELECT 1 FROM {table} LIMIT 1"), |_| ()).await? > 0 {
+            let text = format!(
+                "if {table} was loaded without the source's `my_row_id`, the target has numbered its rows itself, and \
+                 the task would change the wrong ones. Drop that column in the target (in a session with \
+                 sql_generate_invisible_primary_key = OFF), or empty the table and use `task-mode: all`. If the values \
+                 are the source's, add `invisible_primary_key` to `ignore-checking-items`"
+            );
+            findings.push(if is_hidden { Finding::fail(text) } else { Finding::warn(text) });
+        }
+    }
+    Ok(findings)
 }
 
 /// `too_few`: how bad it is if even the server's limit is too small.

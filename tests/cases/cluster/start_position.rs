@@ -45,3 +45,33 @@ async fn only_later_changes_of_mariadb_are_replicated() -> Result<()> {
 async fn only_later_changes_of_mysql_are_replicated() -> Result<()> {
     only_later_changes_are_replicated(ServerKind::MySql).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn row_ids_that_the_target_has_generated_are_not_taken_for_those_of_mysql() -> Result<()> {
+    let bench = Bench::start(ServerKind::MySql, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    bench.create_source("one").await?;
+    bench
+        .at_source(&[
+            "SET GLOBAL show_gipk_in_create_table_and_information_schema = OFF",
+            "SET SESSION sql_generate_invisible_primary_key = ON",
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (id INT, v INT)",
+            "INSERT INTO app.t VALUES (1, 1), (2, 2)",
+        ])
+        .await?;
+    bench
+        .at_target(&[
+            "CREATE DATABASE app",
+            "CREATE TABLE app.t (my_row_id BIGINT UNSIGNED AUTO_INCREMENT INVISIBLE PRIMARY KEY, id INT, v INT)",
+            "INSERT INTO app.t VALUES (2, 2), (1, 1)",
+        ])
+        .await?;
+    let file = bench.file("task.yaml", &bench.task("app", "incremental", &["one"], "app"))?;
+    let answer = bench.dmctl().json(&["start-task", &file]).await?;
+    ensure!(answer["result"] == false, "{answer}");
+    says(&answer, &["Drop that column"])?;
+    bench.at_target(&["ALTER TABLE app.t DROP my_row_id"]).await?;
+    bench.dmctl().ok(&["start-task", &file]).await?;
+    bench.at_source(&["DELETE FROM app.t WHERE id = 1"]).await?;
+    bench.same_rows("app").await
+}
