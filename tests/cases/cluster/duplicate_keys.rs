@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, Version, cluster::Options};
 use serde_json::{Value, json};
 
-use crate::fixture::{Bench, says};
+use crate::fixture::{Bench, execute, says, source_text};
 
 async fn start() -> Result<Bench> {
     let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
@@ -120,4 +120,22 @@ async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Resu
     bench.at_target(&["ALTER TABLE app.t DROP KEY by_number, ADD UNIQUE (number, id)"]).await?;
     bench.dmctl().ok(&["resume-task", "app"]).await?;
     says(&cutover(&bench, "app").await?, &["the target is ready"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_starts_later_replaces_no_row_of_another_server() -> Result<()> {
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 2, ..Options::default() }).await?;
+    let second = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    for (name, server, id) in [("one", &bench.source, 2), ("two", &second, 11)] {
+        let create = "CREATE TABLE app.t (id INT PRIMARY KEY, number VARCHAR(9) UNIQUE)";
+        execute(server, &["CREATE DATABASE app", create, &format!("INSERT INTO app.t VALUES ({id}, 'A-2')")]).await?;
+        bench.dmctl().ok(&["operate-source", "create", &bench.file("s.yaml", &source_text(name, server))?]).await?;
+    }
+    let file = bench.file("task.yaml", &bench.task("app", "all", &["one", "two"], "app"))?;
+    bench.dmctl().ok(&["start-task", &file, "-s", "two"]).await?;
+    bench.wait_stage("app", "Running", "Sync").await?;
+    bench.dmctl().json(&["start-task", &file, "-s", "one"]).await?;
+    says(&bench.wait_error("app").await?, &["60823", "number"])?;
+    ensure!(bench.target.number("SELECT id FROM app.t").await? == 11);
+    Ok(())
 }
