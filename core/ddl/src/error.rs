@@ -16,6 +16,10 @@ pub enum Error {
     SecondStatement { at: usize },
     #[error("no database is selected and {name:?} names none")]
     NoSchema { name: String },
+    #[error(
+        "its quotes end elsewhere in another `sql_mode` or client charset, and the binlog does not say in which one the source parsed it"
+    )]
+    Ambiguous,
     #[error("text is empty")]
     Empty,
 }
@@ -25,7 +29,7 @@ impl Error {
     pub fn position(&self) -> usize {
         match self {
             Self::Unterminated { at, .. } | Self::Expected { at, .. } | Self::SecondStatement { at } => *at,
-            Self::UnknownStatement { .. } | Self::NoSchema { .. } | Self::Empty => 0,
+            Self::UnknownStatement { .. } | Self::NoSchema { .. } | Self::Ambiguous | Self::Empty => 0,
         }
     }
 }

@@ -77,3 +77,16 @@ fn huge_statements_need_neither_quadratic_time_nor_stack() {
         }
     }
 }
+
+#[test]
+fn a_printed_definition_keeps_its_values_without_backslash_escapes() {
+    let create = r"CREATE TABLE t (a CHAR(9) DEFAULT 'x\\y\'\_' COMMENT '\\')";
+    let (_, _, before) = parse_create(create, SqlMode::default()).unwrap();
+    let context = ParseContext { sql_mode: SqlMode::NO_BACKSLASH_ESCAPES, ..ParseContext::default() };
+    let piece = crate::pieces("ALTER TABLE t RENAME COLUMN a TO b", &context, "d").unwrap().remove(0);
+    let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
+    let subject = Subject { before: Some(&before), ..Subject::default() };
+    let steps = Translator { servers, policy: CollationPolicy::Loose }.translate(&piece, subject).unwrap().steps;
+    let sql = steps.last().unwrap().piece.text();
+    assert!(sql.ends_with(r"DEFAULT 'x\y''\_' COMMENT '\'"), "{sql}");
+}

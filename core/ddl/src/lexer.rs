@@ -152,6 +152,7 @@ impl Lexer<'_> {
             match b {
                 b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c => self.at += 1,
                 0xef if self.at == 0 && self.rest().starts_with("\u{feff}".as_bytes()) => self.at += 3,
+                b'[' if self.context.sql_mode.contains(SqlMode::MSSQL) => self.bracketed_name()?,
                 b'#' => self.skip_line(),
                 b'-' if self.byte(1) == Some(b'-') && self.byte(2).is_none_or(|c| c <= b' ' || c == DEL) => {
                     self.skip_line()
@@ -263,6 +264,22 @@ impl Lexer<'_> {
         while self.byte(0).is_some_and(|b| b.is_ascii_digit()) {
             self.at += 1;
         }
+    }
+
+    /// MariaDB's `[name]`. No target is put in this mode, so it is a symbol for the parser; its contents are never SQL.
+    fn bracketed_name(&mut self) -> Result<(), Error> {
+        let start = self.at;
+        loop {
+            match self.rest() {
+                [b']', b']', ..] => self.at += 2,
+                [b']', ..] => break,
+                [_, ..] => self.at += 1,
+                [] => return Err(Error::Unterminated { what: "a quoted name", at: start }),
+            }
+        }
+        self.at += 1;
+        self.push(TokenKind::Symbol('['), start);
+        Ok(())
     }
 
     /// The length of `x'1f'` or `b'01'`; 0 if no such literal begins here. `t.x'alias'` is a name and a string.
@@ -421,6 +438,23 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
         out.extend(escaped);
     }
     out
+}
+
+/// Rewrites the strings of a printed definition, which are for the default `sql_mode`, so that they have the same values
+/// in `sql_mode`.
+pub(crate) fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
+    let (mut out, mut at) = (String::with_capacity(printed.len()), 0);
+    for Token { kind, span, .. } in lex(printed, &ParseContext::default()).unwrap_or_default().tokens {
+        let raw = printed[span.start..span.end].trim_start_matches(['n', 'N']);
+        if kind == TokenKind::Text && sql_mode.contains(SqlMode::NO_BACKSLASH_ESCAPES) && raw.contains('\\') {
+            // Servers keep the backslash before a wildcard of LIKE.
+            let parts: Vec<_> = raw.split(r"\\").map(|it| it.replace(r"\%", r"\\%").replace(r"\_", r"\\_")).collect();
+            let value = unquote_text(&parts.join(r"\\"), SqlMode::default()).replace('\'', "''");
+            out.extend([&printed[at..span.end - raw.len()], "'", value.as_str(), "'"]);
+            at = span.end;
+        }
+    }
+    out + &printed[at..]
 }
 
 /// Whether a name is safe in SQL without quotes.

@@ -53,7 +53,7 @@ pub use self::renamed_tables::RenamedTable;
 pub use self::rewrite::Subject;
 use self::{editor::without_version_comments, rebuild::Rebuild, rewrite::Rewrite};
 use crate::alter::{Change, PartitionChange};
-use crate::lexer::without_comments;
+use crate::lexer::{in_sql_mode, without_comments};
 use crate::statement::{Body, parse};
 use crate::table::{Column, DataType, KeyChanges, Table, parse_create};
 use crate::{ParseContext, Piece, SqlMode, pieces};
@@ -337,6 +337,11 @@ impl Piece {
     /// Another statement of the same session.
     fn sibling(&self, sql: &str) -> Result<Self, crate::Error> {
         Ok(Self { statement: parse(sql, &self.statement.source.context)? })
+    }
+
+    /// As [`sibling`](Self::sibling), for text that was printed from a table definition.
+    fn printed_sibling(&self, printed: &str) -> Result<Self, crate::Error> {
+        self.sibling(&in_sql_mode(printed, self.statement.source.context.sql_mode))
     }
 
     fn table(&self) -> TableName {

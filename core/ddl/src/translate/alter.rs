@@ -108,7 +108,7 @@ impl<'a> Rewrite<'a> {
 
     /// Translates a clause that is written in the source's SQL, but is not in its statement.
     pub(super) fn extra_clause(&mut self, clause: &str) -> Result<String, Refusal> {
-        let piece = self.piece.sibling(&format!("ALTER TABLE {} {clause}", self.piece.table()))?;
+        let piece = self.piece.printed_sibling(&format!("ALTER TABLE {} {clause}", self.piece.table()))?;
         let mut rewrite = Rewrite::new(self.servers, self.policy, &piece, self.before, self.after);
         let clauses = rewrite.clauses()?;
         self.warnings.append(&mut rewrite.warnings);

@@ -125,7 +125,7 @@ impl RebuildPlan {
         for key in &mut table.foreign_keys {
             key.parent_schema.get_or_insert_with(|| name.schema.clone());
         }
-        let create = translate(&alter.sibling(&table.to_create_sql(&new)).ok()?)?;
+        let create = translate(&alter.printed_sibling(&table.to_create_sql(&new)).ok()?)?;
         let create = super::editor::Editor::new(&create).single_line();
         let swap = format!("DROP TABLE {name}; RENAME TABLE {new} TO {}", alter.renamed_to().as_ref().unwrap_or(&name));
         Some(Self { create, swap, old, new, values, left_out })
@@ -166,5 +166,6 @@ fn value(alter: &Piece, before: &Table, column: &Column) -> Option<ColumnOrigin>
     }
     let implicit = if column.nullable { "NULL" } else { implicit_default(&column.data_type) };
     let text = column.default.as_deref().unwrap_or(implicit);
-    (!column.auto_increment && !is_volatile(text)).then(|| ColumnOrigin::Expression(text.to_owned()))
+    let expression = crate::lexer::in_sql_mode(text, alter.statement.source.context.sql_mode);
+    (!column.auto_increment && !is_volatile(text)).then_some(ColumnOrigin::Expression(expression))
 }

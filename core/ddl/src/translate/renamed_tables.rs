@@ -56,7 +56,7 @@ impl Translator {
                 let nothing = format!("SELECT COUNT(*) FROM {} WHERE FALSE", table.in_target[1]);
                 changes.push(Step::of(piece.sibling(&nothing)?));
             }
-            let check = piece.sibling(&fails_if_there(&table.in_target[1], &from))?;
+            let check = piece.printed_sibling(&fails_if_there(&table.in_target[1], &from))?;
             steps.push(Step { n_fallbacks: changes.len() as u32, ..Step::of(check) });
             steps.extend(changes);
         }

@@ -89,7 +89,7 @@ impl Rewrite<'_> {
     /// Whether existing rows may get another member for the default of an added column.
     pub(super) fn is_doubtful_member(&self, added: &Column) -> bool {
         let (Some(default), Some(members)) = (&added.default, self.members(added)) else { return false };
-        let words = plain_words(default, self.sql_mode());
+        let words = plain_words(default, crate::SqlMode::default());
         let Some(text) = words.iter().find_map(|word| word.strip_prefix('\'')?.strip_suffix('\'')) else {
             return false;
         };
