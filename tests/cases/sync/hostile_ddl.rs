@@ -42,7 +42,7 @@ async fn hidden_sql_is_not_executed(source: Version, target: Version) -> Result<
     bench.settle_same(&run, &["shop"]).await?;
 
     // For the server, 0x88 begins no big5 character, so the backslash escapes the quote.
-    conn.query_drop(&b"ALTER TABLE mine ADD h VARBINARY(99) DEFAULT '\x88\\', DROP COLUMN v -- '"[..]).await?;
+    conn.query_drop(&b"ALTER TABLE mine ADD h VARBINARY(99) DEFAULT '\x88\\', DROP COLUMN v'"[..]).await?;
     let failure = format!("{:?}", run.failure().await?);
     ensure!(failure.contains("60023"), "{failure}");
     assert_eq!(bench.number_on_target("SELECT v FROM shop.mine").await?, 1);

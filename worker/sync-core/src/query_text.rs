@@ -3,6 +3,8 @@
 //! Strings, names and comments must end where they ended for the source. So the server's rules decide which bytes form
 //! a character, not those of the Encoding Standard. Text whose meaning is not certain is reported, never guessed.
 
+pub(crate) mod ambiguity;
+
 use dm_ddl::{
     ParseContext, SqlMode,
     lexer::{Token, TokenKind, lex},
@@ -31,6 +33,23 @@ pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (St
     // swe7 has Swedish letters at these ASCII codes.
     let has_other_letters = name == "swe7" && sql.iter().any(|byte| br"@[\]^{|}~".contains(byte));
     (text, (!is_certain || has_other_letters).then_some(name))
+}
+
+/// The beginning of a statement for a message, with `?` for each literal and without comments.
+pub(crate) fn without_values(sql: &str, context: &ParseContext) -> String {
+    const MAX_TOKENS: usize = 100;
+    let tokens = lex(sql, &ParseContext { tidb_comments: false, ..*context }).unwrap_or_default().tokens;
+    let (mut out, mut end) = (String::new(), None);
+    for Token { kind, span, .. } in tokens.iter().take(MAX_TOKENS) {
+        out.extend(end.replace(span.end).filter(|end| *end < span.start).map(|_| ' '));
+        out.push_str(if matches!(kind, TokenKind::Text | TokenKind::Number) {
+            "?"
+        } else {
+            &sql[span.start..span.end]
+        });
+    }
+    out.extend((tokens.len() > MAX_TOKENS).then_some('…'));
+    out
 }
 
 /// For charsets in which the second byte of a character may be a backslash or a backtick, and for gb2312, which is
@@ -85,6 +104,12 @@ fn with_ascii_spaces(text: &str, context: &ParseContext) -> (String, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_show_no_values() {
+        let sql = "/* ann */ INSERT t1 VALUES (1.5e3, N'ann', \"ann\", 0x1f, x'1f') /*T! ann */";
+        assert_eq!(without_values(sql, &ParseContext::default()), "INSERT t1 VALUES (?, ?, ?, ?, ?)");
+    }
 
     #[test]
     fn a_statement_is_read_in_its_clients_charset() {

@@ -10,7 +10,11 @@ use dm_rules::event_filter::FilterDecision;
 
 use super::{Blocked, Command, Config, Error, Reader, RunError, Spelling, events::Flow};
 use crate::{
-    batch::DdlSession, binlog_operator::Instead, literal::charset, query_text::decode, statement_format::Verdict,
+    batch::DdlSession,
+    binlog_operator::Instead,
+    literal::charset,
+    query_text::{ambiguity::is_ambiguous, decode, without_values},
+    statement_format::Verdict,
     stream::source_time,
 };
 
@@ -28,6 +32,8 @@ pub(in crate::engine) struct Text {
     updated_schemas: Vec<String>,
     /// The session had MariaDB's `sql_if_exists`.
     implies_if_exists: bool,
+    /// The source may have read other clauses in it.
+    is_ambiguous: bool,
 }
 
 /// A DDL event, or another statement for which an operator has set a rule.
@@ -52,7 +58,9 @@ impl DdlEvent<'_> {
     /// The text for messages: the statement, and what takes its place.
     pub(in crate::engine) fn shown(&self) -> String {
         let texts: Vec<&str> = self.rewritten.into_iter().flatten().map(Piece::text).collect();
-        if texts.is_empty() {
+        if self.parsed.as_ref().is_ok_and(Statement::fills_by_query) {
+            without_values(&self.text.sql, &self.text.context)
+        } else if texts.is_empty() {
             self.text.sql.clone()
         } else {
             format!("{} (replicated as: {})", self.text.sql, texts.join("; "))
@@ -170,7 +178,7 @@ impl Reader {
             (Verdict::Stop(_), FilterDecision::Error(rule, event)) => Error::Filter { rule: rule.to_owned(), event },
             (Verdict::Stop(refusal), FilterDecision::Keep | FilterDecision::Drop) => Error::StatementFormat(refusal),
         };
-        Err(self.ddl_error(&error, &text.sql))
+        Err(self.ddl_error(&error, &without_values(&text.sql, &text.context)))
     }
 
     pub(in crate::engine) fn ddl_error(&self, error: &Error, sql: &str) -> RunError {
@@ -239,6 +247,7 @@ impl Text {
             charsets: charsets(config, status),
             updated_schemas,
             implies_if_exists,
+            is_ambiguous: is_ambiguous(&query.sql, status.charset.map(|triple| triple.client), &context),
         }
     }
 
@@ -246,6 +255,12 @@ impl Text {
     pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
+        if self.is_ambiguous && statement.treatment() == Treatment::Ddl {
+            let mut schemas = statement.tables.iter().map(|it| it.qualified(&self.schema).schema);
+            if schemas.any(|it| config.block_allow.allows_schema(&it)) {
+                return Err(dm_ddl::Error::Ambiguous);
+            }
+        }
         if self.implies_if_exists {
             statement.imply_if_exists();
         }
