@@ -92,6 +92,8 @@ pub enum Error {
     UnlockFlags { why: &'static str },
     #[error("the subtask has already replicated the binlog up to {reached}, so the command would have no effect")]
     PositionPassed { reached: dm_model::BinlogPosition },
+    #[error("no statement begins at {at} of the source's binlog, so the command would have no effect")]
+    NoStatement { at: dm_model::BinlogPosition },
     #[error("table {table}: {why}")]
     Table { table: String, why: String },
     #[error("operation {op} is not one of {expected}")]
@@ -175,6 +177,11 @@ impl Coded for Error {
             Self::LockUnknown { .. } => {
                 master(60622, Level::Medium, "Please take the ID from `shard-ddl-lock`, and put it in single quotes.")
             }
+            Self::NoStatement { .. } => master(
+                60834,
+                Level::Medium,
+                "Use the `Pos` of the DDL in SHOW BINLOG EVENTS, and name its source with `-s`. Row events cannot be skipped.",
+            ),
             Self::PositionPassed { .. } => {
                 master(60833, Level::Medium, "Use the `startLocation` of the error, and name its source with `-s`.")
             }
@@ -352,6 +359,7 @@ impl Error {
             | Self::LockUnknown { .. }
             | Self::UnlockFlags { .. }
             | Self::PositionPassed { .. }
+            | Self::NoStatement { .. }
             | Self::Table { .. }
             | Self::BadOperation { .. }
             | Self::BadArgument { .. }

@@ -39,6 +39,35 @@ pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<
     }
 }
 
+/// False if the binlog shows that neither a statement nor a transaction with a statement begins at the position. True also
+/// for a position that is purged or not written yet, and for a long transaction.
+///
+/// # Errors
+/// The binlog cannot be read.
+pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result<bool> {
+    let facts = crate::facts(conn).await?;
+    let is_written = crate::schema::binlog_status(conn, &facts).await?.is_some_and(|end| *at < end.position);
+    if !is_written || !crate::schema::binary_logs(conn).await?.iter().any(|file| *file.name == *at.file) {
+        return Ok(true);
+    }
+    if !is_event_start(conn, &at.file, at.offset).await? {
+        return Ok(false);
+    }
+    let sql = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT 100", literal(&at.file), at.offset);
+    let events: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the binlog"))?;
+    for (idx, event) in events.iter().enumerate() {
+        let text = |column: &str| event.get_opt::<String, _>(column).and_then(|it| it.ok()).unwrap_or_default();
+        match (text("Event_type").as_str(), text("Info").as_str()) {
+            ("Gtid" | "Gtid_tagged" | "Anonymous_Gtid" | "Transaction_payload", _) | ("Query", "BEGIN") => {}
+            ("Xid", _) | ("Query", "COMMIT") => return Ok(false),
+            ("Query" | "Query_compressed" | "Execute_load_query", _) => break,
+            _ if idx == 0 => return Ok(false),
+            _ => {}
+        }
+    }
+    Ok(true)
+}
+
 /// GTIDs that a complete set for this position must have. MariaDB tells all of them. Of MySQL these are the ones before the file,
 /// and the first one in it. Empty if the server has no such position.
 pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosition) -> Result<GtidSet> {

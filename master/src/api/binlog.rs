@@ -1,8 +1,9 @@
 //! `binlog skip|replace|revert|inject|list`: the operators are stored in the state until the owner has used them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
+use dm_mysql::{Connector, Purpose, probe};
 use dm_proto::pb::{self, CommonWorkerResponse, ErrorOp};
 use dm_state::{
     Command, State,
@@ -12,7 +13,10 @@ use dm_state::{
 use serde::Serialize;
 
 use super::{status::unknown_task, task::select, wait};
-use crate::{context::Context, error::Error, leader_state::LeaderState};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
+
+/// How long a command waits for the source to confirm its position.
+const SOURCE_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn handle(
     context: &Context,
@@ -40,7 +44,7 @@ async fn carry_out(
     let Some(ids) = select(&state, task, &request.sources)? else { return Ok(None) };
     let mut elements = Vec::new();
     for id in ids {
-        let (result, msg) = match one(leading, &state, &id, request, position.as_ref()).await {
+        let (result, msg) = match one(context, leading, &state, &id, request, position.as_ref()).await {
             Ok(msg) => (true, msg),
             Err(msg) => (false, msg),
         };
@@ -59,6 +63,7 @@ fn position(text: &str) -> Result<Option<BinlogPosition>, Error> {
 }
 
 async fn one(
+    context: &Context,
     leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
@@ -85,6 +90,7 @@ async fn one(
     };
     if current_error(leading, state, id).as_ref() != Ok(&at) {
         check_position(state, id, &at).map_err(|error| error.text())?;
+        check_event(context, state, id, &at).await.map_err(|error| error.text())?;
     }
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
     leading.propose(Command::PutOperator(command)).await.map_err(|error| error.text())?;
@@ -100,6 +106,17 @@ fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<
     match watermark.map(|it| &it.location.position) {
         Some(reached) if at < reached => Err(Error::PositionPassed { reached: reached.clone() }),
         Some(_) | None => Ok(()),
+    }
+}
+
+/// Refuses a position at which the source has no statement. A source that does not answer is no obstacle: the worker may
+/// have the event in its relay log.
+async fn check_event(context: &Context, state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<(), Error> {
+    let source = Connector::new(&config_of(context, state, id)?.from, Purpose::Check);
+    let ask = async { probe::may_start_statement(&mut source.connect().await?, at).await };
+    match tokio::time::timeout(SOURCE_LIMIT, Box::pin(ask)).await {
+        Ok(Ok(false)) => Err(Error::NoStatement { at: at.clone() }),
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

@@ -197,6 +197,14 @@ async fn a_skip_given_before() -> Result<()> {
     };
     let (truncates, comments) = (starts("TRUNCATE TABLE ahead.t"), starts("COMMENT 'new'"));
     ensure!(truncates.len() == 2 && comments.len() == 1, "{events:?}");
+    // The last transaction has only rows, and no event is one byte long.
+    for event in events.chunks(6).rev().take(5) {
+        let start: u64 = event[1].parse()?;
+        for offset in [start, start + 1] {
+            let answer = dmctl.json(&["binlog", "skip", "ahead", "-b", &format!("{}:{offset}", event[0])]).await?;
+            ensure!(answer.to_string().contains("code=60834"), "{event:?}: {answer}");
+        }
+    }
     dmctl.ok(&["binlog", "skip", "ahead", "-b", &truncates[0], "-s", "ops"]).await?;
     dmctl
         .ok(&["binlog", "replace", "ahead", "-b", &truncates[1], "CREATE TABLE ahead.other (id INT PRIMARY KEY)"])
@@ -357,4 +365,22 @@ async fn wrong_uses_are_refused() -> Result<()> {
     }
     dmctl.ok(&["stop-task", "wrong"]).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_that_was_parsed_in_another_sql_mode_waits_for_the_operator() -> Result<()> {
+    let bench = &start().await?;
+    bench.make_rows("modes", 3).await?;
+    bench.make_rows("outside", 1).await?;
+    bench.start_task("modes", "all", &["ops"], "modes").await?;
+    bench.wait_stage("modes", "Running", "Sync").await?;
+    for db in ["outside", "modes"] {
+        let alter = format!(r"ALTER TABLE {db}.t COMMENT 'x\', DROP v -- '");
+        bench.at_source(&[&format!("SET STATEMENT sql_mode = 'NO_BACKSLASH_ESCAPES' FOR {alter}")]).await?;
+    }
+    let error = bench.wait_error("modes").await?.to_string();
+    ensure!(error.contains("ALTER TABLE modes.t") && error.contains("another `sql_mode`"), "{error}");
+    bench.dmctl().ok(&["binlog", "skip", "modes"]).await?;
+    bench.add_rows("modes", 10, 2).await?;
+    bench.same_rows("modes").await
 }
