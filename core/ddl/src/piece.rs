@@ -251,6 +251,14 @@ impl Piece {
         Ok(Self { statement: parse(sql, self.statement.context())? })
     }
 
+    /// As [`sibling`](Self::sibling), for text that was printed from a table definition.
+    ///
+    /// # Errors
+    /// The text cannot be parsed.
+    pub fn printed_sibling(&self, printed: &str) -> Result<Self, Error> {
+        self.sibling(&crate::syntax::lexer::in_sql_mode(printed, self.statement.source.context.sql_mode))
+    }
+
     /// The text with the database's name replaced; unchanged for statements about tables.
     pub fn rename_database(&self, to: &dyn Fn(&str) -> String) -> String {
         match &self.statement.body {

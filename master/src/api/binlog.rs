@@ -1,8 +1,9 @@
 //! `binlog skip|replace|revert|inject|list`: the operators are stored in the state until the owner has used them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dm_model::{BinlogPosition, SubtaskId, TaskName, UnitKind};
+use dm_mysql::{Connector, Purpose, probe};
 use dm_proto::pb::{self, ErrorOp};
 use dm_state::{
     Command, State,
@@ -12,7 +13,10 @@ use dm_state::{
 use serde::Serialize;
 
 use super::{ApiError, PerSource, task::select, wait};
-use crate::{context::Context, error::Error, leader_state::LeaderState};
+use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState};
+
+/// How long a command waits for the source to confirm its position.
+const SOURCE_LIMIT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle(
     context: &Context,
@@ -25,7 +29,7 @@ pub(crate) async fn handle(
     let state = leading.read().await?;
     let mut sources = Vec::new();
     for id in select(&state, &task, &request.sources)? {
-        let result = one(leading, &state, &id, &request, position.as_ref()).await;
+        let result = one(context, leading, &state, &id, &request, position.as_ref()).await;
         sources.push(wait::element(&state, &id, result));
     }
     Ok(PerSource::new(sources))
@@ -41,6 +45,7 @@ fn position(text: &str) -> Result<Option<BinlogPosition>, Error> {
 }
 
 async fn one(
+    context: &Context,
     leading: &LeaderState,
     state: &State,
     id: &SubtaskId,
@@ -67,6 +72,7 @@ async fn one(
     };
     if current_error(leading, state, id).ok().as_ref() != Some(&at) {
         check_position(state, id, &at)?;
+        check_event(context, state, id, &at).await?;
     }
     let command = PutOperator { subtask: id.clone(), at: OperatorAt::Position(at), action };
     leading.propose(Command::PutOperator(command)).await?;
@@ -82,6 +88,17 @@ fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<
     match watermark.map(|it| &it.location.position) {
         Some(reached) if at < reached => Err(Error::PositionPassed { reached: reached.clone() }),
         Some(_) | None => Ok(()),
+    }
+}
+
+/// Refuses a position at which the source has no statement. A source that does not answer is no obstacle: the worker may
+/// have the event in its relay log.
+async fn check_event(context: &Context, state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<(), Error> {
+    let source = Connector::new(&config_of(context, state, id)?.from, Purpose::Check);
+    let ask = async { probe::may_start_statement(&mut source.connect().await?, at).await };
+    match tokio::time::timeout(SOURCE_LIMIT, Box::pin(ask)).await {
+        Ok(Ok(false)) => Err(Error::NoStatement { at: at.clone() }),
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

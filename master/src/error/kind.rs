@@ -63,6 +63,7 @@ impl Error {
             | Self::ServerBehind { .. }
             | Self::Lock(_)
             | Self::PositionPassed { .. }
+            | Self::NoStatement { .. }
             | Self::WorkerOffline { .. }
             | Self::Busy { .. }
             | Self::NoMajorityLeft { .. }

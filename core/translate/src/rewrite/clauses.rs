@@ -49,7 +49,7 @@ pub(crate) fn extra_clause(
     warnings: &mut BTreeSet<String>,
     clause: &str,
 ) -> Result<String, Refusal> {
-    let piece = ddl.piece.sibling(&format!("ALTER TABLE {} {clause}", table_of(ddl.piece)))?;
+    let piece = ddl.piece.printed_sibling(&format!("ALTER TABLE {} {clause}", table_of(ddl.piece)))?;
     Ok(joined(&translate_clauses(SourceDdl { piece: &piece, ..ddl }, warnings, &mut Vec::new())?.main))
 }
 

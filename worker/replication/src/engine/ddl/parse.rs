@@ -17,7 +17,10 @@ use crate::{
     apply::batch::DdlSession,
     engine::Config,
     name_case::Spelling,
-    source::{binlog_operator::Instead, query_text::decode},
+    source::{
+        binlog_operator::Instead,
+        query_text::{ambiguity::is_ambiguous, decode, without_values},
+    },
     tables::{catalog::is_replicated, family::connects},
 };
 
@@ -35,6 +38,8 @@ pub(in crate::engine) struct Text {
     pub(in crate::engine) updated_schemas: Vec<String>,
     /// The session had MariaDB's `sql_if_exists`.
     implies_if_exists: bool,
+    /// The source may have parsed it in another `sql_mode` or charset, and found other clauses.
+    is_ambiguous: bool,
 }
 
 impl Text {
@@ -68,6 +73,7 @@ impl Text {
             charsets: charsets(config, status),
             updated_schemas,
             implies_if_exists,
+            is_ambiguous: is_ambiguous(&query.sql, status.charset.map(|triple| triple.client), &context),
         }
     }
 
@@ -75,6 +81,12 @@ impl Text {
     pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
+        if self.is_ambiguous && statement.treatment() == Treatment::Ddl {
+            let mut schemas = statement.tables.iter().map(|it| it.qualified(&self.schema).schema);
+            if schemas.any(|it| config.block_allow.allows_schema(&it)) {
+                return Err(dm_ddl::Error::Ambiguous);
+            }
+        }
         if self.implies_if_exists {
             statement.imply_if_exists();
         }
@@ -151,7 +163,9 @@ impl<'a> DdlEvent<'a> {
     /// The text for messages: the statement, and what takes its place.
     pub(in crate::engine) fn shown(&self) -> String {
         let texts: Vec<&str> = self.rewritten.into_iter().flatten().map(Piece::text).collect();
-        if texts.is_empty() {
+        if self.parsed.as_ref().is_ok_and(Statement::fills_by_query) {
+            without_values(&self.text.sql, &self.text.context)
+        } else if texts.is_empty() {
             self.text.sql.clone()
         } else {
             format!("{} (replicated as: {})", self.text.sql, texts.join("; "))

@@ -11,6 +11,7 @@ use crate::{
         Blocked, Command, Error, RunError,
         ddl::{DdlEvent, Text},
     },
+    source::query_text::without_values,
     statement_format::Verdict,
     stream::source_time,
 };
@@ -124,6 +125,6 @@ impl Reader {
             (Verdict::Stop(_), FilterDecision::Error(rule, event)) => Error::Filter { rule: rule.to_owned(), event },
             (Verdict::Stop(refusal), FilterDecision::Keep | FilterDecision::Drop) => Error::StatementFormat(refusal),
         };
-        Err(self.cursor.ddl_error(&error, &text.sql))
+        Err(self.cursor.ddl_error(&error, &without_values(&text.sql, &text.context)))
     }
 }
